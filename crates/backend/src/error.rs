@@ -36,7 +36,7 @@ pub enum Error {
          with a new member",
         path.display()
     )]
-    Later {
+    NewerFormat {
         /// The segment file.
         path: PathBuf,
     },

@@ -30,7 +30,7 @@ use crate::{Buckets, Error, Options, Reader, Result, Revision};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use vfs::{File, Fs, OpenMode, copy_remains, unused_name};
+use vfs::{File, Fs, OpenMode, copy_tail, unused_name};
 
 /// The components of an open store.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub struct Opened {
 /// Opens the store in `dir`, or creates an empty one.
 ///
 /// # Errors
-/// [`Error::Locked`], [`Error::Corrupt`], [`Error::Later`] if a file has a newer format, [`Error::MissingSegment`], and
+/// [`Error::Locked`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::MissingSegment`], and
 /// disk errors.
 ///
 /// # Panics
@@ -261,7 +261,7 @@ fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
 fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
     let copy = copy_path(fs, &segment.path)?;
     let path = segment.path.display();
-    let copied = copy_remains(fs, &*segment.file, offset, &copy).and_then(|has_copy| {
+    let copied = copy_tail(fs, &*segment.file, offset, &copy).and_then(|has_copy| {
         if has_copy {
             fs.sync_dir(copy.parent().expect("it is in the directory of the store"))?;
         }

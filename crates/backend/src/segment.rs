@@ -162,7 +162,7 @@ impl Segment {
     /// Compares the head of the file with its name.
     ///
     /// # Errors
-    /// [`Error::Later`] if the file has a later format, and [`Error::Corrupt`] if the head is neither valid nor
+    /// [`Error::NewerFormat`] if the file has a later format, and [`Error::Corrupt`] if the head is neither valid nor
     /// missing.
     pub(crate) fn check_head(&self) -> Result<HeadState> {
         let mut head = [0; HEAD_BYTES];
@@ -173,7 +173,7 @@ impl Segment {
                 FORMAT_WITHIN_COMMIT => Ok(HeadState::WithinCommit),
                 FORMAT => Ok(HeadState::Valid),
                 _ if format < FORMAT => Ok(HeadState::Older),
-                _ => Err(Error::Later { path: self.path.clone() }),
+                _ => Err(Error::NewerFormat { path: self.path.clone() }),
             };
         }
         // The head is synced before anything else is written, and it is smaller than a sector. So

@@ -112,7 +112,7 @@ fn an_interrupted_password_prompt_restores_the_terminal() {
 #[test]
 fn a_signal_after_the_password_prompt_does_not_change_the_terminal() {
     let (_runtime, server, address) = start_server();
-    server.set_next_outcome("Authenticate", Outcome::Ignore);
+    server.queue_outcome("Authenticate", Outcome::Ignore);
     let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
     command.args(["get", "k", "--user", "root", "--command-timeout", "60s"]);
     let mut prompting = Prompting::start(command.env("ETCDCTL_ENDPOINTS", address.to_string()));

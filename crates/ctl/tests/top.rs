@@ -103,7 +103,7 @@ fn the_view_reacts_to_keys_and_restores_the_terminal() {
     let (_runtime, server, address) = start_server();
     for key in ["q", "INT", "TERM"] {
         for _ in 0..2 {
-            server.set_next_outcome("Activity", response());
+            server.queue_outcome("Activity", response());
         }
         let mut terminal = Terminal::start(address, true);
         terminal.wait_for("10.0.0.7:1");
@@ -132,7 +132,7 @@ fn the_view_reacts_to_keys_and_restores_the_terminal() {
 #[test]
 fn the_view_needs_no_keys_and_follows_the_size_of_the_terminal() {
     let (_runtime, server, address) = start_server();
-    server.set_next_outcome("Activity", response());
+    server.queue_outcome("Activity", response());
     let mut terminal = Terminal::start(address, false);
     terminal.wait_for("10.0.0.7:1");
     set_rows(&terminal.pty, 1);
@@ -149,7 +149,7 @@ fn the_view_needs_no_keys_and_follows_the_size_of_the_terminal() {
 fn a_pipe_receives_one_table() {
     let (_runtime, server, address) = start_server();
     let response = ActivityResponse { period: 1000, ..Default::default() };
-    server.set_next_outcome("Activity", Outcome::message(&response));
+    server.queue_outcome("Activity", Outcome::message(&response));
     let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
     let ran = command.arg("top").env("ETCDCTL_ENDPOINTS", address.to_string()).output();
     let ran = ran.expect("the command starts");

@@ -100,7 +100,7 @@ mod tests {
     async fn the_number_of_concurrent_large_responses_is_limited() {
         let _limit = LARGE_RESPONSES_MAX.set(2);
         let turns = Options::default().turns;
-        let next = || timeout(Duration::from_secs(1), turns.clone().next());
+        let next = || timeout(Duration::from_secs(1), turns.clone().acquire());
         let first = next().await.expect("the first permit is free");
         let _second = next().await.expect("the second permit is free");
         assert!(next().await.is_err(), "the third connection waits");

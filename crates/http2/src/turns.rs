@@ -30,7 +30,7 @@ impl Turns {
     ///
     /// # Panics
     /// Never: the semaphore is not closed.
-    pub async fn next(self) -> Turn {
+    pub async fn acquire(self) -> Turn {
         let permit = self.0.acquire_owned().await.expect("the semaphore is never closed");
         // Let all tasks that are ready run first, and let the runtime poll for I/O, so that small calls are served
         // between two parts.
@@ -59,7 +59,7 @@ impl TurnState {
     pub(crate) fn poll(&mut self, turns: &Turns, cx: &mut Context<'_>) -> bool {
         let mut next: NextTurn = match std::mem::take(self) {
             Self::Waiting(next) => next,
-            Self::Idle | Self::Granted(_) => Box::pin(turns.clone().next()),
+            Self::Idle | Self::Granted(_) => Box::pin(turns.clone().acquire()),
         };
         let polled = next.as_mut().poll(cx);
         let is_granted = polled.is_ready();

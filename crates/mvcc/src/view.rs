@@ -244,7 +244,7 @@ mod tests {
         let view = member.mvcc.views().latest();
         let removed = backend::Error::Compacted { segment: 0, offset: 0 };
         // Any other error of the store would do. This one reports a file in a newer format.
-        let unrelated = backend::Error::Later { path: "/store/1.seg".into() };
+        let unrelated = backend::Error::NewerFormat { path: "/store/1.seg".into() };
         let are_compacted = || {
             let errors = [&removed, &unrelated].map(|error| view.read_error(error.clone().into()));
             errors.map(|error| matches!(error, Error::Compacted))

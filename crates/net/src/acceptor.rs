@@ -3,7 +3,7 @@
 use crate::certificate::Certificate;
 use crate::files::KeyPairFiles;
 use crate::go_errors::to_go_error;
-use crate::names::{addresses_of, verify_origin};
+use crate::names::{addresses_of, verify_client_address};
 use crate::reverse::names_of;
 use crate::revoked::Revoked;
 use crate::stream::Socket;
@@ -153,11 +153,11 @@ impl Acceptor {
         if self.checks_client_address
             && let Some(from) = from
         {
-            // `verify_origin` compares the address with the SANs. For DNS names, it uses the forward lookup
+            // `verify_client_address` compares the address with the SANs. For DNS names, it uses the forward lookup
             // `addresses_of` and the reverse lookup `names_of`. `names_of` needs the crypto provider for the random IDs
             // of its DNS queries.
             let reverse_lookup = |address| names_of(address, self.config.crypto_provider());
-            verify_origin(leaf, from, addresses_of, reverse_lookup).await?;
+            verify_client_address(leaf, from, addresses_of, reverse_lookup).await?;
         }
         self.revoked.as_ref().map_or(Ok(()), |revoked| revoked.check(presented))
     }

@@ -47,7 +47,7 @@ pub(crate) async fn addresses_of(name: String) -> io::Result<Vec<IpAddr>> {
 /// - The certificate contains the address.
 /// - `lookup` resolves one of the certificate's DNS names to the address.
 /// - Any of the names that `reverse_lookup` returns for the address matches one of the certificate's DNS names.
-pub(crate) async fn verify_origin<L, R>(
+pub(crate) async fn verify_client_address<L, R>(
     certificate: &Certificate,
     address: IpAddr,
     lookup: impl Fn(String) -> L,
@@ -175,7 +175,10 @@ mod tests {
         // The forward lookup fails for `b.test`. If the reverse lookup fails too, its error is reported instead.
         let check = async |address: [u8; 4], reverse_error: Option<&'static str>| {
             let names = reverse_error.map_or(Ok(Vec::new()), |text| Err(io::Error::other(text)));
-            verify_origin(&certificate, address.into(), lookup, |_| std::future::ready(names)).await
+            verify_client_address(&certificate, address.into(), lookup, |_| {
+                std::future::ready(names)
+            })
+            .await
         };
         assert_eq!(check([127, 0, 0, 2], Some("timed out")).await, Ok(()));
         for (reverse_error, reason) in [(None, "no name server"), (Some("timed out"), "timed out")]
@@ -195,7 +198,7 @@ mod tests {
             let reverse_lookup = |_| std::future::ready(Ok(names.to_vec()));
             let lookup = |_| std::future::ready(Ok(Vec::new()));
             let address = [10, 0, 0, 1].into();
-            let result = verify_origin(&certificate, address, lookup, reverse_lookup).await;
+            let result = verify_client_address(&certificate, address, lookup, reverse_lookup).await;
             assert_eq!(result.is_ok(), want, "{name}: {result:?}");
         }
         for (host, name, want) in [
@@ -214,9 +217,10 @@ mod tests {
         let address = IpAddr::from([10, 0, 0, 1]);
         let lookup = |_| std::future::ready(Ok(vec![address]));
         let reverse_lookup = |_| std::future::ready(Ok(vec!["member.test.".to_owned()]));
-        let result = verify_origin(&certificate, address, |_| pending(), reverse_lookup).await;
+        let result =
+            verify_client_address(&certificate, address, |_| pending(), reverse_lookup).await;
         assert_eq!(result, Ok(()));
-        let result = verify_origin(&certificate, address, lookup, |_| pending()).await;
+        let result = verify_client_address(&certificate, address, lookup, |_| pending()).await;
         assert_eq!(result, Ok(()));
     }
 }

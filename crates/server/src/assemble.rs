@@ -14,7 +14,7 @@ use crate::requests::ids::IdGenerator;
 use crate::requests::waiters::Waiters;
 use crate::shared::{Clock, LastSnapshot, PublishedRaftState, Shared};
 use crate::stages::apply::ApplyStage;
-use crate::stages::channels::{self, DriverPorts, Senders, StageReceivers, TaskPorts};
+use crate::stages::channels::{self, DriverChannels, Senders, StageReceivers, TaskChannels};
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::{DriverLoop, Stages};
 use crate::stages::handlers::{ApplyEventHandler, DriverOutputHandler};
@@ -44,7 +44,7 @@ pub(crate) struct Parts<P: Peers> {
     /// The driver, which runs the raft node.
     pub driver_loop: DriverLoop<DriverOutputHandler<P>>,
     /// The driver's ends of the channels. In these names, a "port" is the end of a channel, not a network port.
-    pub ports: DriverPorts,
+    pub driver_channels: DriverChannels,
     pub stages: Stages<LogStage, ApplyStage<ApplyEventHandler<P>>>,
     /// The stage that writes the store's files; `None` once the code that runs the stages has taken it.
     pub store: Option<StoreStage>,
@@ -52,7 +52,7 @@ pub(crate) struct Parts<P: Peers> {
     /// The ends of the channels from which the log, the apply stage and the store receive their work.
     pub receivers: StageReceivers,
     /// The ends of the channels that the member's background tasks use.
-    pub task_ports: TaskPorts,
+    pub task_channels: TaskChannels,
 }
 
 /// Creates a member from `booted`, the content of its data directory. `unix_millis` is the time of its start, from
@@ -64,7 +64,7 @@ pub(crate) fn assemble<P: Peers>(
     (clock, unix_millis): (Clock, u64),
     connect: impl FnOnce(&Arc<Shared>) -> P,
 ) -> Parts<P> {
-    let (senders, ports, receivers, task_ports) = channels::create();
+    let (senders, driver_channels, receivers, task_channels) = channels::create();
     // Each `*_nudge` wakes a stage for background work. `terms` reports that a leader's term has started.
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
     let ids = IdGenerator::new(booted.id, unix_millis);
@@ -97,7 +97,7 @@ pub(crate) fn assemble<P: Peers>(
         Arc::clone(&shared),
         event_handler,
         snapshotter.clone(),
-        Box::new(task_ports.store.clone()),
+        Box::new(task_channels.store.clone()),
         (results, apply_nudge, store_nudge),
     );
     // The index up to which the log is durable. The store must not write later entries to its files.
@@ -112,12 +112,12 @@ pub(crate) fn assemble<P: Peers>(
         watches,
         hub,
         driver_loop: DriverLoop::new(driver, output_handler),
-        ports,
+        driver_channels,
         stages: Stages { log: Arc::new(Mutex::new(log)), apply: Arc::new(Mutex::new(apply)) },
         store: Some(store),
         snapshot_writer: SnapshotWriter { shared: Arc::clone(&shared), snapshotter },
         receivers,
-        task_ports,
+        task_channels,
         peers,
         shared,
     }

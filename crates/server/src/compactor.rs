@@ -67,7 +67,7 @@ impl Compactor {
 
     /// Returns the interval between two steps, which is also the time until a failed compaction is repeated. It is not
     /// the retention period. Each step records the current revision in periodic mode, and nothing in revision mode.
-    pub(crate) fn record_period(&self) -> Duration {
+    pub(crate) fn step_interval(&self) -> Duration {
         match self.keep {
             AutoCompaction::Periodic(period) => {
                 (period.min(HOUR) / RECORDS_PER_PERIOD).max(RECORD_INTERVAL_MIN)
@@ -125,12 +125,12 @@ impl Compactor {
         if let AutoCompaction::Periodic(period) = self.keep {
             self.revisions.push_back(revision);
             // One record more than there are intervals in a period, so that the oldest record is a period old.
-            let records_max = period.as_nanos() / self.record_period().as_nanos() + 1;
+            let records_max = period.as_nanos() / self.step_interval().as_nanos() + 1;
             if self.revisions.len() as u128 > records_max {
                 self.revisions.pop_front();
             }
         }
-        self.wake_at = now + self.record_period();
+        self.wake_at = now + self.step_interval();
     }
 }
 

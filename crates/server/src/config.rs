@@ -72,7 +72,7 @@ pub struct Config {
     pub max_learners: usize,
     /// Whether to reject membership changes that could cost the cluster its quorum.
     pub strict_reconfig_check: bool,
-    /// Whether to skip all syncs. A crash of the machine then loses acknowledged writes.
+    /// Whether to skip the syncs of the log. A crash of the machine then loses acknowledged writes.
     pub unsafe_no_fsync: bool,
     /// Whether a watch is cancelled if its user loses the permission to read the keys. This crate does not check it:
     /// the crate `serve` does, with [`crate::Server::may_still_read`].

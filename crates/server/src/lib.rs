@@ -22,7 +22,7 @@ mod error;
 mod headers;
 mod inline_task;
 // A small replacement for `join_all`, which waits for a few futures.
-mod join_few;
+mod join_all_small;
 mod lease_audit;
 pub mod metrics;
 mod no_space;

@@ -38,7 +38,7 @@ pub(crate) struct Running {
     pub threads: Vec<JoinHandle<()>>,
     pub tasks: JoinSet<()>,
     /// Dropping this sender stops the driver, which runs raft, and then the stages that get their work from the driver.
-    pub stop: oneshot::Sender<()>,
+    pub stop_driver: oneshot::Sender<()>,
     /// Dropping this sender stops the raft thread, which runs both the driver and the transport's tasks. It does not
     /// stop the driver: the thread first waits until the driver has exited. [`Transport::stop`] stops only the
     /// transport's tasks, and not the thread.
@@ -105,7 +105,9 @@ impl Server {
         self.transfer_leadership_before_stop().await;
         self.shared.stop();
         let running = lock(&self.running).take();
-        let Some(Running { threads, mut tasks, stop, stop_raft_thread, store }) = running else {
+        let Some(Running { threads, mut tasks, stop_driver: stop, stop_raft_thread, store }) =
+            running
+        else {
             return;
         };
         tasks.shutdown().await;

@@ -127,7 +127,7 @@ pub(crate) struct PublishedRaftState {
     /// Whether this member is the leader and the only member, and has applied all entries that were committed in
     /// earlier terms or while there were other members. A linearizable read then needs no read index.
     /// Unlike `RawNode::is_single_voter_leader`, this flag is false if the cluster has a learner.
-    pub is_single_voter_leader: AtomicBool,
+    pub has_local_reads: AtomicBool,
 }
 
 impl PublishedRaftState {

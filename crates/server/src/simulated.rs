@@ -268,12 +268,12 @@ impl Member {
     /// Returns true if a stage has work. Always true for the stages that run at intervals.
     #[must_use]
     pub fn has_work(&self, stage: Stage) -> bool {
-        let (ports, receivers) = (&self.parts.ports, &self.parts.receivers);
+        let (driver_channels, receivers) = (&self.parts.driver_channels, &self.parts.receivers);
         match stage {
             Stage::Driver => {
                 self.driver_must_run
-                    || !ports.inputs.is_empty()
-                    || !ports.results.is_empty()
+                    || !driver_channels.inputs.is_empty()
+                    || !driver_channels.results.is_empty()
                     || self.parts.driver_loop.is_due()
             }
             Stage::Log => {
@@ -290,7 +290,7 @@ impl Member {
                 SnapshotProgress::Idle => snapshot::is_due(self.shared(), self.applied()),
                 _ => true,
             },
-            Stage::Term => !self.parts.task_ports.terms.is_empty(),
+            Stage::Term => !self.parts.task_channels.terms.is_empty(),
             Stage::Store | Stage::Leases | Stage::Waiters => true,
         }
     }
@@ -303,10 +303,12 @@ impl Member {
         let mut effects = StepEffects::default();
         match stage {
             Stage::Driver => {
-                self.parts.driver_loop.gather(&self.parts.ports);
-                self.driver_must_run =
-                    self.parts.driver_loop.run_turn(&self.parts.ports, &self.parts.stages)?
-                        == Turn::RanStage;
+                self.parts.driver_loop.gather(&self.parts.driver_channels);
+                self.driver_must_run = self
+                    .parts
+                    .driver_loop
+                    .run_turn(&self.parts.driver_channels, &self.parts.stages)?
+                    == Turn::RanStage;
             }
             Stage::Log => self.run_log(&mut effects)?,
             Stage::Apply => {
@@ -331,7 +333,7 @@ impl Member {
             }
             Stage::Snapshot => effects.snapshot_made = self.make_snapshot()?,
             Stage::Term => {
-                if self.parts.task_ports.terms.try_recv().is_ok() {
+                if self.parts.task_channels.terms.try_recv().is_ok() {
                     tasks::start_term(self.shared());
                 }
             }
@@ -430,7 +432,7 @@ impl Member {
                             let (done, recorded) = oneshot::channel();
                             let (record, lock_to) = (saved.record.clone(), saved.lock_to);
                             let request = WalSnapshot { record, lock_to, done };
-                            let sent = self.parts.task_ports.wal.try_send(request);
+                            let sent = self.parts.task_channels.wal.try_send(request);
                             sent.map_err(Fatal::ended("wal"))?;
                             SnapshotProgress::Recording(saved, recorded)
                         }

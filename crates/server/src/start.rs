@@ -115,9 +115,9 @@ impl Server {
             peers,
             watches,
             driver_loop,
-            ports: driver_channels,
+            driver_channels,
             stages,
-            task_ports: task_channels,
+            task_channels,
             ..
         } = parts;
         let transport = peers.transport;
@@ -162,7 +162,7 @@ impl Server {
         let running = Running {
             threads,
             tasks,
-            stop: task_channels.stop,
+            stop_driver: task_channels.stop,
             stop_raft_thread: raft_thread.stop,
             store: task_channels.store,
         };

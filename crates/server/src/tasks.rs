@@ -107,7 +107,7 @@ pub(crate) async fn advance_ticks(server: Server) {
             let ticks = election_ticks.saturating_sub(2);
             log(ticks, Some(peers), "initialized peer connections; fast-forwarding election ticks");
             // The input is lost if the driver's queue is full. Then the first election is not accelerated.
-            let _ = server.send_to_driver(Input::Advance(ticks));
+            let _ = server.send_to_driver(Input::AdvanceElectionTimer(ticks));
             return;
         }
     }
@@ -144,8 +144,7 @@ pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
                 Some(revision)
             }
             Err(error) => {
-                // `record_period` is also the time until the next attempt.
-                log_failed_compaction(retention, revision, compactor.record_period(), &error);
+                log_failed_compaction(retention, revision, compactor.step_interval(), &error);
                 None
             }
         };

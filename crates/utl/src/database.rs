@@ -119,7 +119,7 @@ pub(crate) fn damage(why: &str) -> FileError {
 }
 
 /// Returns the error for a damaged write-ahead log. Does not log anything.
-pub(crate) fn log_damage(why: &str) -> FileError {
+pub(crate) fn wal_damage(why: &str) -> FileError {
     FileError::Damaged(Exit::error(format!("damaged log: {why}")))
 }
 
@@ -130,9 +130,9 @@ pub(crate) fn read_error(error: &(dyn Error + 'static)) -> FileError {
 }
 
 /// Converts an error from reading a write-ahead log, by the same rule as `read_error`.
-pub(crate) fn log_read_error(error: &wal::Error) -> FileError {
+pub(crate) fn wal_read_error(error: &wal::Error) -> FileError {
     let exit = error_exit(error);
-    if is_inaccessible(error) { exit.into() } else { log_damage(&exit.text) }
+    if is_inaccessible(error) { exit.into() } else { wal_damage(&exit.text) }
 }
 
 /// Converts an error from reading the database at `path`, by the same rule as `read_error`. A message about damage
@@ -162,7 +162,7 @@ const RETRY_PERIOD: Duration = Duration::from_millis(50);
 /// zero means no limit. Returns the result of the last attempt.
 ///
 /// `Fatal` is the error type of all operations in `server::offline`. Despite its name, the operation can be retried.
-pub(crate) fn wait_for_server<T>(
+pub(crate) fn retry_while_locked<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,
 ) -> Result<T, Fatal> {
@@ -287,7 +287,7 @@ impl Database {
         if is_quorate_dir(path) {
             // `None` selects the default directory of the log, `member/wal`.
             let open = || StoppedMember::open(path, None);
-            let stopped = wait_for_server(call.duration("timeout"), open);
+            let stopped = retry_while_locked(call.duration("timeout"), open);
             let stopped = stopped.map_err(|error| read_error(&error))?;
             return Ok(Database {
                 path: path.to_owned(),
@@ -447,7 +447,7 @@ mod tests {
         let source = io::ErrorKind::PermissionDenied.into();
         for error in [
             read_error(&backend::Error::Disk(denied())),
-            log_read_error(&denied().into()),
+            wal_read_error(&denied().into()),
             database_error(path, &bolt::Error::Read { offset: 0, bytes: 9, source }),
             system_call_error("open", path, &io::ErrorKind::PermissionDenied.into()).into(),
         ] {
@@ -457,6 +457,6 @@ mod tests {
             assert!(exit.text.ends_with(RUN_AS_OWNER), "{}", exit.text);
         }
         let missing = wal::Error::MissingSegment { dir: "/data".into(), expected: 1, found: 2 };
-        assert!(matches!(log_read_error(&missing), FileError::Damaged(_)));
+        assert!(matches!(wal_read_error(&missing), FileError::Damaged(_)));
     }
 }

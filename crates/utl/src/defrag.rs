@@ -1,7 +1,7 @@
 //! `defrag`: writes the database of a stopped member again, without unused space.
 
 use crate::database::{
-    check_exists, error_exit, etcd_database_path, is_quorate_dir, open_file, wait_for_server,
+    check_exists, error_exit, etcd_database_path, is_quorate_dir, open_file, retry_while_locked,
     with_remedy,
 };
 use crate::log::{log, quoted};
@@ -26,8 +26,9 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
         let timeout = call.duration("timeout");
         let mut log_progress = progress_logger(call);
         // If a server has locked the directory, retry until it releases the lock or `timeout` expires.
-        let sizes =
-            wait_for_server(timeout, || server::offline::defragment(&data_dir, &mut log_progress));
+        let sizes = retry_while_locked(timeout, || {
+            server::offline::defragment(&data_dir, &mut log_progress)
+        });
         drop(log_progress);
         let (before, after) = sizes.map_err(|error| error_exit(&error))?;
         log_finished(call, &data_dir, before, after);

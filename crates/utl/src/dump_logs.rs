@@ -2,7 +2,7 @@
 //!
 //! Source: etcd `tools/etcd-dump-logs/main.go`.
 
-use crate::database::{check_exists, error_exit, log_read_error, system_call_error, with_remedy};
+use crate::database::{check_exists, error_exit, system_call_error, wal_read_error, with_remedy};
 use api::etcdserverpb::InternalRaftRequest;
 use ctl::{Call, Exit, path};
 use prost::Message as _;
@@ -103,7 +103,7 @@ fn read_log(call: &mut Call, data_dir: &Path) -> Result<Contents, Exit> {
         )),
         wal::Error::Superseded { .. } if by_snapshot || by_index => error_exit(&error),
         // `with_remedy` adds advice for the user if the log is damaged.
-        error => with_remedy(data_dir, log_read_error(&error)),
+        error => with_remedy(data_dir, wal_read_error(&error)),
     })
 }
 

@@ -1,7 +1,7 @@
 //! `verify`: reads a database and its log completely, and reports damage.
 
 use crate::database::{
-    Database, FileError, check_exists, damage, log_damage, log_read_error, read_error, remedy,
+    Database, FileError, check_exists, damage, read_error, remedy, wal_damage, wal_read_error,
 };
 use crate::status;
 use ctl::{Call, Exit, path, size};
@@ -107,7 +107,7 @@ fn check_hash(path: &Path) -> Result<(), FileError> {
 /// index of the newest snapshot is then used instead.
 fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
     let snapshots =
-        wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| log_read_error(&error))?;
+        wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| wal_read_error(&error))?;
     let index = index.unwrap_or(snapshots.last().map_or(0, Snapshot::index));
     let newest = snapshots.last().cloned().unwrap_or_default();
     let start = if received_path(dir, &newest).exists() {
@@ -120,16 +120,16 @@ fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
         at_or_before.unwrap_or_default()
     };
     let contents = wal::read_all(&OsFs, dir, &start).map_err(|error| match error {
-        wal::Error::NoSegment { .. } | wal::Error::Superseded { .. } => log_damage(&format!(
+        wal::Error::NoSegment { .. } | wal::Error::Superseded { .. } => wal_damage(&format!(
             "{} does not contain entry {}, which follows the entries in the database",
             dir.display(),
             index + 1
         )),
-        error => log_read_error(&error),
+        error => wal_read_error(&error),
     })?;
     let last = contents.entries.last().map_or(start.index(), Entry::index);
     if last < index {
-        return Err(log_damage(&format!(
+        return Err(wal_damage(&format!(
             "{} ends at entry {last}, but the database includes the entries up to {index}",
             dir.display()
         )));

@@ -1,4 +1,4 @@
-//! Helpers for the write-ahead log and the store. [`copy_remains`] saves a damaged file, or its end, before a repair
+//! Helpers for the write-ahead log and the store. [`copy_tail`] saves a damaged file, or its end, before a repair
 //! truncates the file, and `unused_name` finds a name for such a copy. [`PeriodicSync`] limits the unsynced data of
 //! long copies.
 
@@ -6,7 +6,7 @@ use crate::{File, Fs, OpenMode, Result, UNSYNCED_COPY_BYTES};
 use std::path::{Path, PathBuf};
 
 limits::limit! {
-    /// Size in bytes of the parts in which `copy_remains` copies a file. A part with only zeros is not written.
+    /// Size in bytes of the parts in which `copy_tail` copies a file. A part with only zeros is not written.
     const COPY_PART_BYTES: usize = 1 << 20, random_min 1;
 }
 
@@ -18,7 +18,7 @@ limits::limit! {
 ///
 /// # Errors
 /// The error of the system. An incomplete copy is removed if possible.
-pub fn copy_remains(fs: &dyn Fs, file: &dyn File, from: u64, to: &Path) -> Result<bool> {
+pub fn copy_tail(fs: &dyn Fs, file: &dyn File, from: u64, to: &Path) -> Result<bool> {
     let copied = copy(fs, file, from, to);
     if !matches!(copied, Ok(true)) && fs.exists(to)? {
         fs.remove(to)?;
@@ -95,14 +95,14 @@ mod tests {
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_at(b"abc", 0).unwrap();
         file.set_len(3 << 20).unwrap();
-        assert!(!copy_remains(&fs, &*file, 3, to).unwrap());
+        assert!(!copy_tail(&fs, &*file, 3, to).unwrap());
         assert!(!fs.exists(to).unwrap());
         file.write_at(b"d", 2 << 20).unwrap();
-        assert!(copy_remains(&fs, &*file, 1, to).unwrap());
+        assert!(copy_tail(&fs, &*file, 1, to).unwrap());
         assert_eq!(fs.read(to).unwrap(), fs.read(Path::new("/f")).unwrap()[1..]);
         // The first operation opens the copy, and the second one writes to it.
         fs.fail_nth(2);
-        assert!(copy_remains(&fs, &*file, 0, to).is_err());
+        assert!(copy_tail(&fs, &*file, 0, to).is_err());
         assert!(!fs.exists(to).unwrap(), "the incomplete copy is removed");
     }
 
@@ -120,7 +120,7 @@ mod tests {
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_at(b"-abcd\0\0\0\0ef", 0).unwrap();
         fs.record();
-        assert!(copy_remains(&fs, &*file, 1, to).unwrap());
+        assert!(copy_tail(&fs, &*file, 1, to).unwrap());
         assert_eq!(writes(&fs, to), [(0, 4), (8, 2)]);
         assert_eq!(fs.read(to).unwrap(), b"abcd\0\0\0\0ef");
     }

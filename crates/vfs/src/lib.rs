@@ -18,7 +18,7 @@ mod mem;
 mod os;
 mod overlay;
 
-pub use copy::{PeriodicSync, copy_remains, unused_name};
+pub use copy::{PeriodicSync, copy_tail, unused_name};
 pub use error::{Error, Operation, Result};
 pub use mem::{FileAccess, MemFs, SECTOR_BYTES};
 pub use os::OsFs;

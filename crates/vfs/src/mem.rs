@@ -96,7 +96,7 @@ impl MemFs {
 
     /// Makes all later attempts to lock a file fail, as on a network file system without locks.
     pub fn fail_locks(&self) {
-        self.lock().has_locks = false;
+        self.lock().supports_locks = false;
     }
 
     /// Simulates a power failure after `n` more counted operations: all later ones fail. If the first failing operation
@@ -131,8 +131,8 @@ impl MemFs {
     }
 
     fn with_nodes(nodes: BTreeMap<NodeId, Node>, next: NodeId) -> Self {
-        let (operations, fault, has_locks, recording) = (0, Fault::None, true, None);
-        let disk = Disk { nodes, next, operations, fault, has_locks, recording };
+        let (operations, fault, supports_locks, recording) = (0, Fault::None, true, None);
+        let disk = Disk { nodes, next, operations, fault, supports_locks, recording };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
@@ -378,8 +378,7 @@ impl File for MemFile {
         let mut owns_file_lock =
             self.owns_file_lock.lock().expect("no thread panics while it has the lock");
         let mut disk = self.fs.lock();
-        // `has_locks` is false if the file system does not support file locks, see `fail_locks`.
-        if !disk.has_locks {
+        if !disk.supports_locks {
             let kind = io::ErrorKind::Unsupported;
             return Err(Error::new(Operation::Lock, &self.path, kind.into()));
         }

@@ -9,7 +9,7 @@ use crate::planted::{self, Bug};
 use crate::scan::{Scan, Source};
 use crate::{Error, Result, segment};
 use std::path::{Path, PathBuf};
-use vfs::{File, Fs, OpenMode, copy_remains, unused_name};
+use vfs::{File, Fs, OpenMode, copy_tail, unused_name};
 
 /// Result of a repair.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,9 +66,9 @@ pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -
     broken.push(".broken");
     // Do not overwrite the copies of earlier repairs.
     let broken = unused_name(fs, Path::new(&broken))?;
-    // `copy_remains` copies a file from an offset to its end, so the offset 0 copies the whole segment.
+    // `copy_tail` copies a file from an offset to its end, so the offset 0 copies the whole segment.
     let from_offset = 0;
-    match copy_remains(fs, file, from_offset, &broken).and_then(|_| fs.sync_dir(dir)) {
+    match copy_tail(fs, file, from_offset, &broken).and_then(|_| fs.sync_dir(dir)) {
         Ok(()) => {
             tracing::info!(path = %broken.display(), "saved a copy of the log segment before truncating it")
         }

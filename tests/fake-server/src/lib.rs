@@ -1,6 +1,6 @@
 //! An in-memory server for unit tests of clients and proxies.
 //!
-//! It serves keys, leases, watches and logins as etcd does. With [`FakeServer::set_next_outcome`], tests choose failures
+//! It serves keys, leases, watches and logins as etcd does. With [`FakeServer::queue_outcome`], tests choose failures
 //! that a real server cannot produce on request, such as a connection that closes after a request was applied and before
 //! the response is sent. The server runs on the runtime of the test, so that it causes no delays if the test's clock is
 //! paused.
@@ -144,7 +144,7 @@ impl FakeServer {
     /// Sets the outcome of the next call whose path ends with `method`, such as `Put`. If it is called several times,
     /// each outcome applies to one call, in order. `Progress` selects the next progress request of a watch, which can
     /// only be ignored.
-    pub fn set_next_outcome(&self, method: &str, outcome: Outcome) {
+    pub fn queue_outcome(&self, method: &str, outcome: Outcome) {
         self.state().outcomes.push_back((method.to_owned(), outcome));
     }
 

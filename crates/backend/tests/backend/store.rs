@@ -167,7 +167,7 @@ fn earlier_formats_are_read_and_later_ones_rejected() {
         let after = set_format(&fs, b'4');
         assert!(after.len() > before.len(), "seed {seed}");
         let refused = reopen(&fs).unwrap_err();
-        assert!(matches!(refused, Error::Later { .. }), "{refused}");
+        assert!(matches!(refused, Error::NewerFormat { .. }), "{refused}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests the cache after a lost connection and after the compaction of events that it has not received.
 //!
-//! A *load* copies all keys of the cache from the server (`copy_keys`). Each call of `set_next_outcome` appends an
+//! A *load* copies all keys of the cache from the server (`copy_keys`). Each call of `queue_outcome` appends an
 //! outcome to a queue of the fake server, and each outcome applies to one request.
 
 use super::*;
@@ -64,7 +64,7 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
                 // The server ignores the next progress request, so the cache must repeat it. If this step does not wait
                 // for the cache, that request belongs to a later step.
                 2 => {
-                    server.set_next_outcome("Progress", Outcome::Ignore);
+                    server.queue_outcome("Progress", Outcome::Ignore);
                     server.put("other", "")
                 }
                 3 => {
@@ -157,7 +157,7 @@ async fn a_failed_load_is_repeated_after_a_pause() {
     server.compact(revision);
     server.resume();
     for _ in 0..3 {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     }
     wait_for(&cache, revision).await;
     let first_attempt_at = server.times("Range")[before];
@@ -189,7 +189,7 @@ async fn a_cache_that_is_dropped_while_it_loads_the_keys_again_starts_no_watch()
     server.put("k/a", "2");
     server.compact(server.put("k/a", "3"));
     server.resume();
-    server.set_next_outcome("Range", Outcome::Delay(millis(2000)));
+    server.queue_outcome("Range", Outcome::Delay(millis(2000)));
     // The watch fails because of the compaction. The second load starts after the retry delay and takes two seconds, so
     // this sleep ends during that load.
     sleep(CACHE_RETRY_DELAY.get() + millis(1000)).await;
@@ -209,12 +209,12 @@ async fn the_initial_load_restarts_after_a_compaction_and_fails_on_other_errors(
     // affects the request for the first page.
     let succeed = || Outcome::Delay(Duration::ZERO);
     for outcome in [succeed(), Outcome::Fail(EtcdError::Compacted)] {
-        server.set_next_outcome("Range", outcome);
+        server.queue_outcome("Range", outcome);
     }
     let cache = Cache::new(connect(&server), "k/").await.expect("the second copy succeeds");
     assert_eq!(cache.list("").len(), 1);
     for outcome in [succeed(), Outcome::Fail(EtcdError::PermissionDenied)] {
-        server.set_next_outcome("Range", outcome);
+        server.queue_outcome("Range", outcome);
     }
     let error =
         Cache::new(connect(&server), "k/").await.expect_err("the user may not read the prefix");
@@ -231,7 +231,7 @@ async fn keys_that_are_deleted_during_an_interrupted_load_are_not_in_the_cache()
     // The outcomes of the request for the current revision, of the first page, and of the second page.
     let succeed = Outcome::Delay(Duration::ZERO);
     for outcome in [succeed, Outcome::message(&page), Outcome::Fail(EtcdError::Compacted)] {
-        server.set_next_outcome("Range", outcome);
+        server.queue_outcome("Range", outcome);
     }
     let cache = Cache::new(connect(&server), "k/").await.expect("the second copy succeeds");
     let keys: Vec<Bytes> = cache.list("").into_iter().map(|kv| kv.key).collect();

@@ -21,7 +21,7 @@ async fn reads_are_retried_up_to_the_attempt_limit() {
     let client = config(&server).timeout(None::<Duration>).connect().expect("valid settings");
     for failures in [0, 1, 2, 3, 4] {
         for _ in 0..failures {
-            server.set_next_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
+            server.queue_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
         }
         let found = client.get("a").await;
         assert_eq!(found.is_ok(), failures < 3, "{failures} failures: {found:?}");
@@ -42,7 +42,7 @@ async fn retries_back_off_once_more_than_half_of_the_endpoints_have_failed() {
         let config = Config { endpoints, ..config(&server) };
         let client = config.connect().expect("valid settings");
         for _ in 0..3 {
-            server.set_next_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
+            server.queue_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
         }
         let start = Instant::now();
         client.get("a").await.expect("the fourth attempt succeeds");
@@ -74,7 +74,7 @@ async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
     ] {
         let server = FakeServer::default();
         let client = connect(&server);
-        server.set_next_outcome("Put", outcome.clone());
+        server.queue_outcome("Put", outcome.clone());
         let put = client.put("a", "1").await;
         let actual = match &put {
             Ok(_) => "done",
@@ -90,11 +90,11 @@ async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
 #[tokio::test(start_paused = true)]
 async fn a_read_that_a_learner_rejects_is_retried_at_the_next_endpoint() {
     let server = FakeServer::default();
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
     // This client has only one endpoint, so it does not retry.
     let result = connect(&server).get("a").await;
     assert!(matches!(result, Err(Error::Refused(EtcdError::NotSupportedForLearner))), "{result:?}");
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
     let endpoints = vec!["http://one:1".to_owned(), "http://two:1".to_owned()];
     let client = Config { endpoints, ..config(&server) }.connect().expect("valid settings");
     client.get("a").await.expect("the other member responds");
@@ -105,7 +105,7 @@ async fn a_call_that_times_out_reports_the_last_error() {
     let server = FakeServer::default();
     let client = config(&server).timeout(millis(200)).connect().expect("valid settings");
     for _ in 0..20 {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::NoLeader));
     }
     let start = Instant::now();
     let error = client.get("a").await.expect_err("all attempts fail");
@@ -148,7 +148,7 @@ async fn requests_and_responses_above_the_size_limits_are_rejected() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_grant_with_an_id_is_not_retried_after_a_lost_response() {
     let server = FakeServer::default();
-    server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
+    server.queue_outcome("LeaseGrant", Outcome::LoseResponse);
     let grant = connect(&server).grant_request(LeaseGrantRequest { ttl: 10, id: 7 }).await;
     assert!(grant.as_ref().is_err_and(Error::is_uncertain), "the lease exists: {grant:?}");
 }
@@ -206,9 +206,9 @@ async fn calls_that_fail_with_an_expired_token_share_one_login() {
 async fn logins_survive_lost_connections_and_fail_with_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
-    server.set_next_outcome("Authenticate", Outcome::LoseResponse);
+    server.queue_outcome("Authenticate", Outcome::LoseResponse);
     ann(&server).put("a", "1").await.expect("the put is sent after the login succeeds");
-    server.set_next_outcome("Authenticate", Outcome::LoseRequest);
+    server.queue_outcome("Authenticate", Outcome::LoseRequest);
     ann(&server).log_in().await.expect("the second attempt succeeds");
     // The server has received all of the four attempts except the lost request.
     assert_eq!(logins(&server), 3);
@@ -246,15 +246,15 @@ async fn logins_and_lease_renewals_that_a_learner_rejects_are_retried() {
         let config = Config { endpoints, ..config(&server) };
         config.user("ann", "secret").connect().expect("valid settings")
     };
-    server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NotSupportedForLearner));
+    server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::NotSupportedForLearner));
     connect().put("a", "1").await.expect("the other member accepts the login");
     for error in [EtcdError::NotSupportedForLearner, EtcdError::NoLeader] {
-        server.set_next_outcome("Authenticate", Outcome::Fail(error));
+        server.queue_outcome("Authenticate", Outcome::Fail(error));
         connect().log_in().await.expect("the second attempt succeeds");
     }
     let client = connect();
     let lease = client.grant(10).await.expect("the server responds").id;
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NotSupportedForLearner));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NotSupportedForLearner));
     client.keep_alive_once(lease).await.expect("the other member renews the lease");
 }
 
@@ -263,7 +263,7 @@ async fn a_member_without_a_leader_can_be_backed_up() {
     let server = FakeServer::default();
     server.lose_leader();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
-    server.set_next_outcome("Snapshot", Outcome::message(&part));
+    server.queue_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = connect(&server).snapshot().await.expect("the server responds");
     assert_eq!(snapshot.next().await.expect("no leader is required"), Some(part));
     // Unlike a snapshot, a watch requires a leader: a member without one misses the changes that the others commit.
@@ -281,7 +281,7 @@ async fn a_snapshot_renews_an_expired_token() {
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
     // The attempt with the expired token is rejected, but also consumes an outcome.
     for _ in 0..2 {
-        server.set_next_outcome("Snapshot", Outcome::message(&part));
+        server.queue_outcome("Snapshot", Outcome::message(&part));
     }
     let mut snapshot = client.snapshot().await.expect("the server responds");
     assert_eq!(snapshot.next().await.expect("the client logs in again"), Some(part));
@@ -298,7 +298,7 @@ async fn a_snapshot_renews_an_expired_token() {
 async fn a_lease_grant_without_an_id_is_retried_after_a_lost_response() {
     let server = FakeServer::default();
     let client = connect(&server);
-    server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
+    server.queue_outcome("LeaseGrant", Outcome::LoseResponse);
     let lease = client.grant(10).await.expect("the second attempt succeeds").id;
     client.put("a", "1").lease(lease).await.expect("the lease exists");
 }
@@ -309,7 +309,7 @@ async fn a_lease_grant_without_an_id_is_retried_after_a_lost_response() {
 async fn an_old_auth_revision_is_retried_without_a_token_but_not_with_a_fixed_one() {
     let server = FakeServer::default();
     for (token, is_repeated) in [(None, true), (Some("0"), false)] {
-        server.set_next_outcome("Put", Outcome::Fail(EtcdError::AuthOldRevision));
+        server.queue_outcome("Put", Outcome::Fail(EtcdError::AuthOldRevision));
         let config = Config { token: token.map(str::to_owned), ..config(&server) };
         let put = config.connect().expect("valid settings").put("a", "1").await;
         assert_eq!(put.is_ok(), is_repeated, "{token:?}: {put:?}");
@@ -364,7 +364,7 @@ async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_o
             cancel_reason: format!("{prefix}{}", EtcdError::InvalidAuthToken),
             ..WatchResponse::default()
         };
-        server.set_next_outcome("Watch", Outcome::message(&canceled));
+        server.queue_outcome("Watch", Outcome::message(&canceled));
         let (client, before) = (ann(&server), logins(&server));
         let _watcher = client.watch("a").await.expect("the second attempt succeeds");
         assert_eq!(logins(&server), before + 2);
@@ -375,14 +375,14 @@ async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_o
 async fn streams_retry_a_login_without_a_leader_and_report_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
-    server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
+    server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
     let mut watcher = ann(&server).watch("a").await.expect("the second login succeeds");
     server.put("a", "1");
     watcher.next().await.expect("the watch continues");
     let lease = ann(&server).grant(10).await.expect("the server responds").id;
-    server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
+    server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
     ann(&server).keep_alive(lease).renewed().await.expect("the second login succeeds");
-    server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
+    server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
     ann(&server).snapshot().await.expect("the second login succeeds");
     let wrong = config(&server).user("ann", "guess").connect().expect("valid settings");
     let errors = [
@@ -417,8 +417,8 @@ async fn a_compacted_watch_does_not_end_the_other_watches_of_a_logged_in_client(
 async fn a_snapshot_is_retried_after_an_old_auth_revision() {
     let server = FakeServer::default();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
-    server.set_next_outcome("Snapshot", Outcome::Fail(EtcdError::AuthOldRevision));
-    server.set_next_outcome("Snapshot", Outcome::message(&part));
+    server.queue_outcome("Snapshot", Outcome::Fail(EtcdError::AuthOldRevision));
+    server.queue_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = connect(&server).snapshot().await.expect("the server responds");
     assert_eq!(snapshot.next().await.expect("the second attempt succeeds"), Some(part));
 }
@@ -442,7 +442,7 @@ async fn conflicting_credentials_and_malformed_tokens_are_rejected() {
     assert!(error(config().token("a\nb")).contains("invalid characters"));
     let server = FakeServer::default();
     let response = AuthenticateResponse { token: "a\nb".to_owned(), ..<_>::default() };
-    server.set_next_outcome("Authenticate", Outcome::message(&response));
+    server.queue_outcome("Authenticate", Outcome::message(&response));
     let error = ann(&server).put("a", "1").await.expect_err("the token is invalid");
     assert_eq!(error.code(), Code::Internal, "{error}");
     assert!(server.requests::<PutRequest>("Put").is_empty());
@@ -451,7 +451,7 @@ async fn conflicting_credentials_and_malformed_tokens_are_rejected() {
 #[tokio::test]
 async fn a_response_without_a_message_is_an_uncertain_internal_error() {
     let server = FakeServer::default();
-    server.set_next_outcome("Put", Outcome::Respond(Vec::new()));
+    server.queue_outcome("Put", Outcome::Respond(Vec::new()));
     let error = connect(&server).put("a", "1").await.expect_err("the response has no message");
     assert!(error.is_uncertain() && error.code() == Code::Internal, "{error}");
 }

@@ -28,7 +28,7 @@ async fn only_started_voters_become_endpoints() {
         vec![member("", "http://new.test:1", false), member("c", "http://learner.test:1", true)];
     for expected in [before, vec!["http://a.test:1".to_owned(), "http://b.test:1".to_owned()]] {
         let list = MemberListResponse { members: members.clone(), ..MemberListResponse::default() };
-        server.set_next_outcome("MemberList", Outcome::message(&list));
+        server.queue_outcome("MemberList", Outcome::message(&list));
         client.sync().await.expect("the server responds");
         assert_eq!(urls(&client), expected);
         members.insert(0, member("a", "http://a.test:1", false));
@@ -54,7 +54,7 @@ async fn endpoint_sync_runs_until_the_last_derived_client_is_dropped() {
     let second = first.with_token("1").expect("a valid token");
     let third = second.with_token("2").expect("a valid token");
     drop((first, second));
-    server.set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
     for url in ["http://a.test:1", "http://b.test:1"] {
         server.advertise(&[url]);
         // The time is enough for two updates, because the very first one fails with `PermissionDenied`.
@@ -76,7 +76,7 @@ where
     A: Message + Default,
 {
     let server = FakeServer::default();
-    server.set_next_outcome(method, Outcome::message(&A::default()));
+    server.queue_outcome(method, Outcome::message(&A::default()));
     call(connect(&server)).await.expect("the server responds");
     server.requests::<Q>(method).remove(0)
 }

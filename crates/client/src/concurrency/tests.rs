@@ -26,7 +26,7 @@ async fn a_lock_is_released_although_the_server_is_overloaded() {
     let first = Session::new(&client, 60).await.expect("the server responds");
     let second = Session::new(&client, 60).await.expect("the server responds");
     let lock = first.lock("a").await.expect("the lock is free");
-    server.set_next_outcome("Txn", Outcome::Fail(EtcdError::TooManyRequests));
+    server.queue_outcome("Txn", Outcome::Fail(EtcdError::TooManyRequests));
     let start = Instant::now();
     drop(lock);
     // The test clock is paused, so this sleep ends only after the server has rejected the release.
@@ -63,7 +63,7 @@ async fn concurrent_first_reads_of_a_transaction_have_the_same_revision() {
         server.put(key, "before");
     }
     for delay in [0, 10] {
-        server.set_next_outcome("Range", Outcome::Delay(millis(delay)));
+        server.queue_outcome("Range", Outcome::Delay(millis(delay)));
     }
     let other_client = async {
         sleep(millis(5)).await;
@@ -185,9 +185,9 @@ async fn locks_exclude_conflicting_owners_and_are_free_afterwards_despite_failur
                 match random.below(5) {
                     0 => server.disconnect(),
                     1 => server.compact(server.put("other", "")),
-                    2 => server.set_next_outcome("Txn", Outcome::LoseResponse),
-                    3 => server.set_next_outcome("Txn", Outcome::Fail(EtcdError::TooManyRequests)),
-                    _ => server.set_next_outcome("Range", Outcome::Delay(millis(7))),
+                    2 => server.queue_outcome("Txn", Outcome::LoseResponse),
+                    3 => server.queue_outcome("Txn", Outcome::Fail(EtcdError::TooManyRequests)),
+                    _ => server.queue_outcome("Range", Outcome::Delay(millis(7))),
                 }
             }
         };
@@ -209,8 +209,8 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     let lock = first.lock("a").await.expect("the lock is free");
     // `unlock` returns the first error, and starts a release in the background. That release receives the second error,
     // and is repeated.
-    server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
-    server.set_next_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
+    server.queue_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
+    server.queue_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
     lock.unlock().await.expect_err("the release fails with NoLeader");
     let lock = timeout(millis(1000), second.lock("a"))
         .await
@@ -252,7 +252,7 @@ async fn closing_a_session_releases_its_lock_despite_a_lost_revoke_response() {
     let other = Session::new(&client, 60).await.expect("the server responds");
     assert!(other.try_lock("a").await.expect("the server responds").is_none());
     assert_eq!(client.get("a/").prefix().await.expect("the server responds").count, 1);
-    server.set_next_outcome("LeaseRevoke", Outcome::LoseResponse);
+    server.queue_outcome("LeaseRevoke", Outcome::LoseResponse);
     session.close().await.expect("close succeeds if the lease is already revoked");
     assert!(other.try_lock("a").await.expect("the server responds").is_some());
 }
@@ -405,7 +405,7 @@ async fn a_response_that_does_not_match_its_request_is_an_error() {
     let session = Session::new(&client, 60).await.expect("the server responds");
     for succeeded in [true, false] {
         let empty = TxnResponse { succeeded, ..TxnResponse::default() };
-        server.set_next_outcome("Txn", Outcome::message(&empty));
+        server.queue_outcome("Txn", Outcome::message(&empty));
         let error = session.lock("a").await.expect_err("the response has no keys");
         assert!(matches!(error, Error::Store(crate::Error::InvalidResponse { .. })), "{error}");
     }

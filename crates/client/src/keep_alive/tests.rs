@@ -47,7 +47,7 @@ async fn a_lease_without_responses_is_lost_after_its_time_to_live() {
     let server = FakeServer::default();
     let client = connect(&server);
     let (short, long) = (grant(&client, 3).await, grant(&client, 60).await);
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Delay(millis(500)));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Delay(millis(500)));
     let start = Instant::now();
     let (mut short, mut long) = (client.keep_alive(short), client.keep_alive(long));
     for lease in [&mut short, &mut long] {
@@ -72,7 +72,7 @@ async fn an_unanswered_renewal_is_repeated_on_another_stream() {
     let server = FakeServer::default();
     let client = connect(&server);
     let lease = grant(&client, 60).await;
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Ignore);
+    server.queue_outcome("LeaseKeepAlive", Outcome::Ignore);
     let start = Instant::now();
     let mut lease = client.keep_alive(lease);
     assert_eq!(lease.renewed().await.expect("another stream has a response"), 60);
@@ -87,7 +87,7 @@ async fn unanswered_renewals_are_repeated_until_the_lease_is_lost() {
     // after `FIRST_RENEWAL_TIMEOUT`.
     let lease = grant(&connect(&server), 60).await;
     for _ in 0..10 {
-        server.set_next_outcome("LeaseKeepAlive", Outcome::Ignore);
+        server.queue_outcome("LeaseKeepAlive", Outcome::Ignore);
     }
     let start = Instant::now();
     connect(&server).keep_alive(lease).lost().await;
@@ -103,7 +103,7 @@ async fn renewals_continue_after_a_pause_if_their_stream_fails() {
     let client = connect(&server);
     let lease = grant(&client, 60).await;
     for _ in 0..3 {
-        server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NoLeader));
+        server.queue_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NoLeader));
     }
     let start = Instant::now();
     client.keep_alive(lease).renewed().await.expect("the lease exists");
@@ -121,11 +121,11 @@ async fn a_lease_survives_the_expiry_of_another_and_a_lost_leader_but_not_permis
     assert!(matches!(one.lost().await, Error::LeaseLost(lease) if lease == one.lease()));
     two.renewed().await.expect("the lease exists");
     // The member restarts, and has no leader at first.
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NoLeader));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::NoLeader));
     server.disconnect();
     two.renewed().await.expect("the lease exists");
     assert!(two.is_alive());
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::PermissionDenied));
     server.disconnect();
     let error = timeout(millis(1000), two.lost()).await.expect("the lease is lost");
     assert!(matches!(error, Error::Refused(EtcdError::PermissionDenied)), "{error}");
@@ -150,8 +150,8 @@ async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_ti
                 0 => server.disconnect(),
                 1 => server.pause(),
                 2..5 => server.resume(),
-                5 => server.set_next_outcome("LeaseKeepAlive", Outcome::LoseRequest),
-                6 => server.set_next_outcome("LeaseKeepAlive", Outcome::Delay(millis(700))),
+                5 => server.queue_outcome("LeaseKeepAlive", Outcome::LoseRequest),
+                6 => server.queue_outcome("LeaseKeepAlive", Outcome::Delay(millis(700))),
                 _ => {}
             }
             sleep(millis(random.below(800))).await;
@@ -182,7 +182,7 @@ async fn a_lease_without_a_first_response_lasts_until_its_known_expiry_or_a_time
     // The client computes the expiry from the time at which it sent the grant. After a slow grant, the result could be
     // much too early. So the client records no expiry if the grant takes a third of the time to live or more. This
     // grant takes 1.5 of 3 seconds, so `late` is treated like the other client's lease.
-    server.set_next_outcome("LeaseGrant", Outcome::Delay(millis(1500)));
+    server.queue_outcome("LeaseGrant", Outcome::Delay(millis(1500)));
     let late = grant(&client, 3).await;
     let short = grant(&client, 2).await;
     server.pause();
@@ -234,7 +234,7 @@ async fn a_late_response_counts_although_the_renewal_was_repeated() {
     lease.renewed().await.expect("the lease exists");
     // From now on, the first response of each stream takes 1.4 seconds.
     for _ in 0..100 {
-        server.set_next_outcome("LeaseKeepAlive", Outcome::Delay(millis(1400)));
+        server.queue_outcome("LeaseKeepAlive", Outcome::Delay(millis(1400)));
     }
     for _ in 0..5 {
         sleep(millis(500)).await;
@@ -258,11 +258,11 @@ async fn renewals_continue_after_ended_streams_and_undecodable_responses() {
     let start = Instant::now();
     // Three streams end early: without a response, after an undecodable one, and after a duplicate one.
     for messages in [vec![], vec![vec![0xff]], vec![response.clone(), response]] {
-        server.set_next_outcome("LeaseKeepAlive", Outcome::Respond(messages));
+        server.queue_outcome("LeaseKeepAlive", Outcome::Respond(messages));
     }
     // The fourth stream reaches a learner. The client must retry, because a learner can become a voter.
     let learner = Outcome::Fail(EtcdError::NotSupportedForLearner);
-    server.set_next_outcome("LeaseKeepAlive", learner);
+    server.queue_outcome("LeaseKeepAlive", learner);
     let mut lease = client.keep_alive(id);
     for _ in 0..3 {
         lease.renewed().await.expect("the lease exists");
@@ -272,9 +272,9 @@ async fn renewals_continue_after_ended_streams_and_undecodable_responses() {
     let renewals = server.times("LeaseKeepAlive").len();
     assert!(renewals >= 6 && start.elapsed() > millis(1000), "{renewals}: {:?}", start.elapsed());
     // `keep_alive_once` also retries if its stream ends without a response, but not after `PermissionDenied`.
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Respond(Vec::new()));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Respond(Vec::new()));
     assert_eq!(client.keep_alive_once(id).await.expect("the lease exists").ttl, 3);
-    server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::PermissionDenied));
     client.keep_alive_once(id).await.expect_err("the user has no permission");
 }
 

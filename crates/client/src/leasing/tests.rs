@@ -4,7 +4,7 @@
 //! receives this read as `Txn`. Before another client changes the key, it sends a *release request*: it writes `REVOKE`
 //! to the owner key, and waits until the owner has deleted the owner key.
 //!
-//! `set_next_outcome` queues outcomes for the next calls of a method, and `Outcome::Delay(Duration::ZERO)` lets a call
+//! `queue_outcome` queues outcomes for the next calls of a method, and `Outcome::Delay(Duration::ZERO)` lets a call
 //! pass normally. The client's time limit is 15 seconds, so a call that is delayed by 20 seconds fails, and the server
 //! executes it later.
 
@@ -30,7 +30,7 @@ async fn a_key_is_released_although_the_server_is_overloaded() {
     // one, in which the owner deletes its owner key, fails and is retried after `RELEASE_RETRY_DELAY`.
     let passes = [Outcome::Delay(Duration::ZERO), Outcome::Delay(Duration::ZERO)];
     for outcome in passes.into_iter().chain([Outcome::Fail(EtcdError::TooManyRequests)]) {
-        server.set_next_outcome("Txn", outcome);
+        server.queue_outcome("Txn", outcome);
     }
     let start = Instant::now();
     let put = timeout(millis(10_000), async { other.put("a", "2").await }).await;
@@ -212,10 +212,10 @@ async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
             // The owner reads its owner key with `Range`, and then watches it. If either call fails, it deletes the
             // owner key with the second transaction. If the deletion fails too, the owner key remains. The owner then
             // finds it during `put(&owner, "1")` below, and starts to watch it.
-            server.set_next_outcome(method, denied.clone());
-            server.set_next_outcome("Txn", Outcome::Delay(Duration::ZERO));
+            server.queue_outcome(method, denied.clone());
+            server.queue_outcome("Txn", Outcome::Delay(Duration::ZERO));
             if !can_release {
-                server.set_next_outcome("Txn", denied);
+                server.queue_outcome("Txn", denied);
             }
             owner.get("a").await.expect("the server responds");
             sleep(millis(1000)).await;
@@ -240,7 +240,7 @@ async fn an_owner_key_is_released_if_its_watch_fails() {
     view.get("a").await.expect("the server responds");
     sleep(millis(10)).await;
     assert_eq!(owners(&server).await, 1);
-    server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
     server.disconnect();
     sleep(millis(10_000)).await;
     assert_eq!(owners(&server).await, 0);
@@ -287,7 +287,7 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
                     server.compact(server.put("other", ""));
                     server.resume();
                 } else {
-                    server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+                    server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
                     server.disconnect();
                 }
             });
@@ -304,7 +304,7 @@ async fn a_response_that_does_not_match_its_request_is_an_error() {
         // Background requests of the previous call must not receive this response.
         sleep(millis(10)).await;
         let empty = TxnResponse { succeeded: true, ..TxnResponse::default() };
-        server.set_next_outcome("Txn", Outcome::message(&empty));
+        server.queue_outcome("Txn", Outcome::message(&empty));
     };
     let mut errors = Vec::new();
     set_wrong_response().await;
@@ -318,7 +318,7 @@ async fn a_response_that_does_not_match_its_request_is_an_error() {
     let is_invalid = |error: &Option<Error>| matches!(error, Some(Error::InvalidResponse { .. }));
     assert!(errors.iter().all(is_invalid), "{errors:?}");
     // A read with further options fails too if the key cannot be acquired.
-    server.set_next_outcome("Txn", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Txn", Outcome::Fail(EtcdError::PermissionDenied));
     let error = view.get("c").keys_only().await.expect_err("the user may not read the key");
     assert!(matches!(error, Error::Refused(EtcdError::PermissionDenied)), "{error}");
 }
@@ -370,7 +370,7 @@ async fn a_change_that_is_applied_late_leaves_no_old_value_in_the_cache() {
         let view = view(&server).await;
         server.put("a", "1");
         view.get("a").await.expect("the server responds");
-        server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
+        server.queue_outcome("Txn", Outcome::Delay(millis(20_000)));
         let change = timeout(caller_timeout, async {
             match is_range {
                 false => view.put("a", "2").await.map(drop),
@@ -400,11 +400,11 @@ async fn an_owner_key_that_the_server_creates_after_an_error_is_released() {
     for is_lookup_failing in [false, true] {
         let server = FakeServer::default();
         let (owner, other) = (view(&server).await, view(&server).await);
-        server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
+        server.queue_outcome("Txn", Outcome::Delay(millis(20_000)));
         if is_lookup_failing {
             // After the timeout, the client looks up the owner key with `Range`. Its first attempt fails.
             let outcome = Outcome::FailWith(Code::Unknown, "a proxy restarts");
-            server.set_next_outcome("Range", outcome);
+            server.queue_outcome("Range", outcome);
         }
         owner.get("a").await.expect_err("the response is late");
         sleep(millis(20_000)).await;
@@ -421,7 +421,7 @@ async fn each_owner_key_that_the_server_creates_after_an_error_is_released() {
     let server = FakeServer::default();
     let (owner, other) = (view(&server).await, view(&server).await);
     for delay in [20_000, 40_000] {
-        server.set_next_outcome("Txn", Outcome::Delay(millis(delay)));
+        server.queue_outcome("Txn", Outcome::Delay(millis(delay)));
     }
     let reads = tokio::join!(owner.get("a").into_future(), owner.get("a").into_future());
     assert!(reads.0.is_err() && reads.1.is_err(), "{reads:?}");
@@ -443,7 +443,7 @@ async fn a_late_deletion_keeps_an_owner_key_that_was_created_since() {
     sleep(millis(10)).await;
     // The owner's first deletion of the owner key times out, and is applied after 20 seconds. Its retry succeeds before
     // that.
-    server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
+    server.queue_outcome("Txn", Outcome::Delay(millis(20_000)));
     let request = connect(&server).put("owners/a", "REVOKE").ignore_lease().await;
     request.expect("the owner key exists");
     sleep(millis(17_000)).await;
@@ -459,11 +459,11 @@ async fn a_read_during_a_release_is_not_cached() {
     let server = FakeServer::default();
     let (owner, other) = (view(&server).await, view(&server).await);
     // The owner cannot watch its owner key, and deletes it. The next watch is confirmed late.
-    server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
-    server.set_next_outcome("Watch", Outcome::Delay(millis(1000)));
+    server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Watch", Outcome::Delay(millis(1000)));
     // The first read passes. The deletion takes 50 ms, so the second read, at 20 ms, still finds the owner key.
-    server.set_next_outcome("Txn", Outcome::Delay(Duration::ZERO));
-    server.set_next_outcome("Txn", Outcome::Delay(millis(50)));
+    server.queue_outcome("Txn", Outcome::Delay(Duration::ZERO));
+    server.queue_outcome("Txn", Outcome::Delay(millis(50)));
     owner.get("a").await.expect("the server responds");
     sleep(millis(20)).await;
     owner.get("a").await.expect("the server responds");
@@ -477,7 +477,7 @@ async fn a_read_during_a_release_is_not_cached() {
 async fn a_key_is_owned_although_the_response_was_lost() {
     let server = FakeServer::default();
     let view = view(&server).await;
-    server.set_next_outcome("Txn", Outcome::LoseResponse);
+    server.queue_outcome("Txn", Outcome::LoseResponse);
     view.get("a").await.expect_err("the client does not know whether it owns the key");
     view.get("a").await.expect("the client connects again");
     let txn_count = || server.requests::<pb::TxnRequest>("Txn").len();
@@ -495,7 +495,7 @@ async fn an_uncertain_key_is_forgotten_after_a_permanent_error() {
     let view = view(&server).await;
     let (key, keep_alive) = (Bytes::from_static(b"a"), view.state().keep_alive.clone());
     view.state().uncertain_keys.insert(key.clone());
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     let watch = boxed(view.clone().watch_uncertain_key(key, keep_alive));
     timeout(millis(1000), watch).await.expect("the request is not repeated");
     assert!(view.state().uncertain_keys.is_empty());

@@ -60,7 +60,7 @@ async fn a_page_that_failed_can_be_read_again() {
     let mut mirror = Mirror::at(connect(&server), "", 3);
     let mut keys = Vec::new();
     for _ in 0..2 {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         mirror.next_page().await.expect_err("the request is rejected");
         let page = mirror.next_page().await.expect("the server responds").expect("a key");
         keys.extend(page.into_iter().map(|kv| kv.key));
@@ -97,7 +97,7 @@ async fn copies_of_random_keys_are_complete() {
         loop {
             let has_more_pages = mirror.next.is_some();
             if has_more_pages && random.one_in(3) {
-                server.set_next_outcome("Range", Outcome::Delay(millis(20)));
+                server.queue_outcome("Range", Outcome::Delay(millis(20)));
                 timeout(millis(10), mirror.next_page()).await.expect_err("the response is late");
             }
             match mirror.next_page().await.expect("the server responds") {

@@ -159,7 +159,7 @@ async fn unknown_operations_in_a_transaction_are_passed_on_unchanged() {
     let view = Namespace::new(connect(&server), "n/");
     let responses = vec![pb::ResponseOp::default()];
     let response = pb::TxnResponse { responses, ..pb::TxnResponse::default() };
-    server.set_next_outcome("Txn", Outcome::message(&response));
+    server.queue_outcome("Txn", Outcome::message(&response));
     let unknown = view.txn().then(pb::RequestOp::default()).await;
     assert_eq!(unknown.expect("the server responds"), response);
 }

@@ -28,9 +28,9 @@ fn lag(server: &FakeServer, revision: i64, responses: usize) {
     let header = Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() });
     for _ in 0..responses {
         let range = pb::RangeResponse { header, ..pb::RangeResponse::default() };
-        server.set_next_outcome("Range", Outcome::message(&range));
+        server.queue_outcome("Range", Outcome::message(&range));
         let txn = pb::TxnResponse { header, succeeded: true, ..pb::TxnResponse::default() };
-        server.set_next_outcome("Txn", Outcome::message(&txn));
+        server.queue_outcome("Txn", Outcome::message(&txn));
     }
 }
 
@@ -78,13 +78,13 @@ async fn errors_and_results_reach_the_caller() {
     store.get("a").await.expect("the server responds");
     lag(&server, revision - 1, 1);
     for method in ["Range", "Txn"] {
-        server.set_next_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
     }
     store.get("a").serializable().await.expect_err("the second read is rejected");
     let condition = store.txn().when(Compare::value("a").equal("1"));
     condition.await.expect_err("the second transaction is rejected");
     for method in ["DeleteRange", "Txn"] {
-        server.set_next_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
     }
     store.delete("a").await.expect_err("the deletion is rejected");
     store.txn().then(Put::new("a", "2")).await.expect_err("the transaction is rejected");

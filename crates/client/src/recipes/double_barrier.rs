@@ -184,7 +184,7 @@ mod tests {
         let server = FakeServer::default();
         let client = connect(&server);
         let (mut first, mut second) = (barrier(&client).await, barrier(&client).await);
-        server.set_next_outcome("Txn", Outcome::LoseResponse);
+        server.queue_outcome("Txn", Outcome::LoseResponse);
         first.enter().await.expect_err("the response is lost");
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
         assert_eq!(waiters(&client).await, 1);
@@ -204,7 +204,7 @@ mod tests {
         let (one, two) = tokio::join!(first.enter(), second.enter());
         assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
         // The program with the younger key deletes it first.
-        server.set_next_outcome("DeleteRange", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("DeleteRange", Outcome::Fail(EtcdError::PermissionDenied));
         second.leave().await.expect_err("the deletion is rejected");
         let left = timeout(millis(1000), async { tokio::join!(first.leave(), second.leave()) });
         let (one, two) = left.await.expect("both programs leave");
@@ -224,12 +224,12 @@ mod tests {
         assert_eq!(waiters(&client).await, 2);
         first.enter().await.expect("both programs have entered");
         // After a failed read, the program still leaves.
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         first.leave().await.expect_err("the read is rejected");
         let (one, two) = tokio::join!(first.leave(), second.leave());
         assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
         // The lease expires after the key was created.
-        server.set_next_outcome("Range", Outcome::Delay(millis(10)));
+        server.queue_outcome("Range", Outcome::Delay(millis(10)));
         let lease = first.session.lease();
         let (entered, ()) = tokio::join!(first.enter(), async {
             tokio::time::sleep(millis(5)).await;

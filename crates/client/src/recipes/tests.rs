@@ -111,7 +111,7 @@ async fn waiting_clients_notice_a_change_whose_event_was_compacted() {
     with_compacted_release(&server, barrier.wait()).await.expect("the barrier is open");
     // Other errors end the wait.
     assert!(barrier.hold().await.expect("the server responds"));
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     barrier.wait().await.expect_err("the client may not read the key");
 }
 
@@ -127,7 +127,7 @@ async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
         queue.push(item).await.expect("the server responds");
     }
     let found = client.get("q/").prefix().await.expect("the server responds").kvs;
-    server.set_next_outcome("Txn", Outcome::Delay(millis(20)));
+    server.queue_outcome("Txn", Outcome::Delay(millis(20)));
     let (popped, ()) = tokio::join!(queue.try_pop(), async {
         sleep(millis(10)).await;
         for kv in &found[..2] {
@@ -157,7 +157,7 @@ async fn a_barrier_wait_succeeds_after_a_release_and_fails_if_its_watch_is_rejec
     assert!(barrier.hold().await.expect("the server responds"));
     let (waited, ()) = tokio::join!(timeout(millis(1000), barrier.wait()), async {
         sleep(millis(10)).await;
-        server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
         server.disconnect();
     });
     waited.expect("the watch has ended").expect_err("the client may not read the key any more");
@@ -183,7 +183,7 @@ async fn an_item_gets_another_key_if_its_first_one_exists() {
     let server = FakeServer::default();
     let queue = Queue::new(connect(&server), "q");
     // The default response has `succeeded: false`, as if the key existed.
-    server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
+    server.queue_outcome("Txn", Outcome::message(&TxnResponse::default()));
     queue.push("1").await.expect("the second name is free");
     let keys: Vec<Bytes> = server
         .requests::<TxnRequest>("Txn")

@@ -112,7 +112,7 @@ async fn make_changes(server: &FakeServer, history: &RefCell<Vec<Change>>, mut r
         match random.below(12) {
             0 => server.disconnect(),
             1 => server.stop(),
-            2 => server.set_next_outcome("Watch", Outcome::Fail(EtcdError::NoLeader)),
+            2 => server.queue_outcome("Watch", Outcome::Fail(EtcdError::NoLeader)),
             _ => server.resume(),
         }
         sleep(millis(random.below(15))).await;
@@ -166,7 +166,7 @@ async fn watches_are_retried_with_exponential_backoff() {
     let fail_four_attempts = || {
         // The outcomes are queued, and each applies to one attempt.
         for _ in 0..4 {
-            server.set_next_outcome("Watch", Outcome::Fail(EtcdError::NoLeader));
+            server.queue_outcome("Watch", Outcome::Fail(EtcdError::NoLeader));
         }
         Instant::now()
     };
@@ -218,7 +218,7 @@ async fn a_slow_watcher_receives_its_events_before_the_error_that_ends_it() {
     let _other = client.watch("b").await.expect("the watch starts");
     server.put("a", "1");
     sleep(millis(10)).await;
-    server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
     server.disconnect();
     sleep(millis(100)).await;
     let event = watcher.next().await.expect("the event was received").events.remove(0);

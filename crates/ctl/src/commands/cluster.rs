@@ -171,7 +171,7 @@ mod tests {
         // two responses confirm the deactivation of one alarm each.
         for alarms in [&alarms[..], &alarms, &alarms, &alarms[..1], &alarms[1..]] {
             let response = AlarmResponse { alarms: alarms.to_vec(), ..Default::default() };
-            test_server.server.set_next_outcome("Alarm", Outcome::message(&response));
+            test_server.server.queue_outcome("Alarm", Outcome::message(&response));
         }
         let lines = "memberID:16 alarm:NOSPACE\nmemberID:17 alarm:CORRUPT\n";
         assert_eq!(test_server.succeed(&["alarm", "list"], ""), lines);
@@ -195,7 +195,7 @@ mod tests {
         let queue_status = |member_id| {
             let header = Some(ResponseHeader { member_id, ..Default::default() });
             let status = StatusResponse { header, leader: 18, ..Default::default() };
-            test_server.server.set_next_outcome("Status", Outcome::message(&status));
+            test_server.server.queue_outcome("Status", Outcome::message(&status));
         };
         let endpoint = test_server.address.to_string();
         let endpoints = format!("{endpoint},{endpoint}");
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!((result.code, result.errors), (128, error));
         [17, 18].into_iter().for_each(queue_status);
         let moved = Outcome::message(&MoveLeaderResponse::default());
-        test_server.server.set_next_outcome("MoveLeader", moved);
+        test_server.server.queue_outcome("MoveLeader", moved);
         let text = "Leadership transferred from 12 to 13\n";
         assert_eq!(test_server.succeed(&words, ""), text);
         let sent: Vec<MoveLeaderRequest> = test_server.server.requests("MoveLeader");
@@ -237,7 +237,7 @@ mod tests {
         let header =
             Some(ResponseHeader { cluster_id: 0x1234_5678_9abc_def0, ..Default::default() });
         let promoted = MemberPromoteResponse { header, ..Default::default() };
-        test_server.server.set_next_outcome("MemberPromote", Outcome::message(&promoted));
+        test_server.server.queue_outcome("MemberPromote", Outcome::message(&promoted));
         let id = "c89feb932daef420";
         let text = format!("Member {id} promoted in cluster 123456789abcdef0\n");
         assert_eq!(test_server.succeed(&["member", "promote", id], ""), text);
@@ -250,7 +250,7 @@ mod tests {
         let test_server = TestServer::start();
         let header = Some(ResponseHeader { cluster_id: u64::MAX, ..Default::default() });
         let updated = MemberUpdateResponse { header, ..Default::default() };
-        test_server.server.set_next_outcome("MemberUpdate", Outcome::message(&updated));
+        test_server.server.queue_outcome("MemberUpdate", Outcome::message(&updated));
         let id = "c89feb932daef420";
         let words = ["member", "update", id, "--peer-urls", "http://a:1,http://a:2"];
         let text = format!("Member {id} updated in cluster ffffffffffffffff\n");
@@ -276,7 +276,7 @@ mod tests {
         ];
         let member = Some(members[2].clone());
         let added = MemberAddResponse { member, members, ..MemberAddResponse::default() };
-        test_server.server.set_next_outcome("MemberAdd", Outcome::message(&added));
+        test_server.server.queue_outcome("MemberAdd", Outcome::message(&added));
         let words = ["member", "add", "c", "--peer-urls", "http://c:1,http://c:2"];
         let output = test_server.succeed(&words, "");
         let cluster = "a=http://a:1,=http://b:1,c=http://c:1,c=http://c:2";

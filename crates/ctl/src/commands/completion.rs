@@ -343,7 +343,7 @@ mod tests {
         assert_eq!(test_server.succeed(&words, ""), "key\n");
         let sent: Vec<RangeRequest> = test_server.server.requests("Range");
         assert!(sent[0].serializable, "any member can respond, even without a quorum");
-        test_server.server.set_next_outcome("Range", Outcome::Ignore);
+        test_server.server.queue_outcome("Range", Outcome::Ignore);
         let start = Instant::now();
         assert_eq!(test_server.run(&words, "").output, "");
         assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
@@ -354,7 +354,7 @@ mod tests {
         let _limit = COMPLETION_TIMEOUT.set(millis(70));
         let server = FakeServer::default();
         let address = server.listen().await;
-        server.set_next_outcome("Range", Outcome::Ignore);
+        server.queue_outcome("Range", Outcome::Ignore);
         let (mut call, _) = call(&format!("get k --endpoints {address}"));
         let start = tokio::time::Instant::now();
         assert!(print_keys(&mut call, b"k").await.is_err());

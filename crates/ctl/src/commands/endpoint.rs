@@ -174,16 +174,16 @@ mod tests {
         let response = |alarms: &[AlarmMember]| {
             Outcome::message(&AlarmResponse { alarms: alarms.to_vec(), ..Default::default() })
         };
-        server.set_next_outcome("Alarm", response(&alarms));
+        server.queue_outcome("Alarm", response(&alarms));
         let result = health();
         let want = unhealthy("Active Alarm(s): NOSPACE CORRUPT UNKNOWN ");
         assert_eq!((result.code, result.errors), want);
-        server.set_next_outcome("Alarm", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Alarm", Outcome::Fail(EtcdError::PermissionDenied));
         let result = health();
         assert_eq!((result.code, result.errors), unhealthy("Unable to fetch the alarm list"));
         // A member that denies access to the key `health` is healthy.
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
-        server.set_next_outcome("Alarm", response(&[]));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Alarm", response(&[]));
         let result = health();
         assert!(result.output.contains(" is healthy: "), "{result:?}");
     }
@@ -191,9 +191,7 @@ mod tests {
     #[test]
     fn a_failed_member_list_request_is_reported() {
         let test_server = TestServer::start();
-        test_server
-            .server
-            .set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
+        test_server.server.queue_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
         let result = test_server.run(&["endpoint", "health", "--cluster"], "");
         let error = "Error: failed to fetch endpoints from etcd cluster member list: \
                      etcdserver: permission denied\n";
@@ -228,8 +226,8 @@ mod tests {
             ),
         ] {
             let failure = Outcome::Fail(EtcdError::PermissionDenied);
-            test_server.server.set_next_outcome(method, failure);
-            test_server.server.set_next_outcome(method, response);
+            test_server.server.queue_outcome(method, failure);
+            test_server.server.queue_outcome(method, response);
             let result = test_server.run(&[words, &["--endpoints", &endpoints]].concat(), "");
             assert_eq!(result.code, 1, "{words:?}");
             assert!(result.output.starts_with(&output), "{result:?}");
@@ -244,7 +242,7 @@ mod tests {
         test_server.server.advertise(&[&url, &url]);
         for _ in 0..2 {
             let status = Outcome::message(&StatusResponse::default());
-            test_server.server.set_next_outcome("Status", status);
+            test_server.server.queue_outcome("Status", status);
         }
         let output = test_server.succeed(&["endpoint", "status", "--cluster"], "");
         assert_eq!(output.matches(&url).count(), 2, "{output}");

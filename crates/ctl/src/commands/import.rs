@@ -309,9 +309,9 @@ mod tests {
         let server = &test_server.server;
         // The server rejects the transaction, so `import` sends separate puts. The first put succeeds (a delay of 0),
         // and the second one is rejected.
-        server.set_next_outcome("Txn", Outcome::Fail(client::EtcdError::TooManyOps));
-        server.set_next_outcome("Put", Outcome::Delay(Duration::ZERO));
-        server.set_next_outcome("Put", Outcome::Fail(client::EtcdError::NoSpace));
+        server.queue_outcome("Txn", Outcome::Fail(client::EtcdError::TooManyOps));
+        server.queue_outcome("Put", Outcome::Delay(Duration::ZERO));
+        server.queue_outcome("Put", Outcome::Fail(client::EtcdError::NoSpace));
         let result = test_server.run(&["import"], &(line("a", "1") + &line("b", "1")));
         let error = "Error: line 2: etcdserver: mvcc: database space exceeded; 1 keys were set before this \
              error\n";
@@ -322,7 +322,7 @@ mod tests {
     fn keys_that_may_have_been_set_are_not_set_again() {
         let test_server = TestServer::start();
         // Without a response, the outcome of the transaction is unknown, so `import` must not fall back to puts.
-        test_server.server.set_next_outcome("Txn", Outcome::LoseResponse);
+        test_server.server.queue_outcome("Txn", Outcome::LoseResponse);
         let result = test_server.run(&["import"], &list(&(line("a", "1") + &line("b", "1"))));
         assert!(result.errors.starts_with("Error: line 1: "), "{result:?}");
         assert!(result.errors.ends_with("; 0 keys were set before this error\n"), "{result:?}");

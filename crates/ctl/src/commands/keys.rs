@@ -282,7 +282,7 @@ mod tests {
         };
         for _ in 0..2 {
             let parts = Outcome::Respond(vec![part("a", 0), part("b", 9)]);
-            test_server.server.set_next_outcome("RangeStream", parts);
+            test_server.server.queue_outcome("RangeStream", parts);
         }
         let get = |format| test_server.succeed(&["get", "a", "z", "--stream", "-w", format], "");
         assert_eq!(get("simple"), "a\n1\nb\n1\n");

@@ -124,7 +124,7 @@ mod tests {
             |ttl| Outcome::message(&LeaseKeepAliveResponse { id: 7, ttl, ..Default::default() });
         // `Ignore` causes the timeout. A TTL of 0 means that the lease no longer exists.
         for outcome in [renewed(60), Outcome::Ignore, renewed(60), renewed(0)] {
-            server.set_next_outcome("LeaseKeepAlive", outcome);
+            server.queue_outcome("LeaseKeepAlive", outcome);
         }
         let (mut call, output) = crate::testing::call("lease keep-alive 7");
         assert_eq!(renew_until_expired(&mut call, &connect(&server), 7).await, Ok(()));
@@ -143,7 +143,7 @@ mod tests {
             (&["lease", "timetolive", "7"], "LeaseTimeToLive"),
         ] {
             let failure = Outcome::Fail(EtcdError::PermissionDenied);
-            test_server.server.set_next_outcome(method, failure);
+            test_server.server.queue_outcome(method, failure);
             let output = test_server.run(words, "");
             let error = "Error: etcdserver: permission denied\n";
             assert_eq!((output.code, &*output.errors), (2, error), "{words:?}");
@@ -171,10 +171,10 @@ mod tests {
         // default timeout ends it 15 seconds later, after the TTL has passed. So neither case has a third renewal.
         for outcome in [Outcome::Ignore, Outcome::Fail(EtcdError::PermissionDenied)] {
             let server = FakeServer::default();
-            server.set_next_outcome("LeaseKeepAlive", renewed.clone());
+            server.queue_outcome("LeaseKeepAlive", renewed.clone());
             // Any retries would get the same outcome.
             for _ in 0..9 {
-                server.set_next_outcome("LeaseKeepAlive", outcome.clone());
+                server.queue_outcome("LeaseKeepAlive", outcome.clone());
             }
             let (mut call, _) = crate::testing::call("lease keep-alive 7");
             let client = connect(&server);

@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn an_observer_without_permission_fails() {
         let test_server = TestServer::start();
-        test_server.server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        test_server.server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         let ended = test_server.run(&["elect", "e", "--listen"], "");
         assert_eq!((ended.code, &*ended.errors), (1, "Error: elect: observer lost\n"));
     }

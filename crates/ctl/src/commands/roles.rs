@@ -139,9 +139,9 @@ mod tests {
             (&["", "ignored"], "\0", "", "key "),
         ] {
             let granted = Outcome::message(&AuthRoleGrantPermissionResponse::default());
-            server.set_next_outcome("RoleGrantPermission", granted);
+            server.queue_outcome("RoleGrantPermission", granted);
             let revoked = Outcome::message(&AuthRoleRevokePermissionResponse::default());
-            server.set_next_outcome("RoleRevokePermission", revoked);
+            server.queue_outcome("RoleRevokePermission", revoked);
             let grant = [&["role", "grant-permission", "r", "readwrite"], keys].concat();
             assert_eq!(test_server.succeed(&grant, ""), "Role r updated\n");
             let revoke = [&["role", "revoke-permission", "r"], keys].concat();

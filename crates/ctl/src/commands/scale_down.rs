@@ -249,7 +249,7 @@ mod tests {
             ..Member::default()
         });
         let list = MemberListResponse { members: members.collect(), ..Default::default() };
-        test_server.server.set_next_outcome("MemberList", Outcome::message(&list));
+        test_server.server.queue_outcome("MemberList", Outcome::message(&list));
     }
 
     /// Returns a socket that reserves a port without listening, and the URL of this closed port.
@@ -281,7 +281,7 @@ mod tests {
         set_members(&test_server, &members);
         for _ in 0..2 {
             let removed = Outcome::message(&MemberRemoveResponse::default());
-            test_server.server.set_next_outcome("MemberRemove", removed);
+            test_server.server.queue_outcome("MemberRemove", removed);
         }
         let output = test_server.succeed(&["member", "scale-down", "db", "2"], "");
         assert_eq!(output, "Member 2 (db-2) removed\nMember 3 (db-10) removed\n");
@@ -422,7 +422,7 @@ mod tests {
         let (open, lost) = (format!("http://{}", test_server.address), format!("http://{address}"));
         set_members(&test_server, &[(1, "db-0", &open), (2, "db-1", &lost)]);
         let removed = Outcome::message(&MemberRemoveResponse::default());
-        test_server.server.set_next_outcome("MemberRemove", removed);
+        test_server.server.queue_outcome("MemberRemove", removed);
         let output = test_server.succeed(&["member", "scale-down", "db", "1"], "");
         assert_eq!(output, "Member 2 (db-1) removed\n");
     }
@@ -434,7 +434,7 @@ mod tests {
         for (outcome, has_remedy) in
             [(Outcome::Ignore, true), (Outcome::Fail(EtcdError::PermissionDenied), false)]
         {
-            test_server.server.set_next_outcome("MemberList", outcome);
+            test_server.server.queue_outcome("MemberList", outcome);
             let ended = test_server.run(&words, "");
             let remedy = "return to the previous number of replicas";
             assert_eq!((ended.code, ended.errors.contains(remedy)), (1, has_remedy), "{ended:?}");

@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn prefixes_are_listed_with_their_sizes() {
         let test_server = TestServer::start();
-        test_server.server.set_next_outcome("Storage", response());
+        test_server.server.queue_outcome("Storage", response());
         let output = test_server.succeed(&["usage", "/", "--depth", "2", "--limit", "2"], "");
         let want = "  SIZE   KEYS  OLD-SIZE  OLD-REVISIONS  PREFIX\n\
                     5.0 MB  20000     700 B              7  /app/jobs/\n   \
@@ -108,7 +108,7 @@ mod tests {
         };
         for response in [single_row(b"/"), single_row(b"/registry/"), response(), single_row(b"/")]
         {
-            test_server.server.set_next_outcome("Storage", response);
+            test_server.server.queue_outcome("Storage", response);
         }
         assert!(test_server.succeed(&["usage"], "").contains("/app/jobs/"));
         let requests: Vec<StorageRequest> = test_server.server.requests("Storage");
@@ -123,7 +123,7 @@ mod tests {
         let test_server = TestServer::start();
         let rows = vec![storage(b"/app/", 1, 9, 2)];
         let response = StorageResponse { rows, ..StorageResponse::default() };
-        test_server.server.set_next_outcome("Storage", Outcome::message(&response));
+        test_server.server.queue_outcome("Storage", Outcome::message(&response));
         let table = test_server.succeed(&["usage", "-w", "table"], "");
         // The table has five lines: the top border, the headings, a separator, the row, and the bottom border.
         let lines: Vec<&str> = table.lines().collect();
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn json_has_base64_prefixes_and_exact_numbers() {
         let test_server = TestServer::start();
-        test_server.server.set_next_outcome("Storage", response());
+        test_server.server.queue_outcome("Storage", response());
         let output = test_server.succeed(&["usage", "-w", "json"], "");
         let start = r#"{"rows":[{"prefix":"L2FwcC9qb2JzLw==","keys":20000,"bytes":5000000,"old_revisions":7,"#;
         assert!(output.starts_with(start), "{output}");
@@ -145,11 +145,11 @@ mod tests {
     fn a_request_that_is_not_implemented_is_repeated_once_for_each_endpoint() {
         let test_server = TestServer::start();
         let not_implemented = || Outcome::FailWith(Code::Unimplemented, "unknown service");
-        test_server.server.set_next_outcome("Storage", not_implemented());
-        test_server.server.set_next_outcome("Storage", response());
+        test_server.server.queue_outcome("Storage", not_implemented());
+        test_server.server.queue_outcome("Storage", response());
         assert!(test_server.succeed(&["usage"], "").contains("/app/jobs/"));
         for _ in 0..2 {
-            test_server.server.set_next_outcome("Storage", not_implemented());
+            test_server.server.queue_outcome("Storage", not_implemented());
         }
         let result = test_server.run(&["usage"], "");
         assert!(

@@ -221,12 +221,12 @@ mod tests {
     fn auth_enable_grants_an_existing_role_to_the_user_root() {
         let test_server = TestServer::start();
         let server = &test_server.server;
-        server.set_next_outcome("AuthEnable", Outcome::Fail(EtcdError::RootRoleNotExist));
-        server.set_next_outcome("RoleAdd", Outcome::Fail(EtcdError::RoleAlreadyExist));
+        server.queue_outcome("AuthEnable", Outcome::Fail(EtcdError::RootRoleNotExist));
+        server.queue_outcome("RoleAdd", Outcome::Fail(EtcdError::RoleAlreadyExist));
         let granted = Outcome::message(&AuthUserGrantRoleResponse::default());
-        server.set_next_outcome("UserGrantRole", granted);
+        server.queue_outcome("UserGrantRole", granted);
         let enabled = Outcome::message(&AuthEnableResponse::default());
-        server.set_next_outcome("AuthEnable", enabled);
+        server.queue_outcome("AuthEnable", enabled);
         assert_eq!(test_server.succeed(&["auth", "enable"], ""), "Authentication Enabled\n");
         let root = || "root".to_owned();
         let granted = AuthUserGrantRoleRequest { user: root(), role: root() };
@@ -239,22 +239,22 @@ mod tests {
         let server = test_server.server.clone();
         let words = ["auth", "init", "--user", "root", "--password", "secret"];
         let set_status = |enabled| {
-            server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::AuthNotEnabled));
+            server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::AuthNotEnabled));
             let status = AuthStatusResponse { enabled, ..Default::default() };
-            server.set_next_outcome("AuthStatus", Outcome::message(&status));
+            server.queue_outcome("AuthStatus", Outcome::message(&status));
         };
         // In the second iteration, the user already exists, as after an interrupted `auth init`.
         let added = Outcome::message(&AuthUserAddResponse::default());
         let changed = Outcome::message(&AuthUserChangePasswordResponse::default());
-        server.set_next_outcome("UserChangePassword", changed);
+        server.queue_outcome("UserChangePassword", changed);
         for outcome in [added, Outcome::Fail(EtcdError::UserAlreadyExist)] {
             set_status(false);
-            server.set_next_outcome("UserAdd", outcome);
-            server.set_next_outcome("AuthEnable", Outcome::Fail(EtcdError::RootRoleNotExist));
-            server.set_next_outcome("RoleAdd", Outcome::message(&AuthRoleAddResponse::default()));
+            server.queue_outcome("UserAdd", outcome);
+            server.queue_outcome("AuthEnable", Outcome::Fail(EtcdError::RootRoleNotExist));
+            server.queue_outcome("RoleAdd", Outcome::message(&AuthRoleAddResponse::default()));
             let granted = Outcome::message(&AuthUserGrantRoleResponse::default());
-            server.set_next_outcome("UserGrantRole", granted);
-            server.set_next_outcome("AuthEnable", Outcome::message(&AuthEnableResponse::default()));
+            server.queue_outcome("UserGrantRole", granted);
+            server.queue_outcome("AuthEnable", Outcome::message(&AuthEnableResponse::default()));
             assert_eq!(test_server.succeed(&words, ""), "Authentication Enabled\n");
         }
         let added: Vec<AuthUserAddRequest> = server.requests("UserAdd");

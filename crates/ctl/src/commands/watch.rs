@@ -336,7 +336,7 @@ mod tests {
         let errors = Output::default();
         call.io.errors = Box::new(errors.clone());
         let (client, mut watches) = (connect(&server), Vec::new());
-        server.set_next_outcome("Watch", fake_server::Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Watch", fake_server::Outcome::Fail(EtcdError::PermissionDenied));
         for line in ["watch a", "watch b"] {
             let result = run_line(&mut call, &client, &mut watches, line.as_bytes()).await;
             assert_eq!(result, Ok(()), "{line}");

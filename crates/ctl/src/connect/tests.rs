@@ -24,7 +24,7 @@ fn secrets_are_not_part_of_the_printed_settings() {
 fn a_dial_timeout_of_zero_means_no_limit() {
     let test_server = TestServer::start();
     test_server.server.require_login("root", "secret");
-    test_server.server.set_next_outcome("Authenticate", Outcome::Delay(millis(20)));
+    test_server.server.queue_outcome("Authenticate", Outcome::Delay(millis(20)));
     test_server.succeed(&["get", "a", "--user", "root:secret", "--dial-timeout=0"], "");
 }
 
@@ -34,7 +34,7 @@ fn a_password_can_contain_colons() {
     test_server.server.require_login("root", "a:b");
     test_server.succeed(&["get", "a", "--user", "root", "--password", "a:b"], "");
     let added = Outcome::message(&AuthUserAddResponse::default());
-    test_server.server.set_next_outcome("UserAdd", added);
+    test_server.server.queue_outcome("UserAdd", added);
     test_server.succeed(&["user", "add", "ann:c:d", "--user", "root:a:b"], "");
     let sent: Vec<AuthUserAddRequest> = test_server.server.requests("UserAdd");
     assert_eq!((&*sent[0].name, &*sent[0].password), ("ann", "c:d"));

@@ -95,7 +95,7 @@ impl<T: StreamData> Connection<T> {
         let Some(mut stream) = self.closing.take_half_closed(id) else {
             // An "idle frame" is a frame without effect, unrelated to the stream state "idle" of the RFC. Too many such
             // frames close the connection.
-            self.flood.record_idle_frame(self.now)?;
+            self.flood.record_useless_frame(self.now)?;
             if self.shutdown.accepts(id) && !self.closing.ignores(id) {
                 self.put_reset(id, Reason::STREAM_CLOSED);
             }

@@ -57,13 +57,13 @@ impl Flood {
     pub(super) fn reset_received(&mut self, now: Instant) -> Result<(), Violation> {
         match self.cancellable.checked_sub(1) {
             Some(remaining) => self.cancellable = remaining,
-            None => self.record_idle_frame(now)?,
+            None => self.record_useless_frame(now)?,
         }
         Ok(())
     }
 
     /// Records a frame without a useful effect.
-    pub(super) fn record_idle_frame(&mut self, now: Instant) -> Result<(), Violation> {
+    pub(super) fn record_useless_frame(&mut self, now: Instant) -> Result<(), Violation> {
         let is_allowed = self.idle_frames.increase(now);
         is_allowed
             .then_some(())
@@ -129,10 +129,14 @@ mod tests {
         let later = start + Duration::from_millis(2);
         assert!(flood.record_useless_request(later).is_ok());
         assert!(flood.record_useless_request(later).is_err());
-        assert!(flood.record_idle_frame(start).is_ok() && flood.record_idle_frame(start).is_ok());
+        assert!(
+            flood.record_useless_frame(start).is_ok() && flood.record_useless_frame(start).is_ok()
+        );
         flood.useful_frame();
-        assert!(flood.record_idle_frame(start).is_ok() && flood.record_idle_frame(start).is_ok());
-        assert!(flood.record_idle_frame(start).is_err());
+        assert!(
+            flood.record_useless_frame(start).is_ok() && flood.record_useless_frame(start).is_ok()
+        );
+        assert!(flood.record_useless_frame(start).is_err());
     }
 
     #[test]

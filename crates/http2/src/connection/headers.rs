@@ -96,9 +96,7 @@ impl<T: StreamData> Connection<T> {
             // The client can have sent these trailers before it learned that the server has finished the stream
             // (`closing.rs`).
             if self.closing.ignores(id) {
-                // `record_idle_frame` counts a frame without effect. It is unrelated to the stream state "idle" of the
-                // RFC.
-                self.flood.record_idle_frame(self.now)?;
+                self.flood.record_useless_frame(self.now)?;
                 if end {
                     self.closing.remove(id);
                 }
@@ -110,7 +108,7 @@ impl<T: StreamData> Connection<T> {
         if !self.shutdown.accepts(id) {
             // The server is shutting down. The client knows from the GOAWAY that it must retry the request on another
             // connection.
-            self.flood.record_idle_frame(self.now)?;
+            self.flood.record_useless_frame(self.now)?;
             return Ok(None);
         }
         self.last_id = id;

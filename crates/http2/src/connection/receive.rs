@@ -49,7 +49,7 @@ impl<T: StreamData> Connection<T> {
         payload: &[u8],
     ) -> Result<(), Violation> {
         if kind != frame::RST_STREAM {
-            self.flood.record_idle_frame(self.now)?;
+            self.flood.record_useless_frame(self.now)?;
         }
         match kind {
             frame::SETTINGS => self.settings(head, payload),
@@ -76,7 +76,7 @@ impl<T: StreamData> Connection<T> {
         payload.advance(content.start);
         let end = head.has(frame::END_STREAM);
         if payload.is_empty() && !end {
-            self.flood.record_idle_frame(self.now)?;
+            self.flood.record_useless_frame(self.now)?;
         }
         let Some(key) = self.streams.find(head.id) else {
             self.reopen_connection_window(head.len);

@@ -250,7 +250,7 @@ async fn a_call_with_a_response_in_parts_ends_at_its_own_deadline() {
 async fn a_deadline_before_the_first_part_is_reported_as_a_status() {
     let options = Options { turns: Turns::new(1), ..Options::default() };
     let mut client = client_with_options(&options, WINDOW_MAX).await;
-    let _turn = options.turns.clone().next().await;
+    let _turn = options.turns.clone().acquire().await;
     let head = call_with(PARTS_PATH, &[("grpc-timeout", "1S")]);
     client.send(&frame(HEADERS, END_HEADERS, 1, &head)).await;
     client.send(&frame(DATA, END_STREAM, 1, &ByteSequence::request(100, 10, 100))).await;

@@ -242,9 +242,9 @@ async fn the_health_check_ignores_permission_errors_but_not_corruption_or_timeou
     };
     let healthy = (StatusCode::OK, r#"{"health":"true","reason":""}"#.to_owned());
     assert_eq!(health().await, healthy);
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     assert_eq!(health().await, healthy);
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::Corrupt));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::Corrupt));
     let (status, text) = health().await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(text.contains("GET ERROR:etcdserver: corrupt cluster"), "{text}");

@@ -104,7 +104,7 @@ impl Read for PendingRange {
         let share = resources.reserve_memory(need, &caller.connection).await?;
         // Many large reads at the same time would delay small calls. `next` waits for a permit of the semaphore.
         let turn = match bytes_if_read_in_parts {
-            Some(_) => Some(resources.turns.clone().next().await),
+            Some(_) => Some(resources.turns.clone().acquire().await),
             None => None,
         };
         Ok(PreparedRange::Memory(share, turn))

@@ -11,7 +11,7 @@
 
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::peer_urls::{PeerUrlMatcher, is_same_text};
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::peer_api::{Path, Versions};
 use crate::requests::older_members;
 use crate::{Config, Fatal};
@@ -61,10 +61,11 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
     let own = initial.own_member();
     let others = initial.members.iter().filter(|member| member.id != own.id);
     let timeout = NEW_CLUSTER_REPLY_TIMEOUT.get();
-    let replies = join_few(others.flat_map(|member| &member.peer_urls).map(|url| async move {
-        let (_, members) = request_members(dialer, url, timeout).await.ok()?;
-        Some((members, request_version(dialer, url, timeout).await))
-    }));
+    let replies =
+        join_all_small(others.flat_map(|member| &member.peer_urls).map(|url| async move {
+            let (_, members) = request_members(dialer, url, timeout).await.ok()?;
+            Some((members, request_version(dialer, url, timeout).await))
+        }));
     let replies = replies.await;
     let mut replies = replies.iter().flatten();
     replies.try_for_each(|(members, version)| check_never_active(config, own.id, members, *version))

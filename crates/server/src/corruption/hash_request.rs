@@ -5,7 +5,7 @@
 
 use super::{HashError, MemberHash, PeerHash};
 use crate::Server;
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::peer_api::{HashKvRequest, HashKvResponse, Path};
 use bytes::Bytes;
 use member::Member;
@@ -22,8 +22,7 @@ limits::limit! {
 pub(super) async fn request_hashes(server: &Server, revision: i64) -> Vec<PeerHash> {
     let cluster = server.cluster();
     let others = cluster.members().filter(|member| member.id != server.id());
-    // `join_few` is a smaller `join_all`. It does not limit the concurrency.
-    join_few(others.map(|member| request_hash(server, member, revision))).await
+    join_all_small(others.map(|member| request_hash(server, member, revision))).await
 }
 
 /// Requests the hash of one member.
@@ -110,7 +109,7 @@ mod tests {
             "/members/hashkv" => (200, padded_json(60, r#"{"header":{"revision":7},"hash":9}"#)),
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         for (bytes_max, hash) in [(60, Some(9)), (59, None)] {
             let _limit = HASH_REPLY_BYTES_MAX.set(bytes_max);
             let replies = request_hashes(&server, 5).await;
@@ -122,7 +121,7 @@ mod tests {
     #[tokio::test]
     async fn hash_and_version_requests_to_an_unresponsive_member_fail() {
         let (other, _listener) = MockMember::silent();
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         tokio::time::pause();
         let replies = request_hashes(&server, 1).await;
         assert_eq!(replies[0].reply, Err(HashError::Failed));

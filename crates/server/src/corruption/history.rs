@@ -13,7 +13,7 @@
 //! or has already compacted them, is skipped too. These revisions are not compared again later.
 
 use crate::Server;
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::peer_api::{HistoryResponse, Path};
 use mvcc::{PastHash, Read as _};
 use peer::PeerRequest;
@@ -59,8 +59,7 @@ async fn compare_latest(server: &Server, progress: &mut Progress) {
     progress.compared_to = own.to;
     let cluster = server.cluster();
     let others = cluster.members().map(|member| member.id).filter(|id| *id != server.id());
-    // Send the requests concurrently. `join_few` works like `join_all`, but compiles to less code.
-    let replies = join_few(others.map(|id| request_hash(server, id, from, to))).await;
+    let replies = join_all_small(others.map(|id| request_hash(server, id, from, to))).await;
     for (id, theirs) in replies.into_iter().flatten().filter(|(_, theirs)| *theirs != own) {
         server.shared.metrics.histories_differ.inc();
         tracing::error!(
@@ -122,7 +121,7 @@ mod tests {
             "/quorate/history/2-9" => (200, padded_json(30, r#"{"hash":7,"to":9}"#)),
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         let id = server.peers()[0].0;
         for (bytes_max, hash) in [(30, Some((id, PastHash { hash: 7, to: 9 }))), (29, None)] {
             let _limit = HISTORY_REPLY_BYTES_MAX.set(bytes_max);
@@ -156,7 +155,7 @@ mod tests {
         let [period, delay] = [70, 90].map(Duration::from_millis);
         let _limits = (HISTORY_CHECK_PERIOD.set(period), HISTORY_CHECK_DELAY.set(delay));
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         tokio::time::pause();
         // `assert_waits` checks the duration of a task's first wait.
         assert_waits(period, compare_history(server.clone())).await;

@@ -5,7 +5,7 @@
 use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, may_serve_clients};
 use crate::boot::bootstrap::Booted;
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::{Config, Fatal};
 use go::format_duration;
 use member::{Cluster, Member};
@@ -66,7 +66,7 @@ impl InitialCheck {
     /// Requests the hashes of all other members concurrently.
     async fn request_hashes(&self, revision: i64) -> Vec<PeerHash> {
         let others = self.cluster.members().filter(|member| member.id != self.id);
-        join_few(others.map(|member| self.request_hash(member, revision))).await
+        join_all_small(others.map(|member| self.request_hash(member, revision))).await
     }
 
     /// Tries the member's peer URLs in order, until one responds.
@@ -111,7 +111,7 @@ mod tests {
             _ => (404, Vec::new()),
         });
         // `server` is a real leader, and the mock is a learner in its cluster.
-        let (dir, server) = other.start_leader().await;
+        let (dir, server) = other.start_real_leader().await;
         server.propose(put("key", "value")).await.expect("the request is valid");
         let own = server.hash_by_revision(0).await.expect("the hash is not aborted");
         let own = own.expect("the current revision is readable");

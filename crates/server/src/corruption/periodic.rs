@@ -112,7 +112,7 @@ mod tests {
     async fn the_keys_are_compared_again_after_an_error() {
         // The mock responds to every request with HTTP status 404.
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         // From now on, all requests fail as if the member had stopped.
         server.shared.waiters.close(server.shared.now());
         let logs = Logs::record("quorate_server");
@@ -157,7 +157,7 @@ mod tests {
             let hash = KeyHash { hash: 1, compact_revision: -1, hash_revision: revision };
             (200, HashKvResponse { hash, revision }.to_json().into_bytes())
         });
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         for revision in 2..5 {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let compaction = CompactionRequest { revision, physical: true };

@@ -145,7 +145,7 @@ mod tests {
             }
             _ => (404, Vec::new()),
         });
-        let (dir, server) = other.start_leader().await;
+        let (dir, server) = other.start_real_leader().await;
         for key in ["a", "b"] {
             server.propose(put(key, "value")).await.expect("the request is valid");
         }

@@ -14,7 +14,7 @@ pub struct WatchMetrics {
     pub streams: Gauge,
     /// Number of watchers.
     pub watchers: Gauge,
-    /// Number of watchers that lag: they have not received all events yet.
+    /// Number of watchers that lag: not all of their events are queued for the client yet.
     pub behind: Gauge,
     /// Events that were queued for their client.
     queued: Counter,

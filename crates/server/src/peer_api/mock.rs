@@ -51,7 +51,7 @@ impl MockMember {
     }
 
     /// Starts a real member of a cluster of two, whose leader is this mock. Also returns the member's data directory.
-    pub(crate) async fn start_follower(&self) -> (tempfile::TempDir, Server) {
+    pub(crate) async fn start_real_follower(&self) -> (tempfile::TempDir, Server) {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let urls = format!("follower=http://follower:1,leader={}", self.url);
         let config = Config {
@@ -74,7 +74,7 @@ impl MockMember {
 
     /// Starts a real member of a cluster of two, in which this mock is a learner. Also returns the member's data
     /// directory.
-    pub(crate) async fn start_leader(&self) -> (tempfile::TempDir, Server) {
+    pub(crate) async fn start_real_leader(&self) -> (tempfile::TempDir, Server) {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");

@@ -321,7 +321,7 @@ mod tests {
         server.stop().await;
         // A follower rejects renewals too.
         let leader = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let address = serve(&server).await;
         assert_eq!(send(&address, "POST /leases", "", &renewal).await, not_primary(400));
         assert_eq!(send(&address, "POST /quorate/leases", "", b"").await, not_primary(400));

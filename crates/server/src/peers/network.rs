@@ -183,7 +183,7 @@ mod tests {
     #[tokio::test]
     async fn a_member_is_added_as_a_peer_only_with_a_valid_url() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         let (shared, transport) = (Arc::clone(&server.shared), server.transport.clone());
         let peers = NetworkPeers { shared, transport, runtime: Handle::current() };
         let is_peer = || server.transport.peers().iter().any(|(id, _)| *id == 9);

@@ -259,7 +259,7 @@ mod tests {
     #[tokio::test]
     async fn forwarding_ends_when_this_member_becomes_the_leader() {
         let leader = MockMember::start(|_, _| (500, Vec::new()));
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let deadline = Instant::now() + Duration::from_secs(20);
         let elect = async { server.shared.lead.send_replace(server.id()) };
         let (reply, _) = tokio::join!(server.promote_at_leader(9, None, deadline), elect);
@@ -275,7 +275,7 @@ mod tests {
             let (status, text) = next_reply.lock().expect("the lock is not poisoned").clone();
             if path == "/members/promote/9" { (status, text.into()) } else { (404, Vec::new()) }
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let not_ready = api::Error::LearnerNotReady;
         for (status, text, error) in [
             (404, "membership: ID not found", api::Error::MemberNotFound),
@@ -308,7 +308,7 @@ mod tests {
                 _ => (404, Vec::new()),
             }
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let lead = server.shared.lead.send_replace(0);
         let elect = async { server.shared.lead.send_replace(lead) };
         let (renewed, _) = tokio::join!(server.lease_renew(7), elect);
@@ -325,7 +325,7 @@ mod tests {
     async fn a_request_to_the_leader_ends_at_its_deadline() {
         let timeout = Err(api::Error::Timeout.into());
         let leader = MockMember::start(|_, _| (500, Vec::new()));
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         // There is no time for another attempt.
         assert_eq!(server.promote_at_leader(9, None, Instant::now() + PAUSE).await, timeout);
         let times = server.times_at_leader(7, false, Instant::now() + PAUSE).await;
@@ -350,7 +350,7 @@ mod tests {
             }
             (500, Vec::new())
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let lose_leader = async {
             received.notified().await;
             server.shared.lead.send_replace(0);
@@ -377,7 +377,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_to_a_silent_leader_ends_at_its_deadline_or_when_the_member_stops() {
         let (leader, _release) = silent_leader();
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let late = server.promote_at_leader(9, None, Instant::now() + PAUSE).await;
         assert_eq!(late, Err(api::Error::Timeout.into()));
         let deadline = server.request_deadline();
@@ -390,7 +390,7 @@ mod tests {
     async fn a_too_long_reply_of_the_leader_is_requested_again() {
         let _limits = (RENEWAL_REPLY_BYTES_MAX.set(40), LEADER_REPLY_BYTES_MAX.set(80));
         let leader = MockMember::start(replies());
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         assert_eq!(server.lease_renew(7).await, Ok(2));
         let times = server.lease_times(7, false).await.expect("the leader replies");
         assert_eq!(times.map(|times| times.ttl), Some(2));
@@ -405,7 +405,7 @@ mod tests {
     async fn an_attempt_times_out_after_the_election_timeout_plus_the_margin() {
         let _limit = LEADER_REPLY_TIMEOUT.set(Duration::from_millis(300));
         let (leader, _release) = silent_leader();
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         tokio::time::pause();
         let reply_timeout = server.shared.config.election_timeout() + Duration::from_millis(300);
         // There is no time for another attempt.

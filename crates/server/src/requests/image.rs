@@ -274,7 +274,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_backup_that_is_not_read_stops_its_thread_and_ends_with_an_error() {
-        let (_dir, running) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
+        let (_dir, running) =
+            MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
         let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_PARTS_MAX.set(1));
         let _timeout = BACKUP_STALL_TIMEOUT.set(Duration::from_millis(1));
         let mut single = SingleMember::start(Config::default());
@@ -331,7 +332,8 @@ mod tests {
 
     #[tokio::test]
     async fn backups_snapshots_and_hashes_fail_if_the_store_is_unreadable() {
-        let (_dir, running) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
+        let (_dir, running) =
+            MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
         let mut single = SingleMember::start_with_unreadable_store();
         let server = single.handle(&running);
         // The stage handles the requests after all three were sent.

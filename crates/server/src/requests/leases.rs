@@ -368,7 +368,7 @@ mod tests {
             }
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         let shared = &server.shared;
         // This member still assumes that it leads, but no other member confirms that.
         let new_leader = shared.lead.send_replace(server.id());
@@ -388,7 +388,8 @@ mod tests {
     /// take the old id for a loss of the leadership.
     #[tokio::test]
     async fn a_stale_leader_id_does_not_abort_the_confirmation_of_a_new_leader() {
-        let (_dir, server) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
+        let (_dir, server) =
+            MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
         let shared = &server.shared;
         assert_ne!(*shared.lead.borrow(), server.id());
         shared.raft.leads.store(true, Ordering::Release);

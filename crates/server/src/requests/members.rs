@@ -424,7 +424,7 @@ mod tests {
     #[tokio::test]
     async fn a_leadership_transfer_fails_on_a_follower_or_for_an_unknown_target_or_on_timeout() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         let to = server.peers()[0].0;
         assert_eq!(server.move_leader(to).await, Err(api::Error::NotLeader.into()));
         server.shared.lead.send_replace(server.id());
@@ -440,7 +440,7 @@ mod tests {
     async fn health_and_promotion_checks_are_retried_until_their_timeouts() {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
         // `server` is the leader. The mock is its learner, and never catches up.
-        let (_dir, server) = learner.start_leader().await;
+        let (_dir, server) = learner.start_real_leader().await;
         let id = server.peers()[0].0;
         // Stop the background tasks, so that only the pauses between two checks advance tokio's paused clock.
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
@@ -560,7 +560,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_leader_without_connected_voters_waits_one_heartbeat_before_it_stops() {
         let (other, _listener) = MockMember::silent();
-        let (_dir, running) = other.start_follower().await;
+        let (_dir, running) = other.start_real_follower().await;
         let (_failure, failure) = watch::channel(Some(Arc::new(Fatal::Ended { stage: "log" })));
         let server = Server { failure, ..running.clone() };
         let leads = &server.shared.raft.leads;

@@ -61,7 +61,7 @@ impl Server {
     }
 
     /// Registers a waiter for the request `id`, passes `input` to the driver, and waits for the request's result.
-    pub(crate) async fn wait_for(
+    pub(crate) async fn send_and_wait(
         &self,
         id: u64,
         kind: RequestKind,

@@ -26,7 +26,7 @@ impl Server {
             return Ok(());
         }
         let id = self.shared.ids.next();
-        self.wait_for(id, RequestKind::Read, Input::Read(id)).await.map(drop)
+        self.send_and_wait(id, RequestKind::Read, Input::Read(id)).await.map(drop)
     }
 
     /// Like [`Server::linearizable`], but does not wait. The waiter is called with the result, possibly before this
@@ -110,7 +110,7 @@ impl Shared {
 
     fn is_single_voter_leader(&self) -> bool {
         // Compat: etcd's tests expect that reads wait while a failpoint delays raft.
-        self.raft.is_single_voter_leader.load(Ordering::Acquire) && !failpoint::is_raft_delayed()
+        self.raft.has_local_reads.load(Ordering::Acquire) && !failpoint::is_raft_delayed()
     }
 }
 

@@ -147,7 +147,7 @@ mod tests {
             received.lock().expect("the lock is not poisoned").push(leases);
             (200, reply)
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         server.renewals.record_leader(server.peers()[0].0, true);
         let renewed = join_all((1..=5).map(|id| server.lease_renew(id))).await;
         assert_eq!(renewed, [(); 5].map(|()| Ok(60)));
@@ -186,7 +186,7 @@ mod tests {
             let ttls = ids.into_iter().map(|id| if id == 2 { 0 } else { ttl(id) }).collect();
             (200, RenewBatchResponse { ttls }.encode_to_vec())
         });
-        let (_dir, server) = leader.start_follower().await;
+        let (_dir, server) = leader.start_real_follower().await;
         server.renewals.record_leader(server.peers()[0].0, true);
         let renewed = join_all((1..=4).map(|id| server.lease_renew(id))).await;
         let not_found = Err(api::Error::LeaseNotFound.into());

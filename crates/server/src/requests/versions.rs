@@ -3,7 +3,7 @@
 //! Source: etcd `server/etcdserver/cluster_util.go` (`getMembersVersions`).
 
 use crate::Server;
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::peer_api::{Path, Versions};
 use member::{Member, Version};
 use peer::PeerRequest;
@@ -18,7 +18,7 @@ limits::limit! {
 /// such members.
 pub(crate) async fn members_versions(server: &Server) -> Vec<Option<Version>> {
     let cluster = server.cluster();
-    join_few(cluster.members().map(|member| version(server, member))).await
+    join_all_small(cluster.members().map(|member| version(server, member))).await
 }
 
 async fn version(server: &Server, member: &Member) -> Option<Version> {
@@ -50,7 +50,7 @@ pub(crate) async fn members_versions_within(
 ) -> Vec<Option<Version>> {
     let cluster = server.cluster();
     let request = |member| async move { request_version(server, member, timeout).await.ok() };
-    join_few(cluster.members().map(request)).await
+    join_all_small(cluster.members().map(request)).await
 }
 
 async fn request_version(
@@ -87,7 +87,7 @@ mod tests {
             "/version" => (200, padded_json(50, r#"{"etcdserver":"3.5.1"}"#)),
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         let mut versions = members_versions_within(&server, Duration::from_secs(20)).await;
         versions.sort_unstable();
         assert_eq!(versions, [Version::parse("3.5.1").ok(), Some(member::SERVER_VERSION)]);

@@ -190,7 +190,7 @@ impl SingleMember {
     }
 
     pub(crate) fn store_requests(&self) -> &WakingSender<StoreRequest> {
-        &self.member.parts.task_ports.store
+        &self.member.parts.task_channels.store
     }
 
     pub(crate) fn snapshot_writer(&self) -> &SnapshotWriter {

@@ -38,9 +38,9 @@ pub(crate) struct Senders {
     pub terms: mpsc::Sender<()>,
 }
 
-/// The driver's ends ("ports") of the channels.
+/// The driver's ends of the channels.
 #[derive(Debug)]
-pub(crate) struct DriverPorts {
+pub(crate) struct DriverChannels {
     /// Requests, messages and reports.
     pub inputs: Receiver<Input>,
     /// Results of the log and the apply stage.
@@ -71,9 +71,9 @@ pub(crate) struct StageReceivers {
     pub store_parker: Parker,
 }
 
-/// The ends ("ports") of the channels for the tasks of a member, such as
+/// The ends of the channels for the tasks of a member, such as
 /// [`SnapshotTask`](crate::stages::snapshot::SnapshotTask).
-pub(crate) struct TaskPorts {
+pub(crate) struct TaskChannels {
     /// Requests to record a snapshot in the log.
     pub wal: WakingSender<WalSnapshot>,
     pub store: WakingSender<StoreRequest>,
@@ -84,7 +84,7 @@ pub(crate) struct TaskPorts {
 }
 
 /// Creates all channels of a member.
-pub(crate) fn create() -> (Senders, DriverPorts, StageReceivers, TaskPorts) {
+pub(crate) fn create() -> (Senders, DriverChannels, StageReceivers, TaskChannels) {
     let wake = Arc::<Notify>::default();
     let (inbox, inputs) = Inbox::channel(Arc::clone(&wake));
     let (appends, appends_rx) = appends_channel();
@@ -110,7 +110,7 @@ pub(crate) fn create() -> (Senders, DriverPorts, StageReceivers, TaskPorts) {
         store_nudge: WakingSender::new(store_nudge, &store_parker),
         terms,
     };
-    let ports = DriverPorts {
+    let driver_channels = DriverChannels {
         inputs,
         results: results_rx,
         wake,
@@ -118,8 +118,8 @@ pub(crate) fn create() -> (Senders, DriverPorts, StageReceivers, TaskPorts) {
         applies: WakingSender::new(applies, &apply_parker),
         stop: stopped,
     };
-    let task_ports =
-        TaskPorts { wal: WakingSender::new(wal, &log_parker), store, terms: terms_rx, stop };
+    let task_channels =
+        TaskChannels { wal: WakingSender::new(wal, &log_parker), store, terms: terms_rx, stop };
     let receivers = StageReceivers {
         appends: appends_rx,
         wal_snapshots,
@@ -133,7 +133,7 @@ pub(crate) fn create() -> (Senders, DriverPorts, StageReceivers, TaskPorts) {
         store_nudges,
         store_parker,
     };
-    (senders, ports, receivers, task_ports)
+    (senders, driver_channels, receivers, task_channels)
 }
 
 /// Creates the channel from the driver to the log. It is unbounded, because a bounded channel would allocate the memory

@@ -271,7 +271,7 @@ impl Driver {
         match input {
             Input::Tick => self.tick(out),
             // Only raft's election timer advances. `self.ticks` does not, so no request expires earlier.
-            Input::Advance(ticks) => (0..ticks).for_each(|_| self.raw.tick()),
+            Input::AdvanceElectionTimer(ticks) => (0..ticks).for_each(|_| self.raw.tick()),
             Input::Propose { id, data } => self.proposals.push((id, data)),
             Input::ProposeAsLeader { id, data } => self.propose_as_leader(id, data, out),
             Input::Configure { id, change: content } => {

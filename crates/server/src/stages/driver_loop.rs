@@ -7,7 +7,7 @@
 
 use crate::Fatal;
 use crate::inline_task::{WokenTasks, collect_wakes};
-use crate::stages::channels::DriverPorts;
+use crate::stages::channels::DriverChannels;
 use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::stage::{Stage, lock};
@@ -47,7 +47,6 @@ pub(crate) struct Stages<W, A> {
 }
 
 /// Runs the driver until the member stops or a stage exits. Returns the error of a stage that ran on this thread.
-/// `ports` contains the driver's ends of its channels.
 ///
 /// After each turn, the other tasks of the thread run: they exchange messages with the peers.
 ///
@@ -56,7 +55,7 @@ pub(crate) struct Stages<W, A> {
 /// peers, the log's own thread writes the log, because the disk must not delay the messages to the peers.
 pub(crate) async fn run<W: Stage, A: Stage>(
     mut driver_loop: DriverLoop<impl OutputHandler>,
-    ports: &mut DriverPorts,
+    channels: &mut DriverChannels,
     stages: &Stages<W, A>,
     tick_period: Duration,
 ) -> Result<(), Fatal> {
@@ -67,11 +66,11 @@ pub(crate) async fn run<W: Stage, A: Stage>(
     loop {
         let proposals = driver_loop.batch.iter().map(count_proposals).sum();
         let started = Instant::now();
-        let turn = driver_loop.run_turn(ports, stages)?;
+        let turn = driver_loop.run_turn(channels, stages)?;
         // If a turn had proposals and ran a stage, a member without peers has normally synced the log in it. So record
         // the duration of the turn as that of a sync. A member with peers does not use this measurement.
         if proposals > 0 && turn == Turn::RanStage {
-            group_commit.record_sync(started.into_std(), proposals, ports.inputs.len());
+            group_commit.record_sync(started.into_std(), proposals, channels.inputs.len());
         }
         match turn {
             Turn::Stopped => return Ok(()),
@@ -91,40 +90,40 @@ pub(crate) async fn run<W: Stage, A: Stage>(
                 let next_tick = (!driver_loop.driver.is_idle())
                     .then(|| tick_timer.wake_at(leader_id != raft::NONE && !is_leader));
                 let deadline = next_tick.into_iter().chain(next_step).min();
-                wait_for_work(ports, &mut wake_timer, deadline).await;
+                wait_for_work(channels, &mut wake_timer, deadline).await;
             }
         }
-        if ports.stop.try_recv() == Err(TryRecvError::Closed) {
+        if channels.stop.try_recv() == Err(TryRecvError::Closed) {
             // The log must still write the appends that the driver has delayed: their entries may be applied already.
             // `send` fails only if the log stage has exited, and that stage has then already reported its error.
             for append in driver_loop.driver.take_last_appends() {
-                let _ = ports.appends.send(append);
+                let _ = channels.appends.send(append);
             }
             return Ok(());
         }
         let ticks = tick_timer.take_due(Instant::now());
         driver_loop.batch.extend((0..ticks).map(|_| Input::Tick));
-        driver_loop.gather(ports);
+        driver_loop.gather(channels);
         if driver_loop.batch.iter().any(|input| matches!(input, Input::Step(_))) {
             tick_timer.message_received();
         }
         if driver_loop.driver.is_single_member() {
             // If the disk is slow, wait briefly for more proposals, so that they share the next sync.
-            group_commit.gather(&mut driver_loop.batch, &ports.inputs, count_proposals);
+            group_commit.gather(&mut driver_loop.batch, &channels.inputs, count_proposals);
         }
     }
 }
 
 /// Waits until there is an input or a result of a stage, the member stops, or `deadline` is reached (`None`: no limit).
 async fn wait_for_work(
-    ports: &mut DriverPorts,
+    channels: &mut DriverChannels,
     wake_timer: &mut WakeTimer,
     deadline: Option<Instant>,
 ) {
     loop {
-        let mut woken = pin!(ports.wake.notified());
+        let mut woken = pin!(channels.wake.notified());
         let was_notified = woken.as_mut().enable();
-        if !(ports.results.is_empty() && ports.inputs.is_empty()) {
+        if !(channels.results.is_empty() && channels.inputs.is_empty()) {
             return yield_now().await;
         }
         // The queues are empty. So a stored notification was for inputs that the last turn has already processed.
@@ -133,7 +132,7 @@ async fn wait_for_work(
             return select! {
                 () = woken => {}
                 () = wake_timer.wait_until(deadline) => {}
-                _ = &mut ports.stop => {}
+                _ = &mut channels.stop => {}
             };
         }
     }
@@ -175,18 +174,18 @@ impl<O: OutputHandler> DriverLoop<O> {
     /// On a member without peers, a turn with new requests blocks until the disk has synced them. So if there are
     /// results, such a member takes no inputs for this turn. The clients of the earlier requests then do not have to
     /// wait for the next sync.
-    pub(crate) fn gather(&mut self, ports: &DriverPorts) {
+    pub(crate) fn gather(&mut self, channels: &DriverChannels) {
         let before = self.batch.len();
-        self.batch.extend(ports.results.try_iter());
+        self.batch.extend(channels.results.try_iter());
         if self.batch.len() == before || !self.driver.is_single_member() {
-            self.batch.extend(ports.inputs.try_iter().take(DRIVER_BATCH_MAX.get()));
+            self.batch.extend(channels.inputs.try_iter().take(DRIVER_BATCH_MAX.get()));
         }
     }
 
     /// Runs one turn: the driver processes its inputs, and the resulting work is passed on or runs on this thread.
     pub(crate) fn run_turn<W: Stage, A: Stage>(
         &mut self,
-        ports: &DriverPorts,
+        channels: &DriverChannels,
         stages: &Stages<W, A>,
     ) -> Result<Turn, Fatal> {
         let Self { driver, output_handler, batch, out } = self;
@@ -218,7 +217,7 @@ impl<O: OutputHandler> DriverLoop<O> {
         // input waits. Its thread also syncs the log, so sending several responses in a row would delay both the later
         // responses and the next sync.
         let sends_responses =
-            !driver.is_single_member() || (entry_count == 1 && ports.inputs.is_empty());
+            !driver.is_single_member() || (entry_count == 1 && channels.inputs.is_empty());
         let mut connections = WokenTasks::default();
         if (1..=INLINE_ENTRIES_MAX.get()).contains(&entry_count)
             && driver.outstanding_applies() == applies.len()
@@ -237,8 +236,8 @@ impl<O: OutputHandler> DriverLoop<O> {
             has_run_stage = true;
         }
         let are_stages_running =
-            appends.into_iter().all(|append| ports.appends.send(append).is_ok())
-                && applies.into_iter().all(|apply| ports.applies.send(apply).is_ok());
+            appends.into_iter().all(|append| channels.appends.send(append).is_ok())
+                && applies.into_iter().all(|apply| channels.applies.send(apply).is_ok());
         // Sends the responses of the applied entries, after the other stages have received their work.
         connections.poll();
         Ok(match (are_stages_running, has_run_stage) {
@@ -305,8 +304,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_ticks_of_a_follower_are_punctual_after_its_leader_has_exited() {
         let (started, period) = (Instant::now(), Duration::from_millis(100));
-        let (senders, mut ports, _receivers, task_ports) = channels::create();
-        let driver_loop = DriverLoop::new(third_member(), StopAtCampaign(Some(task_ports.stop)));
+        let (senders, mut channels, _receivers, task_channels) = channels::create();
+        let driver_loop = DriverLoop::new(third_member(), StopAtCampaign(Some(task_channels.stop)));
         let stages =
             Stages { log: Arc::new(Mutex::new(Stalled)), apply: Arc::new(Mutex::new(Stalled)) };
         let inputs = async {
@@ -316,7 +315,7 @@ mod tests {
             sleep(period * 3 / 2).await;
             senders.inbox.try_send(Input::PeerExited(1)).unwrap();
         };
-        let (result, ()) = tokio::join!(run(driver_loop, &mut ports, &stages, period), inputs);
+        let (result, ()) = tokio::join!(run(driver_loop, &mut channels, &stages, period), inputs);
         result.unwrap();
         assert_eq!(started.elapsed(), period * 2);
     }
@@ -338,8 +337,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_idle_member_without_peers_needs_no_ticks() {
         let config = Config { data_dir: "/data".into(), ..Config::default() };
-        let Parts { shared, driver_loop, mut ports, stages, receivers, task_ports, .. } =
-            parts(config, &MemFs::new(), NoPeers);
+        let Parts {
+            shared,
+            driver_loop,
+            driver_channels: mut channels,
+            stages,
+            receivers,
+            task_channels,
+            ..
+        } = parts(config, &MemFs::new(), NoPeers);
         let turns = Arc::<AtomicUsize>::default();
         let DriverLoop { driver, output_handler, .. } = driver_loop;
         let driver_loop = DriverLoop::new(driver, CountTurns(output_handler, Arc::clone(&turns)));
@@ -354,7 +360,7 @@ mod tests {
                 sleep(period * 100).await;
                 counts.push(turns.load(Ordering::Relaxed) - before);
             }
-            drop(task_ports);
+            drop(task_channels);
             counts
         };
         // Simulates the threads of the stages, which the member needs until it leads.
@@ -368,7 +374,7 @@ mod tests {
         let test = async {
             select! { counts = count_idle_turns => counts, () = run_threads => Vec::new() }
         };
-        let (result, counts) = tokio::join!(run(driver_loop, &mut ports, &stages, period), test);
+        let (result, counts) = tokio::join!(run(driver_loop, &mut channels, &stages, period), test);
         result.unwrap();
         assert_eq!(counts, [0, 0]);
         let commit = lock(&stages.log).stage.wal_mut().hard_state().commit();

@@ -69,7 +69,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         // Both names denote the same flag: this member is the leader and the only member, and its linearizable reads
         // need no read index. Publish the flag before any message is sent. After a message to a new member, that member
         // may serve or commit entries that this member has not applied, so reads here then need a read index.
-        published.is_single_voter_leader.store(state.has_local_reads, Ordering::Release);
+        published.has_local_reads.store(state.has_local_reads, Ordering::Release);
         if let Some(soft_state) = out.soft_state.take() {
             if !state.leads && self.shared.leads() {
                 // Only the leader tracks lease expiry.

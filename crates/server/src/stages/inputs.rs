@@ -24,7 +24,7 @@ limits::limit! {
 pub(crate) struct Inbox {
     inputs: Sender<Input>,
     inputs_max: usize,
-    /// Wakes the driver. See [`DriverPorts::wake`](crate::stages::channels::DriverPorts::wake).
+    /// Wakes the driver. See [`DriverChannels::wake`](crate::stages::channels::DriverChannels::wake).
     wake: Arc<Notify>,
 }
 

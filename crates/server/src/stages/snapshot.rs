@@ -274,10 +274,10 @@ mod tests {
     async fn a_disk_error_during_a_purge_is_logged() {
         let disk = MemFs::new();
         let config = Config { data_dir: "/data".into(), ..Config::default() };
-        let Parts { snapshot_writer, task_ports, .. } = parts(config, &disk, NoPeers);
+        let Parts { snapshot_writer, task_channels, .. } = parts(config, &disk, NoPeers);
         disk.remove_dir_all(&snapshot_writer.shared.dirs.snap)
             .expect("the snapshot directory exists");
-        let (store, wal) = (task_ports.store, task_ports.wal);
+        let (store, wal) = (task_channels.store, task_channels.wal);
         let logs = Logs::record("quorate_server");
         SnapshotTask { snapshot_writer, store, wal }.purge().await;
         let lines = logs.take(Level::ERROR);

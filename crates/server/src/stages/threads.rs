@@ -9,7 +9,7 @@ use crate::Fatal;
 use crate::background::thread;
 use crate::shared::Shared;
 use crate::stages::apply::{self, ApplyStage, EventHandler};
-use crate::stages::channels::{DriverPorts, StageReceivers};
+use crate::stages::channels::{DriverChannels, StageReceivers};
 use crate::stages::driver_loop::{self, DriverLoop, OutputHandler, Stages};
 use crate::stages::inputs::StoreRequest;
 use crate::stages::log::{self, LogStage};
@@ -61,7 +61,7 @@ pub(crate) fn start(
 /// Runs the driver until the member stops, and then lets the threads of the stages exit.
 async fn run_driver(
     driver_loop: DriverLoop<impl OutputHandler>,
-    mut channels: DriverPorts,
+    mut channels: DriverChannels,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send>>,
     tick_period: Duration,
 ) -> Result<(), Fatal> {
@@ -90,7 +90,7 @@ impl FailureReporter {
         &self,
         runtime: &Handle,
         driver_loop: DriverLoop<impl OutputHandler + Send + 'static>,
-        channels: DriverPorts,
+        channels: DriverChannels,
         stages: &Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
     ) -> tokio::task::JoinHandle<()> {
         let stages = Stages { log: Arc::clone(&stages.log), apply: Arc::clone(&stages.apply) };

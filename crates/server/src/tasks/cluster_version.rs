@@ -168,7 +168,7 @@ mod tests {
                 _ => (200, format!(r#"{{"etcdserver":"{version}"}}"#).into_bytes()),
             }
         });
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: older.to_string() });
         let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
         server.propose(request).await.expect("the version is valid");
@@ -194,7 +194,7 @@ mod tests {
             "/version" => (200, br#"{"etcdserver":"3.4.23"}"#.to_vec()),
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: "3.3.0".to_owned() });
         let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
         let op = Op::of(&request);
@@ -226,7 +226,7 @@ mod tests {
             let version = Version { minor: own.minor + u64::from(!is_replaced), ..own };
             (200, format!(r#"{{"etcdserver":"{version}"}}"#).into_bytes())
         });
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         let before = requests.load(Ordering::Relaxed);
         assert!(before < 3, "the other member must still report the newer version");
         let target = own.major_minor();
@@ -253,7 +253,7 @@ mod tests {
             DOWNGRADE_CHECK_PERIOD.set(downgrade_period),
         );
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_follower().await;
+        let (_dir, server) = other.start_real_follower().await;
         tokio::time::pause();
         assert_waits(version_period, decide(server.clone())).await;
         assert_waits(downgrade_period, end_downgrade(server.clone())).await;
@@ -276,7 +276,7 @@ mod tests {
             "/version" => (200, format!(r#"{{"etcdserver":"{own}"}}"#).into_bytes()),
             _ => (404, Vec::new()),
         });
-        let (_dir, server) = other.start_leader().await;
+        let (_dir, server) = other.start_real_leader().await;
         server.propose(downgrade_to(member::MIN_VERSION)).await.expect("the request is valid");
         let logs = Logs::record("quorate_server");
         let failed = async {
@@ -296,7 +296,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_leader_ends_a_downgrade_and_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, running) = other.start_follower().await;
+        let (_dir, running) = other.start_real_follower().await;
         let mut single = SingleMember::start(Config::default());
         single.propose(downgrade_to(member::SERVER_VERSION)).expect("the request is valid");
         // `server` has the state of the simulated member `single`: a cluster of one, whose downgrade can end at once.

@@ -21,7 +21,7 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     let millis = Duration::from_millis;
     let _limit = TIMEOUT_CHECK_PERIOD.set(millis(90));
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_follower().await;
+    let (_dir, running) = other.start_real_follower().await;
     let single = SingleMember::start(Config::default());
     let server = single.handle(&running);
     tokio::time::pause();
@@ -45,7 +45,7 @@ async fn leases_are_checked_when_one_may_have_expired() {
     let millis = Duration::from_millis;
     let _limit = LEASE_EXPIRY_PERIOD.set(millis(70));
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_follower().await;
+    let (_dir, running) = other.start_real_follower().await;
     let single = SingleMember::start(Config::default());
     let server = single.handle(&running);
     tokio::time::pause();
@@ -70,7 +70,7 @@ async fn leases_are_checked_when_one_may_have_expired() {
 #[tokio::test]
 async fn lease_checks_pause_without_leadership_and_resume_when_a_term_starts() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_follower().await;
+    let (_dir, running) = other.start_real_follower().await;
     let single = SingleMember::start(Config::default());
     let server = single.handle(&running);
     server.shared.expiry().demote();
@@ -99,7 +99,7 @@ async fn lease_checks_pause_without_leadership_and_resume_when_a_term_starts() {
 #[tokio::test]
 async fn a_member_waits_for_its_first_peers_until_the_limit() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, server) = other.start_follower().await;
+    let (_dir, server) = other.start_real_follower().await;
     tokio::time::pause();
     // `advance_ticks` checks for connected peers every 50 ms. No peer connects, so it pauses until the limit.
     for (limit, pauses) in [(100, 2), (101, 3)] {
@@ -117,7 +117,7 @@ async fn a_member_waits_for_its_first_peers_until_the_limit() {
 #[tokio::test]
 async fn slow_reads_are_counted_once_in_each_request_timeout() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_follower().await;
+    let (_dir, running) = other.start_real_follower().await;
     let single = SingleMember::start(Config::default());
     let server = single.handle(&running);
     tokio::time::pause();

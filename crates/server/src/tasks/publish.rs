@@ -171,7 +171,7 @@ mod tests {
     async fn a_member_publishes_its_name_again_once_no_member_runs_etcd_3_4() {
         let _limit = UPGRADE_CHECK_PERIOD.set(Duration::from_millis(1));
         let learner = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = learner.start_leader().await;
+        let (_dir, server) = learner.start_real_leader().await;
         let rename = async || {
             let member_attributes = Some(Attributes { name: "other".to_owned(), ..<_>::default() });
             let set = ClusterMemberAttrSetRequest { member_id: server.id(), member_attributes };
@@ -200,7 +200,7 @@ mod tests {
     async fn a_name_from_a_snapshot_is_published_again_once_no_member_runs_etcd_3_4() {
         let _limit = UPGRADE_CHECK_PERIOD.set(Duration::from_millis(1));
         let learner = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = learner.start_leader().await;
+        let (_dir, server) = learner.start_real_leader().await;
         let op = Op::of(&attributes_request(&server.shared));
         let requests = || server.metrics().requests.of(op).good.read().count;
         // The member's name is already in the list of members. Pretend that it came from an installed snapshot.
@@ -254,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn publish_again_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, running) = other.start_follower().await;
+        let (_dir, running) = other.start_real_follower().await;
         // The request with this URL is too large, so each attempt fails. The metrics have a quirk of etcd: they record
         // a request that is too large in `good`. So `requests` below counts the failed attempts.
         let advertise_client_urls = vec![format!("http://{}:1", "h".repeat(100))];

@@ -210,7 +210,7 @@ fn remaining_times_of_leases_fit_into_a_request() {
 #[tokio::test]
 async fn remaining_times_that_cannot_be_recorded_are_logged() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_follower().await;
+    let (_dir, running) = other.start_real_follower().await;
     let single = with_leases([1000], Config { lease_checkpoints: true, ..Config::default() });
     single.advance_clock(Duration::from_secs(301));
     single.reject_requests();

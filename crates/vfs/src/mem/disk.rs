@@ -27,7 +27,7 @@ pub(super) struct Disk {
     pub(super) operations: u64,
     pub(super) fault: Fault,
     /// Whether the file system supports locks. If not, all attempts to lock a file fail.
-    pub(super) has_locks: bool,
+    pub(super) supports_locks: bool,
     /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }

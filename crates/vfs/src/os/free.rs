@@ -21,7 +21,7 @@ use std::time::Instant;
 
 limits::limit! {
     /// Bytes of a removed file that are freed in one step. A higher limit would delay the syncs of other files longer.
-    const FREED_BYTES: u64 = 8 << 20, random_min 1;
+    const FREE_STEP_BYTES: u64 = 8 << 20, random_min 1;
     /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
     const LOW_DISK_SPACE_BYTES: u64 = 1 << 30, random_min 1;
 }
@@ -33,7 +33,8 @@ fn queue() -> MutexGuard<'static, Option<Vec<File>>> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees a file in the background if it is removed and larger than one step (`FREED_BYTES`). Otherwise, does nothing.
+/// Frees a file in the background if it is removed and larger than one step (`FREE_STEP_BYTES`). Otherwise, does
+/// nothing.
 ///
 /// The file is truncated for all its open handles, so the caller must ensure that none of them reads it again.
 pub(super) fn free(file: &File) {
@@ -62,11 +63,11 @@ fn free_all() {
     }
 }
 
-/// Opens a new, writable handle to the file if it has no name and is larger than one step (`FREED_BYTES`). Returns
+/// Opens a new, writable handle to the file if it has no name and is larger than one step (`FREE_STEP_BYTES`). Returns
 /// `None` for any other file.
 fn large_and_removed(file: &File) -> io::Result<Option<File>> {
     let metadata = file.metadata()?;
-    if metadata.nlink() > 0 || metadata.len() <= FREED_BYTES.get() {
+    if metadata.nlink() > 0 || metadata.len() <= FREE_STEP_BYTES.get() {
         return Ok(None);
     }
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
@@ -86,7 +87,11 @@ pub(super) fn free_bytes(file: &File) -> io::Result<u64> {
 
 /// Returns the next length of a file that is being freed, on a disk with `free_bytes` free bytes.
 fn next_len(len: u64, free_bytes: u64) -> u64 {
-    if free_bytes < LOW_DISK_SPACE_BYTES.get() { 0 } else { len.saturating_sub(FREED_BYTES.get()) }
+    if free_bytes < LOW_DISK_SPACE_BYTES.get() {
+        0
+    } else {
+        len.saturating_sub(FREE_STEP_BYTES.get())
+    }
 }
 
 fn truncate_in_steps(file: &File) -> io::Result<()> {
@@ -111,7 +116,7 @@ mod tests {
     fn a_large_file_is_freed_only_after_its_last_link_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
-        let mut content = io::repeat(1).take(3 * FREED_BYTES.get() + 1);
+        let mut content = io::repeat(1).take(3 * FREE_STEP_BYTES.get() + 1);
         io::copy(&mut content, &mut File::create(&path).unwrap()).unwrap();
         let file = File::open(&path).unwrap();
         assert!(large_and_removed(&file).unwrap().is_none());
@@ -132,7 +137,7 @@ mod tests {
 
     #[test]
     fn the_freeing_thread_restarts_for_later_files() {
-        let _limit = FREED_BYTES.set(10);
+        let _limit = FREE_STEP_BYTES.set(10);
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let create_and_free = |_| {
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_file_is_freed_in_steps_or_at_once_if_space_is_short() {
-        let _limits = (FREED_BYTES.set(10), LOW_DISK_SPACE_BYTES.set(1000));
+        let _limits = (FREE_STEP_BYTES.set(10), LOW_DISK_SPACE_BYTES.set(1000));
         let steps = std::iter::successors(Some(25), |len| (*len > 0).then(|| next_len(*len, 1000)));
         assert_eq!(steps.collect::<Vec<_>>(), [25, 15, 5, 0]);
         assert_eq!(next_len(25, 999), 0);

@@ -62,7 +62,7 @@ async fn observers_see_the_latest_value_despite_failures() {
             match random.below(6) {
                 0 => server.disconnect(),
                 1 => server.compact(server.put("other", "")),
-                2 => server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied)),
+                2 => server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied)),
                 _ => {}
             }
             if leader.is_none() || random.one_in(2) {
@@ -116,9 +116,9 @@ async fn a_candidate_whose_new_value_is_rejected_resigns() {
         .await
         .expect("there is no other candidate");
     // The first transaction of the campaign succeeds and finds the existing key. The second one, which replaces the
-    // value, fails. `set_next_outcome` queues one outcome for each call, and a delay of zero lets a call run normally.
-    server.set_next_outcome("Txn", Outcome::Delay(std::time::Duration::ZERO));
-    server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
+    // value, fails. `queue_outcome` queues one outcome for each call, and a delay of zero lets a call run normally.
+    server.queue_outcome("Txn", Outcome::Delay(std::time::Duration::ZERO));
+    server.queue_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     let error = campaign(&client, &prefix, lease, "two".into(), never()).await;
     let error = error.expect_err("the server cannot store the value");
     assert!(matches!(error, Error::Store(crate::Error::Refused(EtcdError::NoSpace))), "{error}");

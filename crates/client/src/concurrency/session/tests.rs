@@ -18,11 +18,11 @@ async fn a_lock_whose_release_is_rejected_is_held_until_its_session_closes() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
-    server.set_next_outcome("Txn", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("Txn", Outcome::Fail(EtcdError::PermissionDenied));
     drop(lock);
     sleep(millis(1000)).await;
     assert_eq!(key_count(&server).await, 1, "the release is not repeated");
-    server.set_next_outcome("LeaseRevoke", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("LeaseRevoke", Outcome::Fail(EtcdError::PermissionDenied));
     let error = session.clone().close().await.expect_err("the user may not revoke the lease");
     assert!(matches!(error, Error::Store(crate::Error::Refused(EtcdError::PermissionDenied))));
     session.close().await.expect("the user may revoke the lease now");
@@ -103,7 +103,7 @@ async fn a_session_waits_for_a_slow_release_before_it_locks_again() {
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let other = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
-    server.set_next_outcome("Txn", Outcome::Delay(millis(1000)));
+    server.queue_outcome("Txn", Outcome::Delay(millis(1000)));
     drop(lock);
     // The test clock is paused, so this sleep ends only after the release has reached the server.
     sleep(millis(1)).await;

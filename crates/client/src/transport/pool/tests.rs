@@ -246,7 +246,7 @@ async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     let mut active = client.snapshot().await.expect("the member accepts the call");
     sleep(millis(1)).await;
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
-    server.set_next_outcome("Snapshot", Outcome::message(&part));
+    server.queue_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = client.snapshot().await.expect("another connection is open");
     assert_eq!(snapshot.next().await.expect("the member responds"), Some(part));
     respond_tx.send(()).expect("the member waits");

@@ -445,7 +445,7 @@ async fn a_watch_continues_after_a_stream_that_ends_or_cannot_be_read() {
     let client = connect(&server);
     // The first stream ends without a message. The second has a message that cannot be decoded.
     for messages in [Vec::new(), vec![vec![0xff]]] {
-        server.set_next_outcome("Watch", Outcome::Respond(messages));
+        server.queue_outcome("Watch", Outcome::Respond(messages));
     }
     let mut watcher = client.watch("a").await.expect("the third stream works");
     // The client drops another watch while it is disconnected.

@@ -65,7 +65,7 @@ async fn a_member_waits_for_the_others_and_repeats_failed_requests() {
     server.require_login("root", "secret");
     server.put(SIZE, "2");
     for _ in 0..3 {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     }
     let logs = Logs::record("quorate_config");
     let others = async {
@@ -153,7 +153,7 @@ async fn the_retry_delay_doubles_up_to_its_maximum() {
     let (server, mut service) = start().await;
     server.put(SIZE, "1");
     for _ in 0..4 {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     }
     // The paused clock advances whenever all tasks wait. A Unix socket delivers data at once, so the clock does not
     // advance while a request is in transit.

@@ -188,7 +188,7 @@ mod tests {
     async fn slow_responses_do_not_reduce_the_rate() {
         let server = FakeServer::default();
         for _ in 0..10 {
-            server.set_next_outcome("Put", ServerOutcome::Delay(millis(150)));
+            server.queue_outcome("Put", ServerOutcome::Delay(millis(150)));
         }
         let outcome = write_keys(&server, 10, Some(millis(100))).await;
         let times = server.times("Put");
@@ -203,7 +203,7 @@ mod tests {
     async fn the_errors_of_all_writers_are_counted() {
         let server = FakeServer::default();
         for _ in 0..6 {
-            server.set_next_outcome("Put", ServerOutcome::Fail(EtcdError::NoSpace));
+            server.queue_outcome("Put", ServerOutcome::Fail(EtcdError::NoSpace));
         }
         let outcome = write_keys(&server, 8, None).await;
         let error = "etcdserver: mvcc: database space exceeded".to_owned();
@@ -215,7 +215,7 @@ mod tests {
     async fn the_progress_is_updated_after_each_interval() {
         let _limit = CHECK_UPDATE_INTERVAL.set(millis(70));
         let server = FakeServer::default();
-        server.set_next_outcome("Put", ServerOutcome::Delay(millis(230)));
+        server.queue_outcome("Put", ServerOutcome::Delay(millis(230)));
         let (start, mut times) = (Instant::now(), Vec::new());
         let mut writing = pin!(write_keys(&server, 1, None));
         // While the only put waits for its response, only the timer of the progress updates wakes the future. So the

@@ -88,7 +88,7 @@ async fn a_check_deletes_its_keys_and_reports_the_used_memory() {
     let server = FakeServer::default();
     let address = listen(&server, &[1 << 20, 3 << 20]).await;
     let defragmented = fake_server::Outcome::message(&DefragmentResponse::default());
-    server.set_next_outcome("Defragment", defragmented);
+    server.queue_outcome("Defragment", defragmented);
     let (mut call, output) = check_call("datascale --auto-compact --auto-defrag", address);
     assert_eq!(check_memory(&mut call, 5, 2).await, Ok(()));
     let want = format!(
@@ -114,7 +114,7 @@ async fn failed_puts_and_missing_metrics_fail_the_check() {
     let failed = |output: &str| (Err(Exit::silent(1)), output.to_owned());
 
     let address = listen(&server, &[1, 1]).await;
-    server.set_next_outcome("Put", fake_server::Outcome::Fail(EtcdError::NoSpace));
+    server.queue_outcome("Put", fake_server::Outcome::Fail(EtcdError::NoSpace));
     let (mut call, output) = check_call("datascale", address);
     let result = check_memory(&mut call, 1, 1).await;
     let error =
@@ -150,7 +150,7 @@ async fn the_exit_code_matches_the_verdict_of_the_report() {
     for slow in [false, true] {
         if slow {
             // The check fails if a request takes longer than 0.5 seconds.
-            server.set_next_outcome("Put", fake_server::Outcome::Delay(SECOND * 3 / 5));
+            server.queue_outcome("Put", fake_server::Outcome::Delay(SECOND * 3 / 5));
         }
         let (mut call, output) = check_call("perf", address);
         let result = check_rate(&mut call, 1, 1, 1).await;
@@ -165,7 +165,7 @@ async fn the_exit_code_matches_the_verdict_of_the_report() {
 async fn a_failed_cleanup_is_reported() {
     let server = FakeServer::default();
     let address = server.listen().await;
-    server.set_next_outcome("DeleteRange", fake_server::Outcome::Fail(EtcdError::NoSpace));
+    server.queue_outcome("DeleteRange", fake_server::Outcome::Fail(EtcdError::NoSpace));
     let (mut call, output) = check_call("perf", address);
     // The result depends on the speed of this machine.
     let _ = check_rate(&mut call, 1000, 2, 1).await;

@@ -41,7 +41,7 @@ fn folders_and_keys_are_listed_in_pages() {
     ];
     for (entries, more) in pages {
         let page = ListResponse { entries, more, ..ListResponse::default() };
-        test_server.server.set_next_outcome("List", Outcome::message(&page));
+        test_server.server.queue_outcome("List", Outcome::message(&page));
     }
     let output = test_server.succeed(&["ls", "/", "--limit", "9", "--deleted", "--rev", "5"], "");
     let want = [
@@ -72,7 +72,7 @@ fn later_pages_have_the_revision_of_the_first() {
     {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         let page = ListResponse { header, entries: vec![entry], more };
-        test_server.server.set_next_outcome("List", Outcome::message(&page));
+        test_server.server.queue_outcome("List", Outcome::message(&page));
     }
     test_server.succeed(&["ls"], "");
     let sent: Vec<ListRequest> = test_server.server.requests("List");
@@ -84,7 +84,7 @@ fn a_note_reports_that_the_limit_has_truncated_the_list() {
     let test_server = TestServer::start();
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], more: true, ..<_>::default() };
     for format in ["simple", "json"] {
-        test_server.server.set_next_outcome("List", Outcome::message(&page));
+        test_server.server.queue_outcome("List", Outcome::message(&page));
         let result = test_server.run(&["ls", "--limit", "1", "-w", format], "");
         let note = "Note: there are more than 1 results; see --limit\n";
         assert_eq!((result.code, &*result.errors), (0, note));
@@ -97,7 +97,7 @@ fn a_note_reports_that_the_limit_has_truncated_the_list() {
 fn a_key_is_shown_as_a_row_of_the_table_format() {
     let test_server = TestServer::start();
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
-    test_server.server.set_next_outcome("List", Outcome::message(&page));
+    test_server.server.queue_outcome("List", Outcome::message(&page));
     let table = test_server.succeed(&["ls", "-w", "table"], "");
     // The top border, the headings and a separator are above the row.
     let row = table.lines().nth(3).expect("the table has a row");
@@ -109,7 +109,7 @@ fn a_key_is_shown_as_a_row_of_the_table_format() {
 #[test]
 fn an_empty_list_has_no_headings() {
     let test_server = TestServer::start();
-    test_server.server.set_next_outcome("List", Outcome::message(&ListResponse::default()));
+    test_server.server.queue_outcome("List", Outcome::message(&ListResponse::default()));
     assert_eq!(test_server.succeed(&["ls"], ""), "");
 }
 
@@ -122,7 +122,7 @@ fn a_search_joins_its_arguments_and_sends_its_flags() {
         more: false,
         ..<_>::default()
     };
-    test_server.server.set_next_outcome("Search", Outcome::message(&found));
+    test_server.server.queue_outcome("Search", Outcome::message(&found));
     let words = &["search", "X", "y z", "--prefix", "/", "--match-case", "--limit", "0"];
     assert_eq!(
         test_server.succeed(words, ""),
@@ -151,11 +151,11 @@ fn the_changes_of_an_undo_are_printed() {
         ("--dry-run=true", "Would put 2 and delete 1 keys\n"),
         ("--dry-run=false", "Restored revision 7: 2 keys put, 1 deleted\n"),
     ] {
-        test_server.server.set_next_outcome("Undo", Outcome::message(&undone));
+        test_server.server.queue_outcome("Undo", Outcome::message(&undone));
         let output = test_server.succeed(&["undo", "/", "--prefix", "--revision", "7", flag], "");
         assert_eq!(output, format!("{list}{last}"));
     }
-    test_server.server.set_next_outcome("Undo", Outcome::message(&UndoResponse::default()));
+    test_server.server.queue_outcome("Undo", Outcome::message(&UndoResponse::default()));
     let output = test_server.succeed(&["undo", "/a", "--revision", "7"], "");
     assert_eq!(output, "The keys are the same as at revision 7\n");
     let sent: Vec<UndoRequest> = test_server.server.requests("Undo");
@@ -169,7 +169,7 @@ fn the_changes_of_an_undo_are_printed() {
 fn the_response_of_an_undo_is_printed_as_json() {
     let test_server = TestServer::start();
     let undone = UndoResponse { puts: 2, ..UndoResponse::default() };
-    test_server.server.set_next_outcome("Undo", Outcome::message(&undone));
+    test_server.server.queue_outcome("Undo", Outcome::message(&undone));
     let output = test_server.succeed(&["undo", "a", "--revision", "7", "-w", "json"], "");
     assert_eq!(output, "{\"puts\":2}\n");
 }
@@ -178,7 +178,7 @@ fn the_response_of_an_undo_is_printed_as_json() {
 #[test]
 fn an_undo_with_an_empty_prefix_selects_all_keys() {
     let test_server = TestServer::start();
-    test_server.server.set_next_outcome("Undo", Outcome::message(&UndoResponse::default()));
+    test_server.server.queue_outcome("Undo", Outcome::message(&UndoResponse::default()));
     test_server.succeed(&["undo", "", "--prefix", "--revision", "7"], "");
     let sent: Vec<UndoRequest> = test_server.server.requests("Undo");
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
@@ -191,7 +191,7 @@ async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {
         let server = FakeServer::default();
         let address = server.listen().await;
-        server.set_next_outcome("Undo", Outcome::Ignore);
+        server.queue_outcome("Undo", Outcome::Ignore);
         let line = format!("undo / --prefix --revision 7 --endpoints {address}{flag}");
         let (mut call, _) = call(&line);
         let disconnecting = async {
@@ -214,8 +214,8 @@ fn an_unsupported_request_is_retried_before_an_alternative_is_recommended() {
     let test_server = TestServer::start();
     let unsupported = || Outcome::FailWith(Code::Unimplemented, "unknown service");
     let found = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
-    test_server.server.set_next_outcome("List", unsupported());
-    test_server.server.set_next_outcome("List", Outcome::message(&found));
+    test_server.server.queue_outcome("List", unsupported());
+    test_server.server.queue_outcome("List", Outcome::message(&found));
     assert!(test_server.succeed(&["ls"], "").contains('a'));
     for (words, method, alternative) in [
         (&["ls"][..], "List", "use `tree` instead"),
@@ -224,7 +224,7 @@ fn an_unsupported_request_is_retried_before_an_alternative_is_recommended() {
     ] {
         // The command first lets the client select an endpoint, and then tries each one. With one endpoint, that makes
         // two requests.
-        (0..2).for_each(|_| test_server.server.set_next_outcome(method, unsupported()));
+        (0..2).for_each(|_| test_server.server.queue_outcome(method, unsupported()));
         let result = test_server.run(words, "");
         assert!(result.code == 1 && result.errors.contains(alternative), "{result:?}");
     }
@@ -262,10 +262,10 @@ async fn an_undo_fails_if_no_member_responds() {
 fn server_errors_and_invalid_arguments_are_reported() {
     let test_server = TestServer::start();
     let text = "another client has changed \"a\" at the same time: repeat the request";
-    test_server.server.set_next_outcome("Undo", Outcome::FailWith(Code::Aborted, text));
+    test_server.server.queue_outcome("Undo", Outcome::FailWith(Code::Aborted, text));
     let result = test_server.run(&["undo", "a", "--revision", "1"], "");
     assert_eq!((result.code, result.errors), (1, format!("Error: {text}\n")));
-    test_server.server.set_next_outcome("Undo", Outcome::FailWith(Code::Internal, "a fault"));
+    test_server.server.queue_outcome("Undo", Outcome::FailWith(Code::Internal, "a fault"));
     let result = test_server.run(&["undo", "a", "--revision", "1"], "");
     let error = "Error: rpc error: code = Internal desc = a fault\n";
     assert_eq!((result.code, &*result.errors), (1, error));
@@ -286,7 +286,7 @@ fn the_results_of_all_responses_to_a_search_are_printed() {
     let test_server = TestServer::start();
     let responses = [key(b"/a", 2, 1), key(b"/b", 3, 4)]
         .map(|entry| SearchResponse { entries: vec![entry], ..<_>::default() }.encode_to_vec());
-    test_server.server.set_next_outcome("Search", Outcome::Respond(responses.to_vec()));
+    test_server.server.queue_outcome("Search", Outcome::Respond(responses.to_vec()));
     let want = [
         "KEYS  SIZE  REVISION  NAME\n",
         "       1 B         2  /a\n",

@@ -145,7 +145,7 @@ fn a_failed_edit_keeps_the_text() {
     let mut edit = |editor: &str, outcome: Option<Outcome>| {
         test_server.env = vec![("EDITOR".to_owned(), editor.to_owned())];
         if let Some(outcome) = outcome {
-            test_server.server.set_next_outcome("Txn", outcome);
+            test_server.server.queue_outcome("Txn", outcome);
         }
         edit_error(&test_server.run(&["edit", "a"], ""))
     };

@@ -45,8 +45,8 @@ fn the_history_is_read_again_after_a_concurrent_compaction() {
     server.compact(3);
     // `history` sends two `Range` requests: one for the latest revision, and one for the value at the compacted
     // revision. The first succeeds (a delay of 0). The second fails as if another compaction had just happened.
-    server.set_next_outcome("Range", Outcome::Delay(millis(0)));
-    server.set_next_outcome("Range", Outcome::Fail(EtcdError::Compacted));
+    server.queue_outcome("Range", Outcome::Delay(millis(0)));
+    server.queue_outcome("Range", Outcome::Fail(EtcdError::Compacted));
     assert_eq!(test_server.succeed(&["history", "a"], ""), "3        PUT     \"2\"\n");
 }
 
@@ -89,7 +89,7 @@ fn a_revert_fails_if_the_key_changes_concurrently() {
         test_server.server.put("a", value);
     }
     // In the default response, `succeeded` is false, as if the key had changed after `revert` read it.
-    test_server.server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
+    test_server.server.queue_outcome("Txn", Outcome::message(&TxnResponse::default()));
     let result = test_server.run(&["revert", "a"], "");
     let error =
         "Error: another client has changed the key at the same time, so nothing was restored\n";
@@ -142,7 +142,7 @@ fn the_history_has_the_formats_and_errors_of_a_watch() {
     let encoded = test_server.succeed(&["history", "a", "-w", "protobuf"], "");
     let decoded = WatchResponse::decode(encoded.as_bytes()).expect("the output is a message");
     assert_eq!(decoded.events[0].kv.as_ref().map(|kv| &kv.value[..]), Some(&b"1"[..]));
-    test_server.server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
+    test_server.server.queue_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
     let result = test_server.run(&["history", "a"], "");
     assert_eq!(result.errors, "Error: etcdserver: permission denied\n");
 }
@@ -158,7 +158,7 @@ async fn progress_requests_are_repeated() {
     }
     let last_revision = server.put("b", "1");
     for _ in 0..3 {
-        server.set_next_outcome("Progress", Outcome::Ignore);
+        server.queue_outcome("Progress", Outcome::Ignore);
     }
     let start = Instant::now();
     let events = changes_between(&connect(&server), b"a", 1, last_revision)

@@ -122,7 +122,7 @@ async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
         }
         // Delay each page, so that keys change between two pages.
         for _ in 0..8 {
-            from.set_next_outcome("Range", Outcome::Delay(millis(10)));
+            from.queue_outcome("Range", Outcome::Delay(millis(10)));
         }
         let (mut call, _) = call("make-mirror other:2379");
         let mut mirror = mirror(&to, ops_max);
@@ -169,7 +169,7 @@ async fn revisions_that_arrive_together_are_copied_separately() {
     let created = WatchResponse { created: true, ..WatchResponse::default() };
     let changed = WatchResponse { header, events, ..WatchResponse::default() };
     let responses = [created, changed].map(|response| response.encode_to_vec());
-    from.set_next_outcome("Watch", Outcome::Respond(responses.into()));
+    from.queue_outcome("Watch", Outcome::Respond(responses.into()));
     let (mut call, _) = call("make-mirror other:2379");
     let (client, mut mirror) = (connect(&from), mirror(&to, 128));
     let following = timeout(millis(1000), mirror.follow(&mut call, &client, 2));
@@ -201,8 +201,8 @@ async fn with_rev_only_the_changes_from_that_revision_on_are_copied() {
         from.put(key, "1");
     }
     // The first transaction succeeds, and the second one is rejected.
-    to.set_next_outcome("Txn", Outcome::Delay(millis(0)));
-    to.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
+    to.queue_outcome("Txn", Outcome::Delay(millis(0)));
+    to.queue_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     // The copy starts with revision 3, which is the put of `k/b`.
     let flags = " --prefix k/ --no-dest-prefix --rev 3";
     run_until_rejected([&from, &to], flags, async {}).await;
@@ -214,7 +214,7 @@ async fn changes_are_copied_from_the_revision_after_the_copy() {
     let (from, to) = (FakeServer::default(), FakeServer::default());
     from.put("k", "1");
     // The initial copy sends its only key as a put. So the first transaction has the first change that `follow` copies.
-    to.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
+    to.queue_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     let changing = async {
         while to.requests::<PutRequest>("Put").is_empty() {
             yield_now().await;
@@ -233,7 +233,7 @@ async fn each_cluster_has_its_own_user() {
     from.put("k", "1");
     from.require_login("reader", "one");
     to.require_login("writer", "two");
-    to.set_next_outcome("Put", Outcome::Fail(EtcdError::NoSpace));
+    to.queue_outcome("Put", Outcome::Fail(EtcdError::NoSpace));
     let flags = " --user reader:one --dest-user writer --dest-password two";
     run_until_rejected([&from, &to], flags, async {}).await;
     for (server, user) in [(from, ("reader", "one")), (to, ("writer", "two"))] {

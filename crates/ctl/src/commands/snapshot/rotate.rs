@@ -95,7 +95,7 @@ mod tests {
         // A folder cannot be deleted as a file.
         let old = folder.path().join("2026-01-01T000000Z.db");
         fs::create_dir(&old).expect("the folder is created");
-        test_server.server.set_next_outcome("Snapshot", snapshot());
+        test_server.server.queue_outcome("Snapshot", snapshot());
         let path = folder.path().to_str().expect("the path is UTF-8");
         let ended = test_server.run(&["snapshot", "rotate", path, "--keep", "1"], "");
         let error = format!("Error: could not delete old backups in {path} (");
@@ -110,7 +110,7 @@ mod tests {
             (TestServer::start(), tempfile::tempdir().expect("the temporary folder is created"));
         let later = folder.path().join("9999-01-01T000000Z.db");
         fs::write(&later, "").expect("the file is written");
-        test_server.server.set_next_outcome("Snapshot", snapshot());
+        test_server.server.queue_outcome("Snapshot", snapshot());
         let path = folder.path().to_str().expect("the path is UTF-8");
         let output = test_server.succeed(&["snapshot", "rotate", path, "--keep", "1"], "");
         assert!(output.ends_with(&format!("Deleted {}\n", later.display())), "{output}");
@@ -158,7 +158,7 @@ mod tests {
         let [old, concurrent] =
             ["2025-01-01T000000Z.db", "2026-01-01T000000Z.db"].map(|name| folder.path().join(name));
         fs::write(&old, "").expect("the file is written");
-        test_server.server.set_next_outcome("Snapshot", snapshot());
+        test_server.server.queue_outcome("Snapshot", snapshot());
         let words = [
             "snapshot",
             "rotate",
@@ -187,7 +187,7 @@ mod tests {
         fs::write(&unused, "incomplete").expect("the file is written");
         let running = File::create(&used).expect("the file is created");
         running.lock().expect("the file can be locked");
-        test_server.server.set_next_outcome("Snapshot", snapshot());
+        test_server.server.queue_outcome("Snapshot", snapshot());
         test_server.succeed(
             &["snapshot", "rotate", folder.path().to_str().expect("the path is UTF-8")],
             "",
@@ -218,12 +218,12 @@ mod tests {
         };
         // Without a new backup, the old ones stay.
         let all = left();
-        test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
+        test_server.server.queue_outcome("Snapshot", Outcome::LoseRequest);
         assert_eq!(rotate("2").code, 5);
         assert_eq!(rotate("0").errors, "Error: --keep must be at least 1\n");
         assert_eq!(left(), all);
 
-        test_server.server.set_next_outcome("Snapshot", snapshot());
+        test_server.server.queue_outcome("Snapshot", snapshot());
         let ended = rotate("2");
         assert_eq!(ended.code, 0, "{ended:?}");
         let mut kept = left();

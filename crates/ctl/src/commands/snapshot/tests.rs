@@ -24,7 +24,7 @@ fn set_snapshot(test_server: &TestServer, image: &[u8], chunk_bytes: usize) {
         let version = if nth == 0 { "3.7.4".to_owned() } else { String::new() };
         SnapshotResponse { blob, version, ..Default::default() }.encode_to_vec()
     });
-    test_server.server.set_next_outcome("Snapshot", Outcome::Respond(chunks.collect()));
+    test_server.server.queue_outcome("Snapshot", Outcome::Respond(chunks.collect()));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn only_complete_backups_are_saved() {
         );
     }
     // With `LoseRequest`, the server closes the connection without a response.
-    test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
+    test_server.server.queue_outcome("Snapshot", Outcome::LoseRequest);
     assert_eq!(save().code, INTERRUPTED);
     assert_eq!(fs::read_dir(&folder).expect("the folder is readable").count(), 1);
 }
@@ -99,7 +99,7 @@ async fn a_full_disk_is_reported() {
     let server = FakeServer::default();
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
     let response = SnapshotResponse { blob, ..Default::default() };
-    server.set_next_outcome("Snapshot", Outcome::message(&response));
+    server.queue_outcome("Snapshot", Outcome::message(&response));
     let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full exists");
     let error = download(&connect(&server), &full).await.expect_err("there is no space");
     let text = "could not write snapshot: no space left on device";
@@ -138,7 +138,7 @@ fn an_unknown_version_is_not_shown() {
     // A database of 0 bytes, followed by its hash.
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
     let response = SnapshotResponse { blob, ..Default::default() };
-    test_server.server.set_next_outcome("Snapshot", Outcome::message(&response));
+    test_server.server.queue_outcome("Snapshot", Outcome::message(&response));
     let output = test_server.succeed(&["snapshot", "save", &file], "");
     assert_eq!(output, format!("Snapshot saved at {file}\n"));
 }
@@ -154,7 +154,7 @@ fn a_rejected_user_gets_no_backup() {
     let error = "authentication failed, invalid user ID or password\n";
     assert!(result.code == INTERRUPTED && result.errors.ends_with(error), "{result:?}");
     let denied = Outcome::Fail(EtcdError::PermissionDenied);
-    test_server.server.set_next_outcome("Snapshot", denied);
+    test_server.server.queue_outcome("Snapshot", denied);
     let result = save("root:secret");
     assert_eq!(
         (result.code, &*result.errors),
@@ -176,7 +176,7 @@ fn a_server_that_sends_no_data_is_reported_after_the_command_timeout() {
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     // With `Ignore`, the server keeps the connection open, and never responds.
-    test_server.server.set_next_outcome("Snapshot", Outcome::Ignore);
+    test_server.server.queue_outcome("Snapshot", Outcome::Ignore);
     let result = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
     assert!(
         result.code == INTERRUPTED && result.errors.ends_with("context deadline exceeded\n"),
@@ -211,7 +211,7 @@ async fn an_unreachable_server_is_reported() {
 async fn by_default_a_backup_has_no_time_limit() {
     let server = FakeServer::default();
     let address = server.listen().await;
-    server.set_next_outcome("Snapshot", Outcome::Ignore);
+    server.queue_outcome("Snapshot", Outcome::Ignore);
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));

@@ -135,8 +135,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_member_without_a_reply_does_not_delay_the_others() {
         let (slow, fast) = (FakeServer::default(), FakeServer::default());
-        slow.set_next_outcome("Activity", Outcome::Ignore);
-        (1..=3).for_each(|period| fast.set_next_outcome("Activity", response(period)));
+        slow.queue_outcome("Activity", Outcome::Ignore);
+        (1..=3).for_each(|period| fast.queue_outcome("Activity", response(period)));
         let members = [("slow", &slow), ("fast", &fast)]
             .map(|(name, server)| (name.to_owned(), connect(server)));
         let mut sampler = Sampler::start(&members, Group::User, millis(100), millis(2000));
@@ -160,8 +160,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_to_failed_members_are_repeated() {
         let server = FakeServer::default();
-        server.set_next_outcome("Activity", Outcome::FailWith(Code::Unimplemented, "no service"));
-        server.set_next_outcome("Activity", response(7));
+        server.queue_outcome("Activity", Outcome::FailWith(Code::Unimplemented, "no service"));
+        server.queue_outcome("Activity", response(7));
         let members = [("m".to_owned(), connect(&server))];
         let mut sampler = Sampler::start(&members, Group::Client, millis(100), millis(2000));
         let (_, first) = sampler.next().await.expect("the task runs");
@@ -174,7 +174,7 @@ mod tests {
     async fn the_rows_of_each_member_are_limited() {
         let _limit = ACTIVITY_ROWS_MAX.set(7);
         let server = FakeServer::default();
-        server.set_next_outcome("Activity", response(100));
+        server.queue_outcome("Activity", response(100));
         let members = [("m".to_owned(), connect(&server))];
         all_replies(&members, Group::Client, millis(100)).await;
         let sent: Vec<ActivityRequest> = server.requests("Activity");

@@ -35,7 +35,7 @@ fn the_load_of_all_members_is_added_up() {
     // The member list has two URLs, which both lead to the test server.
     test_server.server.advertise(&[&url, &url]);
     for member in [1, 2] {
-        test_server.server.set_next_outcome("Activity", response(member));
+        test_server.server.queue_outcome("Activity", response(member));
     }
     let words = ["top", "--once", "--cluster", "--interval", "500ms", "--limit", "1"];
     let output = test_server.succeed(&words, "");
@@ -53,8 +53,8 @@ fn members_without_usage_statistics_are_reported() {
     let endpoints = [test_server.address.to_string(), test_server.address.to_string()].join(",");
     let words = ["top", "--once", "--endpoints", &endpoints];
     let not_implemented = Outcome::FailWith(Code::Unimplemented, "unknown service");
-    test_server.server.set_next_outcome("Activity", not_implemented);
-    test_server.server.set_next_outcome("Activity", response(1));
+    test_server.server.queue_outcome("Activity", not_implemented);
+    test_server.server.queue_outcome("Activity", response(1));
     let result = test_server.run(&words, "");
     // The output has the headings, and the two rows of the other member.
     assert_eq!((result.code, result.output.lines().count()), (0, 3), "{result:?}");
@@ -63,7 +63,7 @@ fn members_without_usage_statistics_are_reported() {
 
     for _ in 0..2 {
         let failure = Outcome::Fail(Error::PermissionDenied);
-        test_server.server.set_next_outcome("Activity", failure);
+        test_server.server.queue_outcome("Activity", failure);
     }
     let result = test_server.run(&words, "");
     assert_eq!((result.code, &*result.output), (1, ""));
@@ -74,7 +74,7 @@ fn members_without_usage_statistics_are_reported() {
 #[test]
 fn json_includes_zero_rates_and_the_number_of_members() {
     let test_server = TestServer::start();
-    test_server.server.set_next_outcome("Activity", response(1));
+    test_server.server.queue_outcome("Activity", response(1));
     let output = test_server.succeed(&["top", "--once", "-w", "json", "--by", "prefix"], "");
     // The prefix is `/app/` in base64. The fake response ignores `--by`, so its rows still have a client.
     let start = r#"{"rows":[{"client":"10.0.0.7","user":"","prefix":"L2FwcC8=","load":40,"reads":0,"writes":10,"#;
@@ -87,7 +87,7 @@ fn the_clients_of_a_lease_are_listed() {
     let test_server = TestServer::start();
     let address = test_server.address;
     let run = |outcome, format| {
-        test_server.server.set_next_outcome("LeaseClients", outcome);
+        test_server.server.queue_outcome("LeaseClients", outcome);
         test_server.run(&["top", "--lease", "1f", "-w", format], "")
     };
     let response = |rows| Outcome::message(&LeaseClientsResponse { header: None, rows });
@@ -133,7 +133,7 @@ async fn a_silent_member_times_out_after_the_interval_plus_the_delay_limit() {
     let _limit = ACTIVITY_DELAY_MAX.set(millis(70));
     let server = FakeServer::default();
     let address = server.listen().await;
-    server.set_next_outcome("Activity", Outcome::Ignore);
+    server.queue_outcome("Activity", Outcome::Ignore);
     let (mut call, _) = call(&format!("top --once --interval 100ms --endpoints {address}"));
     let start = tokio::time::Instant::now();
     assert!(top(&mut call).await.is_err());

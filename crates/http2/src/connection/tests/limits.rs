@@ -1,11 +1,11 @@
 //! Tests each limit of a connection at its exact boundary.
 //!
 //! `respond_early` sends a complete response before the request has ended. The stream is then *half-closed*, and the
-//! rest of the request is its *late body*. The argument of `advance_time` is the time since the start of the
+//! rest of the request is its *late body*. The argument of `advance_to` is the time since the start of the
 //! connection. In HPACK, `\x88` is `:status: 200`, and `\x00\x01a\x01b` is the field `a: b`.
 
 use super::put;
-use super::test_peer::{REQUEST, Sent, TestPeer, reset};
+use super::test_peer::{REQUEST, Sent, TestConnection, reset};
 use crate::connection::closing::{CLOSING_STREAMS_MAX, LATE_BODY_BYTES_MAX, LATE_BODY_TIMEOUT};
 use crate::connection::flood::RAPID_RESET_TIME;
 use crate::connection::headers::HEADER_FRAMES_MAX;
@@ -22,7 +22,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 #[test]
 fn half_closed_streams_are_limited() {
     let _limit = CLOSING_STREAMS_MAX.set(2);
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     for id in [1, 3] {
         peer.respond_early(id);
         assert_eq!(peer.sent().len(), 1, "the server sends the response and no reset");
@@ -40,7 +40,7 @@ fn half_closed_streams_are_limited() {
 #[test]
 fn late_frames_of_any_reset_stream_are_ignored() {
     let _limit = CLOSING_STREAMS_MAX.set(2);
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     let ids = || (1..20).step_by(2);
     for id in ids() {
         let key = peer.request(id);
@@ -59,7 +59,7 @@ fn late_frames_of_any_reset_stream_are_ignored() {
 #[test]
 fn the_size_of_a_late_body_is_limited() {
     let _limit = LATE_BODY_BYTES_MAX.set(10);
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     for (id, sizes) in [(1, [10, 1]), (3, [3, 8])] {
         peer.respond_early(id);
         peer.sent();
@@ -73,30 +73,30 @@ fn the_size_of_a_late_body_is_limited() {
 #[test]
 fn an_idle_half_closed_stream_is_reset_after_a_timeout() {
     let _limit = LATE_BODY_TIMEOUT.set(Duration::from_millis(500));
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     peer.respond_early(1);
-    peer.advance_time(Duration::from_millis(300));
+    peer.advance_to(Duration::from_millis(300));
     peer.data(1, 10);
     peer.sent();
     // The DATA frame at 300 ms has restarted the timeout.
     assert_eq!(peer.connection.next_timeout(), Some(peer.start + Duration::from_millis(800)));
-    peer.advance_time(Duration::from_millis(799));
+    peer.advance_to(Duration::from_millis(799));
     assert_eq!(peer.sent(), []);
-    peer.advance_time(Duration::from_millis(800));
+    peer.advance_to(Duration::from_millis(800));
     assert_eq!(peer.sent(), [reset(1, Reason::NO_ERROR)]);
 }
 
 #[test]
 fn the_final_goaway_is_sent_after_a_timeout_if_the_ping_is_not_acknowledged() {
     let _limit = GOAWAY_TIMEOUT.set(Duration::from_millis(700));
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     peer.request(1);
     peer.connection.start_shutdown();
     let kinds = |sent: Vec<Sent>| sent.into_iter().map(|(kind, ..)| kind).collect::<Vec<_>>();
     assert_eq!(kinds(peer.sent()), [frame::GOAWAY, frame::PING]);
-    peer.advance_time(Duration::from_millis(699));
+    peer.advance_to(Duration::from_millis(699));
     assert_eq!(peer.sent(), []);
-    peer.advance_time(Duration::from_millis(700));
+    peer.advance_to(Duration::from_millis(700));
     // The payload of GOAWAY: the last stream is 1, and the error code is `NO_ERROR`.
     let payload = [0, 0, 0, 1, 0, 0, 0, 0].to_vec();
     assert_eq!(peer.sent(), [(frame::GOAWAY, 0, payload)]);
@@ -107,9 +107,9 @@ fn the_final_goaway_is_sent_after_a_timeout_if_the_ping_is_not_acknowledged() {
 fn early_cancellations_are_rapid_resets() {
     let _limit = RAPID_RESET_TIME.set(Duration::from_millis(40));
     for (after, is_rapid) in [(39, true), (40, false)] {
-        let mut peer = TestPeer::new(Options { cancelled_max: 0, ..Options::default() });
+        let mut peer = TestConnection::new(Options { cancelled_max: 0, ..Options::default() });
         peer.request(1);
-        peer.advance_time(after * MILLISECOND);
+        peer.advance_to(after * MILLISECOND);
         // 8 is the error code `CANCEL`. With `cancelled_max: 0`, the first rapid reset is a connection error.
         let cancelled = peer.receive_frame(frame::RST_STREAM, 0, 1, &[0, 0, 0, 8]);
         assert_eq!(cancelled.is_err(), is_rapid, "after {after} ms");
@@ -120,7 +120,7 @@ fn early_cancellations_are_rapid_resets() {
 fn the_number_of_small_frames_in_a_header_block_is_limited() {
     let _limit = HEADER_FRAMES_MAX.set(3);
     for (frames, is_accepted) in [(3, true), (4, false)] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         let mut bytes = Vec::new();
         put(&mut bytes, frame::HEADERS, frame::END_STREAM, 1, REQUEST);
         for frame_number in 2..=frames {
@@ -137,7 +137,7 @@ fn responses_are_queued_when_the_output_is_full() {
     // Each frame has 9 bytes before its payload. So the HEADERS frame (10 bytes) and a DATA frame with a payload of
     // 81 bytes fill the output.
     for (first, queued) in [(80, 0), (81, 1)] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         let key = peer.request(1);
         peer.connection.send_head(key, b"\x88", false);
         peer.connection.send_bytes(key, vec![0; first].into());
@@ -159,7 +159,7 @@ fn queued_responses_fill_the_output_to_its_limit() {
     let _limits = [OUTPUT_BYTES_MAX.set(1), OUTPUT_FILL_BYTES.set(100)];
     // The HEADERS frame has 10 bytes, and the first DATA frame 9 + `first`. So 81 bytes reach the limit of 100.
     for (first, queued) in [(80, 0), (81, 1)] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         let keys = [1, 3].map(|id| peer.request(id));
         peer.connection.send_head(keys[0], b"\x88", false);
         peer.connection.send_bytes(keys[0], vec![0; first].into());
@@ -174,7 +174,7 @@ fn queued_responses_fill_the_output_to_its_limit() {
 
 /// Passes a DATA frame of `len` bytes to the connection. Returns the reason of the resulting connection error or stream
 /// reset, or `None` if the data is accepted.
-fn rejection(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
+fn rejection(peer: &mut TestConnection, id: u32, len: usize) -> Option<Reason> {
     match peer.receive_frame(frame::DATA, 0, id, &vec![0; len]) {
         Err(violation) => Some(violation.reason),
         Ok(events) if events.is_empty() => {
@@ -189,7 +189,7 @@ fn rejection(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
 #[test]
 fn data_above_the_windows_is_rejected() {
     let options = Options { stream_window: 100, connection_window: 65_535, ..Options::default() };
-    let mut peer = TestPeer::new(options.clone());
+    let mut peer = TestConnection::new(options.clone());
     peer.request(1);
     assert_eq!(rejection(&mut peer, 1, 60), None);
     assert_eq!(rejection(&mut peer, 1, 40), None);
@@ -198,7 +198,7 @@ fn data_above_the_windows_is_rejected() {
         Some(Reason::FLOW_CONTROL_ERROR),
         "the stream window is exhausted"
     );
-    let mut peer = TestPeer::new(Options { stream_window: 1 << 20, ..options });
+    let mut peer = TestConnection::new(Options { stream_window: 1 << 20, ..options });
     peer.request(1);
     for len in [16_384, 16_384, 16_384, 16_383] {
         assert_eq!(rejection(&mut peer, 1, len), None);
@@ -213,7 +213,7 @@ fn data_above_the_windows_is_rejected() {
 /// The client may continue to send after the response is complete, but flow control still applies to that data.
 #[test]
 fn late_data_above_the_window_is_rejected() {
-    let mut peer = TestPeer::new(Options { stream_window: 100, ..Options::default() });
+    let mut peer = TestConnection::new(Options { stream_window: 100, ..Options::default() });
     peer.respond_early(1);
     peer.data(1, 40);
     assert_eq!(rejection(&mut peer, 1, 61), Some(Reason::FLOW_CONTROL_ERROR));
@@ -224,8 +224,10 @@ fn the_size_of_trailers_is_limited() {
     // The trailers are one field, with the name `a` and a value of `len` bytes. A field counts 32 bytes more than its
     // name and value.
     for (len, reason) in [(91, None), (92, Some(Reason::FRAME_SIZE_ERROR))] {
-        let mut peer =
-            TestPeer::new(Options { header_list_bytes_max: 32 + 1 + 91, ..Options::default() });
+        let mut peer = TestConnection::new(Options {
+            header_list_bytes_max: 32 + 1 + 91,
+            ..Options::default()
+        });
         peer.request(1);
         let trailers = [b"\x00\x01a", &[len][..], &vec![b'x'; len.into()]].concat();
         let flags = frame::END_HEADERS | frame::END_STREAM;
@@ -242,14 +244,15 @@ fn the_size_of_trailers_is_limited() {
 #[test]
 fn frame_and_header_sizes_are_limited() {
     for (len, reason) in [(16_384, None), (16_385, Some(Reason::FRAME_SIZE_ERROR))] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         peer.request(1);
         assert_eq!(rejection(&mut peer, 1, len), reason, "{len} bytes");
     }
     // The fields of `REQUEST` are `:method POST`, `:scheme http` and `:path /`. Their names and values have 28 bytes,
     // and each field counts 32 more, which makes 124.
     for (max, is_accepted) in [(124, true), (123, false)] {
-        let mut peer = TestPeer::new(Options { header_list_bytes_max: max, ..Options::default() });
+        let mut peer =
+            TestConnection::new(Options { header_list_bytes_max: max, ..Options::default() });
         let flags = frame::END_HEADERS | frame::END_STREAM;
         let events = peer.receive_frame(frame::HEADERS, flags, 1, REQUEST).expect("valid HEADERS");
         assert_eq!(events.len(), usize::from(is_accepted), "at most {max} bytes");

@@ -1,7 +1,7 @@
 //! Tests responses that wait for a window or for space in the output: their data stays complete and in order.
 
 use super::SplitMessage;
-use super::test_peer::TestPeer;
+use super::test_peer::TestConnection;
 use crate::buffer::Buffer;
 use crate::connection::send::{OUTPUT_BYTES_MAX, OUTPUT_FILL_BYTES};
 use crate::error::Reason;
@@ -11,14 +11,14 @@ use crate::streams::{Key, PendingParts, ResponseEnd};
 use std::time::Duration;
 
 /// Opens the stream `id` with a request, and sends the headers of its response. `0x88` is `:status: 200` in HPACK.
-fn start(peer: &mut TestPeer, id: u32) -> Key {
+fn start(peer: &mut TestConnection, id: u32) -> Key {
     let key = peer.request(id);
     peer.connection.send_head(key, b"\x88", false);
     key
 }
 
 /// Moves queued data to the output, and returns the data of a stream that was sent since the last call.
-fn data(peer: &mut TestPeer, id: u32) -> Vec<u8> {
+fn data(peer: &mut TestConnection, id: u32) -> Vec<u8> {
     let mut data = Vec::new();
     loop {
         peer.connection.fill_output();
@@ -35,7 +35,7 @@ fn data(peer: &mut TestPeer, id: u32) -> Vec<u8> {
 fn a_small_message_does_not_overtake_a_large_one() {
     // The first message is larger than a frame. In the second case, it is also larger than the window.
     for window in [1 << 20, 16_000] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         peer.receive_setting(SETTINGS_INITIAL_WINDOW_SIZE, window);
         let key = start(&mut peer, 1);
         let messages = [vec![1; 20_000], vec![2; 3], vec![3; 17_000], vec![4; 1]];
@@ -55,7 +55,7 @@ fn a_small_message_does_not_overtake_a_large_one() {
 #[test]
 fn messages_keep_their_order_while_the_output_is_full() {
     let _limits = [OUTPUT_BYTES_MAX.set(50), OUTPUT_FILL_BYTES.set(30)];
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     let key = start(&mut peer, 1);
     let (mut sent, mut received) = (Vec::new(), Vec::new());
     for number in 0..40 {
@@ -76,7 +76,7 @@ fn messages_keep_their_order_while_the_output_is_full() {
 
 #[test]
 fn a_response_continues_when_settings_enlarge_its_window() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     peer.receive_setting(SETTINGS_INITIAL_WINDOW_SIZE, 4);
     let key = start(&mut peer, 1);
     peer.connection.send_bytes(key, b"0123456789"[..].into());
@@ -94,7 +94,7 @@ fn a_response_continues_when_settings_enlarge_its_window() {
 
 #[test]
 fn queued_data_of_a_closed_stream_is_not_sent_on_a_stream_that_reuses_its_slot() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     // The first stream uses up the window of the connection.
     let first = start(&mut peer, 1);
     peer.connection.send_bytes(first, vec![1; 65_535].into());
@@ -121,9 +121,9 @@ fn queued_data_of_a_closed_stream_is_not_sent_on_a_stream_that_reuses_its_slot()
 /// the same slot. No method that is called with the old key may affect the new stream.
 #[test]
 fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
-    let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
+    let mut peer = TestConnection::new(Options { cancelled_max: 1, ..Options::default() });
     let cancelled = peer.request(1);
-    let cancel = |peer: &mut TestPeer, id| {
+    let cancel = |peer: &mut TestConnection, id| {
         peer.receive_frame(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]).is_ok()
     };
     assert!(cancel(&mut peer, 1));

@@ -1,6 +1,6 @@
 //! Tests rules that concern several frames or several events of a connection.
 
-use super::test_peer::{REQUEST, TestPeer, reset};
+use super::test_peer::{REQUEST, TestConnection, reset};
 use crate::connection::{Connection, Event};
 use crate::error::Reason;
 use crate::frame;
@@ -19,7 +19,7 @@ fn the_initial_settings_and_window_update_announce_the_limits() {
         ..Options::default()
     };
     let connection = Connection::new(options.into(), Instant::now());
-    let mut peer = TestPeer { connection, start: Instant::now() };
+    let mut peer = TestConnection { connection, start: Instant::now() };
     let frames = peer.frames();
     let [(settings, values), (window, increment)] = &frames[..] else { panic!("{frames:?}") };
     let values: Vec<_> = frame::settings(values).collect();
@@ -38,7 +38,7 @@ fn the_initial_settings_and_window_update_announce_the_limits() {
 /// must still apply when `END_HEADERS` arrives in the last one.
 #[test]
 fn the_flags_of_a_block_in_several_frames_are_combined() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     // `END_STREAM`, whose value is 1, is set, not set, and set again: a block must not inherit the flag of the previous
     // block. Each frame carries one byte of the block.
     for (id, flags, ends) in [(1, frame::END_STREAM, true), (3, 0, false), (5, 1, true)] {
@@ -62,7 +62,7 @@ fn the_content_length_applies_to_all_frames_of_a_body() {
     // `content-length: 3`, by its index in the static table.
     let head = [REQUEST, b"\x0f\x0d\x013"].concat();
     for (parts, is_valid) in [([2, 1], true), ([2, 2], false), ([2, 0], false), ([3, 0], true)] {
-        let mut peer = TestPeer::new(Options::default());
+        let mut peer = TestConnection::new(Options::default());
         peer.receive_frame(frame::HEADERS, frame::END_HEADERS, 1, &head).expect("valid HEADERS");
         let first = peer.receive_frame(frame::DATA, 0, 1, &vec![0; parts[0]]).expect("valid DATA");
         assert_eq!(first.len(), 1);
@@ -77,7 +77,7 @@ fn the_content_length_applies_to_all_frames_of_a_body() {
 /// `idle_frames_max` of them in a row. Each kind of progress of a request or a response must reset the count.
 #[test]
 fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
-    type Progress = fn(&mut TestPeer, &[Key], usize);
+    type Progress = fn(&mut TestConnection, &[Key], usize);
     let cases: [(&str, Progress); 5] = [
         ("a new request", |peer, _, round| {
             peer.request([9, 11, 13][round]);
@@ -97,9 +97,9 @@ fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
         }),
     ];
     for (case, progress) in cases {
-        let mut peer = TestPeer::new(Options { idle_frames_max: 2, ..Options::default() });
+        let mut peer = TestConnection::new(Options { idle_frames_max: 2, ..Options::default() });
         let keys = [1, 3, 5, 7].map(|id| peer.request(id));
-        let idle_frame = |peer: &mut TestPeer| peer.receive_frame(0x77, 0, 0, b"?").is_ok();
+        let idle_frame = |peer: &mut TestConnection| peer.receive_frame(0x77, 0, 0, b"?").is_ok();
         for round in 0..3 {
             assert!(idle_frame(&mut peer) && idle_frame(&mut peer), "{case}, round {round}");
             progress(&mut peer, &keys, round);
@@ -113,10 +113,10 @@ fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
 /// reduces the count by one, so a client that alternates between the two is never disconnected.
 #[test]
 fn a_complete_response_permits_another_cancellation() {
-    let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
+    let mut peer = TestConnection::new(Options { cancelled_max: 1, ..Options::default() });
     let mut ids = (1..).step_by(2);
     // Starts a request and cancels it. Returns whether the connection stays open, and an unused stream id.
-    let mut cancel = |peer: &mut TestPeer| {
+    let mut cancel = |peer: &mut TestConnection| {
         let id = ids.next().expect("the range of ids is unbounded");
         peer.request(id);
         // The error code 8 is CANCEL.
@@ -134,7 +134,7 @@ fn a_complete_response_permits_another_cancellation() {
 
 #[test]
 fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     peer.connection.start_shutdown();
     let ping = peer.sent().pop().expect("a ping follows the GOAWAY");
     // The server has sent GOAWAY and then a ping, whose reply shows that the client has received the GOAWAY. This reply
@@ -159,7 +159,7 @@ fn a_minimum_ping_interval_below_one_millisecond_is_not_enforced() {
     for (interval, accepted) in [(Duration::from_nanos(1), 9), (Duration::from_millis(1), 3)] {
         let options =
             Options { ping_interval_min: interval, ping_without_calls: true, ..Options::default() };
-        let mut peer = TestPeer::new(options);
+        let mut peer = TestConnection::new(options);
         let is_accepted = |_: &i32| peer.receive_frame(frame::PING, 0, 0, &[0; 8]).is_ok();
         assert_eq!((0..9).take_while(is_accepted).count(), accepted, "{interval:?}");
     }
@@ -168,12 +168,12 @@ fn a_minimum_ping_interval_below_one_millisecond_is_not_enforced() {
 #[test]
 fn a_connection_without_any_call_is_closed_when_idle() {
     let idle_max = Duration::from_secs(9);
-    let mut peer = TestPeer::new(Options { idle_max: Some(idle_max), ..Options::default() });
+    let mut peer = TestConnection::new(Options { idle_max: Some(idle_max), ..Options::default() });
     assert_eq!(peer.connection.next_timeout(), Some(peer.start + idle_max));
-    // The argument of `advance_time` is the time since `peer.start`, not since the previous call.
-    peer.advance_time(idle_max - Duration::from_millis(1));
+    // The argument of `advance_to` is the time since `peer.start`, not since the previous call.
+    peer.advance_to(idle_max - Duration::from_millis(1));
     assert_eq!(peer.sent(), []);
-    peer.advance_time(idle_max);
+    peer.advance_to(idle_max);
     let kinds: Vec<u8> = peer.sent().into_iter().map(|(kind, ..)| kind).collect();
     assert_eq!(kinds, [frame::GOAWAY, frame::PING]);
     // If the server stops while the idle connection is being closed, the first GOAWAY is not repeated.
@@ -183,7 +183,7 @@ fn a_connection_without_any_call_is_closed_when_idle() {
 
 #[test]
 fn late_trailers_are_ignored_until_the_client_has_ended_the_stream() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     let key = peer.request(1);
     peer.connection.reset(key, Reason::INTERNAL_ERROR);
     let mut receive = |flags| peer.receive_frame(frame::HEADERS, flags, 1, b"\x00\x01a\x01b");
@@ -197,12 +197,12 @@ fn late_trailers_are_ignored_until_the_client_has_ended_the_stream() {
 
 #[test]
 fn the_goaway_after_a_violation_is_the_last_output() {
-    let mut peer = TestPeer::new(Options::default());
+    let mut peer = TestConnection::new(Options::default());
     peer.receive_frame(frame::PING, 0, 0, b"short").expect_err("a ping has eight bytes");
     assert_eq!(peer.sent().len(), 1, "the server sends only the GOAWAY");
     let events = peer.receive_frame(frame::PING, 0, 0, &[0; 8]);
     assert!(events.expect("input is ignored").is_empty());
     peer.connection.start_shutdown();
-    peer.advance_time(Options::default().keepalive_interval * 2);
+    peer.advance_to(Options::default().keepalive_interval * 2);
     assert_eq!(peer.sent(), []);
 }

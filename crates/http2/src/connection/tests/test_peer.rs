@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// `request`, `data`, `widen` and the methods whose names start with `receive` pass frames of the client to the server.
 /// `sent` and `frames` return the frames of the server. `id` is a stream id, or 0 for the whole connection, except in
 /// `receive_setting`.
-pub(super) struct TestPeer {
+pub(super) struct TestConnection {
     pub(super) connection: Connection<SentBytes>,
     /// The time at which the connection was created.
     pub(super) start: Instant,
@@ -29,7 +29,7 @@ pub(super) const REQUEST: &[u8] = b"\x83\x86\x84";
 /// A frame to the client: its type, its stream, and its payload.
 pub(super) type Sent = (u8, u32, Vec<u8>);
 
-impl TestPeer {
+impl TestConnection {
     /// Returns a connection that has completed the handshake, and has no pending output.
     pub(super) fn new(options: Options) -> Self {
         let start = Instant::now();
@@ -97,7 +97,7 @@ impl TestPeer {
     }
 
     /// Sets the clock to `time` after `start`, and handles the timeouts that are due.
-    pub(super) fn advance_time(&mut self, time: Duration) {
+    pub(super) fn advance_to(&mut self, time: Duration) {
         self.connection.set_now(self.start + time);
         self.connection.handle_timeouts().expect("the client has missed no deadline");
     }

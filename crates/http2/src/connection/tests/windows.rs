@@ -2,7 +2,7 @@
 //! No matter how requests and responses end, the client must be able to send again after the server has consumed the
 //! data.
 
-use super::test_peer::{REQUEST, TestPeer};
+use super::test_peer::{REQUEST, TestConnection};
 use crate::connection::Event;
 use crate::connection::closing::CLOSING_STREAMS_MAX;
 use crate::error::Reason;
@@ -26,7 +26,7 @@ struct ServerStream {
 
 /// The connection under test (in `peer`), the client's view of the windows, and the server's view of the streams.
 struct Windows {
-    peer: TestPeer,
+    peer: TestConnection,
     /// The window of each stream on which the client can still send.
     client_windows: BTreeMap<u32, usize>,
     client_connection_window: usize,
@@ -43,7 +43,7 @@ impl Windows {
             ..Options::default()
         };
         Self {
-            peer: TestPeer::new(options),
+            peer: TestConnection::new(options),
             client_windows: BTreeMap::new(),
             client_connection_window: CONNECTION_WINDOW,
             server_streams: Vec::new(),

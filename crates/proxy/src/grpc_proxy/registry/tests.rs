@@ -34,7 +34,7 @@ async fn the_list_contains_all_running_proxies() {
     );
     let keys = RegistryKeys { namespace: "ns/".to_owned(), prefix: "proxies".to_owned() };
     // The first registration fails, and is repeated after a second.
-    server.set_next_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
     tokio::spawn(boxed(Arc::clone(&registry).register(connect(&server), keys.clone(), 9)));
     // `follow` watches the registry's keys, and updates the list of proxies.
     tokio::spawn(boxed(Arc::clone(&registry).follow(connect(&server), keys)));
@@ -76,7 +76,7 @@ async fn failed_registrations_and_reads_are_retried_after_the_retry_delay() {
     let server = FakeServer::default();
     for method in ["LeaseGrant", "Range"] {
         for _ in 0..3 {
-            server.set_next_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
+            server.queue_outcome(method, Outcome::Fail(EtcdError::PermissionDenied));
         }
     }
     let registry = Arc::new(Registry::new("own.test:1"));

@@ -34,7 +34,7 @@ async fn endpoint_sync_updates_all_clients_even_after_a_failed_member_list() {
     // `follow_members` periodically sets the endpoints of all clients to the URLs in the member list.
     let endpoint_sync = follow_members(Arc::clone(&proxy), clients, Duration::from_secs(1), false);
     tokio::spawn(boxed(endpoint_sync));
-    server.set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
     for url in ["http://a.test:1", "http://b.test:1"] {
         server.advertise(&[url]);
         // The time is enough for two updates. For the first URL, the first update fails, and the second one succeeds.
@@ -195,7 +195,7 @@ fn startup_fails_with_a_used_port_a_rejected_lease_or_no_endpoint() {
     // The proxy has accepted these flags, and has started leasing before it tried to listen.
     let leases = server.requests::<LeaseGrantRequest>("LeaseGrant");
     assert!(leases.iter().any(|lease| lease.ttl == LEASING_SECONDS), "{leases:?}");
-    server.set_next_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
+    server.queue_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
     let error = error_with_used_port(&server, &["--experimental-leasing-prefix=owners/"]);
     assert!(error.contains("permission denied"), "{error}");
     let error = error_with_addresses("", &free_address().to_string(), &[]);

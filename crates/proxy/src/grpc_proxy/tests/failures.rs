@@ -126,7 +126,7 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     let client = connect(&proxy);
     let denied = || Outcome::Fail(EtcdError::PermissionDenied);
     for method in ["Range", "Txn", "LeaseTimeToLive", "Campaign"] {
-        server.set_next_outcome(method, denied());
+        server.queue_outcome(method, denied());
     }
     let mut stream =
         client.range_stream(RangeRequest::default()).await.expect("the proxy responds");
@@ -146,11 +146,11 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     // In a `CampaignResponse` and a `ResignRequest`, the namespace applies only to the field `leader`. If that field is
     // missing, the proxy forwards the message unchanged.
     let empty = CampaignResponse::default();
-    server.set_next_outcome("Campaign", Outcome::message(&empty));
+    server.queue_outcome("Campaign", Outcome::message(&empty));
     let response: CampaignResponse =
         client.call(campaign, &candidate).await.expect("the proxy responds");
     assert_eq!(response, empty);
-    server.set_next_outcome("Resign", Outcome::message(&ResignResponse::default()));
+    server.queue_outcome("Resign", Outcome::message(&ResignResponse::default()));
     let resign = "/v3electionpb.Election/Resign";
     let response: ResignResponse =
         client.call(resign, &ResignRequest::default()).await.expect("the proxy responds");
@@ -212,7 +212,7 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
         let server = FakeServer::default();
         let proxy_to_fake = with_namespace(&server, namespace);
         // The member closes the connection when it receives the call.
-        server.set_next_outcome("Lock", Outcome::LoseRequest);
+        server.queue_outcome("Lock", Outcome::LoseRequest);
         let (_, status) = call(&proxy_to_fake, LOCK, &frame(&LockRequest::default())).await;
         assert!(is_member_gone(&status), "{namespace:?}: {status:?}");
         server.stop();
@@ -330,7 +330,7 @@ async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
             for (path, data) in calls() {
                 if path == OBSERVE {
                     let messages = vec![leader[grpc::PREFIX_LEN..].to_vec(); 100];
-                    server.set_next_outcome("Observe", Outcome::Respond(messages));
+                    server.queue_outcome("Observe", Outcome::Respond(messages));
                 }
                 for is_end in [true, false] {
                     // With a window of 100 bytes, the client accepts only a part of a large response.

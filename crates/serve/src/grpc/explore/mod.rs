@@ -119,8 +119,7 @@ impl Reader {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        // `Turns::next` acquires a permit of the semaphore.
-        let turn = self.resources.turns.clone().next().await;
+        let turn = self.resources.turns.clone().acquire().await;
         let task = self.resources.runtime.spawn_blocking(move || {
             let result = work();
             drop(turn);

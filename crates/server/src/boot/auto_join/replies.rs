@@ -4,7 +4,7 @@
 use super::admission::{self, Refusal};
 use super::search::{KnownCluster, Search};
 use crate::boot::join::{JoinedCluster, request_members, request_version};
-use crate::join_few::join_few;
+use crate::join_all_small::join_all_small;
 use crate::peer_api::Path;
 use peer::{GetError, PeerUrl};
 use std::time::Duration;
@@ -57,8 +57,7 @@ impl Search<'_> {
         });
         let requests =
             others.map(|(name, urls)| async move { (&**name, self.request_state(urls).await) });
-        // `join_few` runs the requests concurrently, and waits for all of them.
-        let replies = join_few(requests).await;
+        let replies = join_all_small(requests).await;
         let clusters: Vec<&KnownCluster> =
             replies.iter().filter_map(|(_, reply)| reported_cluster(reply)).collect();
         let Some(first) = clusters.first() else {

@@ -258,7 +258,7 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
 async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let learner = MockMember::start(|_, _| (404, Vec::new()));
     // `server` is a real leader, and the mock is a learner in its cluster.
-    let (_dir, server) = learner.start_leader().await;
+    let (_dir, server) = learner.start_real_leader().await;
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
     // The learner has an entry and has never been active, so it is admitted without a second entry.
     let admitted =
@@ -295,7 +295,7 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
         }
     });
     // `server` is a real follower, and the mock is its leader.
-    let (_dir, server) = leader.start_follower().await;
+    let (_dir, server) = leader.start_real_follower().await;
     // `promote_itself` first waits until the member has published its name and URLs.
     server.shared.published.send_replace(true);
     let as_learner = |member: &Member| Member { is_learner: true, ..member.clone() };

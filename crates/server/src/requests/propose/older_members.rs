@@ -287,7 +287,7 @@ mod tests {
     #[tokio::test]
     async fn older_members_do_not_receive_requests_that_this_member_rejects() {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = learner.start_leader().await;
+        let (_dir, server) = learner.start_real_leader().await;
         let new = InternalRaftRequest::default;
         let (name, role) = ("ann".to_owned(), "role".to_owned());
         let set = ClusterVersionSetRequest { ver: "3.6.0".to_owned() };

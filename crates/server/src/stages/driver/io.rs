@@ -27,7 +27,7 @@ pub(crate) enum Input {
     Tick,
     /// Advances the election timer by a number of ticks, so that an election can start earlier. It is unrelated to
     /// `RawNode::advance`.
-    Advance(u32),
+    AdvanceElectionTimer(u32),
     /// Proposes an entry for the log.
     Propose { id: u64, data: Bytes },
     /// Like `Propose`, but the entry is rejected instead of forwarded if another member leads.

@@ -10,7 +10,7 @@ use crate::boot::install;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
-use crate::stages::channels::TaskPorts;
+use crate::stages::channels::TaskChannels;
 use crate::stages::driver_loop::Stages;
 use crate::stages::group_commit::GROUP_COMMIT_DELAY_MAX;
 use crate::stages::inputs::{ApplyRequest, StoreRequest, WalSnapshot};
@@ -56,7 +56,7 @@ struct RunningMember {
     shared: Arc<Shared>,
     watches: Watches,
     /// The channels through which tasks send requests to the log and the store.
-    task_ports: TaskPorts,
+    task_channels: TaskChannels,
     snapshot_writer: SnapshotWriter,
     failure: watch::Receiver<Option<Arc<Fatal>>>,
     threads: Vec<JoinHandle<()>>,
@@ -66,26 +66,31 @@ impl RunningMember {
     /// Starts the threads as [`crate::Server::start`] does, with one difference: the driver is also a thread, and not a
     /// task of a runtime.
     fn start(parts: Parts<impl Peers>) -> Self {
-        // `ports` and `task_ports` are the channel ends of the driver and of the tasks, not network ports.
-        let Parts { shared, watches, hub, driver_loop, ports, stages, task_ports, .. } = parts;
+        let Parts {
+            shared, watches, hub, driver_loop, driver_channels, stages, task_channels, ..
+        } = parts;
         let (failure_tx, failure) = watch::channel(None);
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);
         let (log, apply) = (Arc::clone(&stages.log), Arc::clone(&stages.apply));
-        let driver =
-            run_driver(driver_loop, ports, Stages { log, apply }, shared.config.heartbeat_interval);
+        let driver = run_driver(
+            driver_loop,
+            driver_channels,
+            Stages { log, apply },
+            shared.config.heartbeat_interval,
+        );
         let mut threads = vec![watches::spawn(hub), reporter.thread("raft", || block_on(driver))];
         let store = parts.store.expect("the store stage has not been taken");
-        let receivers = (parts.receivers, task_ports.store.clone());
+        let receivers = (parts.receivers, task_channels.store.clone());
         threads.extend(start(&reporter, stages, store, receivers));
         let snapshot_writer = parts.snapshot_writer;
-        Self { shared, watches, task_ports, snapshot_writer, failure, threads }
+        Self { shared, watches, task_channels, snapshot_writer, failure, threads }
     }
 
     /// Stops the member as [`crate::Server::stop`] does.
     fn stop(self) {
         self.shared.stop();
         self.watches.stop();
-        drop(self.task_ports);
+        drop(self.task_channels);
         // The threads catch panics and report them as failures.
         for thread in self.threads {
             thread.join().expect("a thread does not exit with a panic");
@@ -205,7 +210,7 @@ fn make_snapshot(member: &mut RunningMember) {
     // `save` returns `None` until the store is synced up to the snapshot.
     let saved = loop {
         let (reply, synced) = oneshot::channel();
-        assert!(member.task_ports.store.try_send(StoreRequest::Sync(reply)).is_ok());
+        assert!(member.task_channels.store.try_send(StoreRequest::Sync(reply)).is_ok());
         let synced = block_on(synced).expect("the store responds");
         if let Some(saved) = member.snapshot_writer.save(&state, synced).expect("the disk works") {
             break saved;
@@ -214,7 +219,7 @@ fn make_snapshot(member: &mut RunningMember) {
     let (done, recorded) = oneshot::channel();
     // `lock_to` is a log index. The log unlocks old segments without later entries, so that they can be deleted.
     let request = WalSnapshot { record: saved.record.clone(), lock_to: saved.lock_to, done };
-    assert!(member.task_ports.wal.try_send(request).is_ok());
+    assert!(member.task_channels.wal.try_send(request).is_ok());
     block_on(recorded).expect("the log responds");
     member.snapshot_writer.finish(saved);
 }

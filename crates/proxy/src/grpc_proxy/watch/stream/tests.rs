@@ -156,7 +156,7 @@ async fn permissions_are_checked_for_each_watch_that_joins_a_running_group() {
     assert_eq!(client.next().await.events.len(), 1);
     // These watches start now, in the past, and in the future.
     for (watch_id, start_revision) in [(2, 0), (3, revision), (4, revision + 9)] {
-        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        server.queue_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         client.stream.handle(create(watch_id, start_revision));
         assert_eq!(client.next().await.cancel_reason, EtcdError::PermissionDenied.text());
         let read = server.requests::<RangeRequest>("Range").pop().expect("the proxy has read");
@@ -332,7 +332,7 @@ async fn slow_clients_receive_each_event_once_and_no_early_progress_notification
             }
             match random.below(12) {
                 0 => server.disconnect(),
-                1 => server.set_next_outcome("Progress", Outcome::Ignore),
+                1 => server.queue_outcome("Progress", Outcome::Ignore),
                 _ => {}
             }
             for client in &mut clients {
@@ -376,7 +376,7 @@ async fn an_unanswered_progress_request_is_repeated_after_each_interval() {
     client.watch(1, 0).await;
     assert!(client.next().await.created);
     for _ in 0..3 {
-        server.set_next_outcome("Progress", Outcome::Ignore);
+        server.queue_outcome("Progress", Outcome::Ignore);
     }
     let (before, start) = (server.times("Watch").len(), Instant::now());
     client.request_progress();
@@ -465,7 +465,7 @@ async fn a_client_is_notified_if_its_watch_cannot_start() {
     // Either the shared watch fails, or the read that checks the permissions of the client.
     for method in ["Watch", "Range"] {
         let mut client = TestClient::new(&watches(&server), 100);
-        server.set_next_outcome(method, denied());
+        server.queue_outcome(method, denied());
         let request = WatchCreateRequest { key: "a".into(), watch_id: 1, ..<_>::default() };
         client.stream.handle(Some(RequestUnion::CreateRequest(request)));
         // The progress response can arrive before the response that rejects the watch.
@@ -480,7 +480,7 @@ async fn a_client_is_notified_if_its_watch_cannot_start() {
     // For the progress request of a client without a watch, the proxy reads the latest revision from the member. If
     // that read fails, the proxy does not respond.
     let mut client = TestClient::new(&watches(&server), 100);
-    server.set_next_outcome("Range", denied());
+    server.queue_outcome("Range", denied());
     client.request_progress();
     sleep(Duration::from_millis(1)).await;
     assert!(client.frames.try_recv().is_err());
@@ -584,7 +584,7 @@ async fn a_group_keeps_a_limited_number_of_progress_requests_of_a_client() {
     client.watch(1, 0).await;
     assert!(client.next().await.created);
     for _ in 0..PENDING_PROGRESS_MAX + 10 {
-        server.set_next_outcome("Progress", Outcome::Ignore);
+        server.queue_outcome("Progress", Outcome::Ignore);
         client.request_progress();
     }
     // The proxy repeats its request until the member responds.
