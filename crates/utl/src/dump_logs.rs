@@ -187,7 +187,8 @@ fn request(entry: &Entry) -> Option<InternalRaftRequest> {
 fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, Exit> {
     let type_and_data = match (entry.r#type(), request) {
         (EntryType::EntryNormal, Some(mut request)) => {
-            // Remove plain-text passwords, because the user may share the output. Password hashes are still printed.
+            // Remove plain-text passwords and tokens, because the user may share the output. Password hashes are still
+            // printed.
             let placeholder = "<value removed>";
             if let Some(change) = request.auth_user_change_password.as_mut() {
                 hide(&mut change.password, placeholder);
@@ -197,6 +198,7 @@ fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, E
             }
             if let Some(login) = request.authenticate.as_mut() {
                 hide(&mut login.password, placeholder);
+                hide(&mut login.simple_token, placeholder);
             }
             let kind = api::schema::Message::by_name("etcdserverpb.InternalRaftRequest");
             let kind = kind.expect("the schema contains this message type");

@@ -157,7 +157,7 @@ fn requests() -> Vec<InternalRaftRequest> {
             authenticate: Some(InternalAuthenticateRequest {
                 name: "ann".to_owned(),
                 password: "secret".to_owned(),
-                simple_token: String::new(),
+                simple_token: "token".to_owned(),
             }),
             ..request()
         },
