@@ -1,8 +1,10 @@
 //! Encodes and decodes an `mvccpb.KeyValue`, the value of each revision in the store. Decoding copies nothing, and
 //! encoding needs one allocation.
 //!
-//! The encoding is protobuf. Each field starts with a tag, which is `field number << 3 | wire type`. The wire type is 0
-//! for a varint, 2 for bytes with a length, and 1 and 5 for numbers of 8 and 4 bytes, which only unknown fields have.
+//! The encoding is protobuf. Each field starts with a tag, `field number << 3 | wire type`. The wire types are:
+//! - 0: a varint;
+//! - 2: bytes with a length;
+//! - 1 (a 64-bit number) and 5 (a 32-bit number): a `KeyValue` has no such fields, so decoding skips them.
 //!
 //! Encoding produces a canonical form: fields in ascending order, without those that are zero or empty. Decoding
 //! accepts any order and unknown fields, because values are also imported from database files of etcd.
@@ -25,7 +27,7 @@ pub struct KeyValue<'a> {
 }
 
 impl<'a> KeyValue<'a> {
-    /// Decodes a value. Returns `None` if it is invalid.
+    /// Decodes a value. Returns `None` if it is invalid. A known field with another wire type counts as unknown.
     #[must_use]
     #[inline]
     pub fn parse(mut bytes: &'a [u8]) -> Option<Self> {

@@ -16,16 +16,19 @@
 //! ```
 //!
 //! Terms:
-//! - A *frame* contains the records of one commit of the [`Store`]. Only a very large commit has several frames.
+//! - A *commit* is a batch of changes that the [`Store`] completes together. It is not the commit of a raft entry.
+//! - A *frame* contains the records of one commit. Only a very large commit has several frames.
 //! - The *overlay* contains the committed frames that are not yet written to a file.
 //! - A record is *live* while a read can return it, and *unused* afterwards. A compaction in `mvcc` makes records
 //!   unused. A *rewrite* by the [`Compactor`] then removes them from the files.
-//! - A defragmentation makes the rewrites *thorough*: a file is then rewritten even if only `THOROUGH_PERCENT` percent
-//!   of it is unused.
+//! - A file is usually rewritten when `Options::rewrite_percent` of it is unused, by default half. A defragmentation
+//!   makes the rewrites *thorough*, which lowers this threshold to `THOROUGH_PERCENT`.
 //! - A *segment* is a numbered sequence of frames. A new segment has its own file; a rewrite can combine several
 //!   segments in one file. A segment *ends* when it is full, when a very large commit continues in the next segment, or
 //!   when `Store::end_segment` ends it so that its unused records can be removed. It is *sealed* when its footer, a
 //!   list of its revisions, is written.
+//! - The small *buckets* contain all data other than revisions, such as leases and users. The `Store` keeps them in
+//!   memory, and writes their changes to the same frames.
 //!
 //! Invariants:
 //! - A frame is either complete or absent. After a crash, the store has the state of a commit, and includes at least

@@ -55,7 +55,8 @@ impl Pin {
     ) -> Result<bool, E> {
         let mut remaining = bytes.max(1);
         while let Some((segment, end)) = self.files.get(scan.file) {
-            // A rewritten file can contain several segments. Its frames use the number of the first one.
+            // A record's `Location` includes a segment number. A rewritten file can contain several segments. A scan
+            // uses the number of the file's first segment for all its records.
             let (first_segment, from) = (segment.name.first, scan.offset.max(HEAD_BYTES as u64));
             let mut frames = FrameScan::new(&*segment.file, first_segment, from, *end);
             loop {
@@ -64,6 +65,8 @@ impl Pin {
                     scan.offset = offset;
                     return Ok(true);
                 }
+                // All frames before `end` are completely written, so `next_written` reports a damaged or missing frame
+                // as corruption. It needs `segment` only for that error.
                 let Some(frame) = frames.next_written(segment)? else { break };
                 for (_, record) in frame.revisions(first_segment) {
                     visit(record.key, record.value)?;

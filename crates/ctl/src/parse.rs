@@ -1,10 +1,11 @@
 //! Parses the words of a command line into a command, its flags and its arguments. `Program::run` in `lib.rs` calls
 //! [`parse`]. The rules are those of etcdctl: flags can be anywhere, an unambiguous prefix is enough to name a command,
 //! and error messages equal etcdctl's. Quorate adds errors for typographic dashes and invalid UTF-8. Unless it runs
-//! under the name of one of etcd's programs, it also suggests flags, and rejects an unknown command of a group.
+//! under the name of one of etcd's programs, it also suggests flags, and rejects an unknown subcommand.
 //!
 //! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
-//! root to a subcommand, such as the root, `lease` and `grant`. A *switch* is a boolean flag.
+//! root to a subcommand, such as the root, `lease` and `grant`. A *group* is a command with subcommands, such as
+//! `lease`. A *switch* is a boolean flag.
 //!
 //! Source: `github.com/spf13/cobra` and `github.com/spf13/pflag`, as etcdctl uses them.
 
@@ -269,8 +270,9 @@ impl ParsedCommand {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let synopsis = self.path.last().map_or("", |command| command.synopsis);
         let placeholders = synopsis.split(' ').map(|word| word.trim_matches(['<', '>', '[', ']']));
-        // Only arguments that name something, such as a key, are checked for unusual characters. Free text may contain
-        // any character. It starts at the first `value`, `proposal` (of `elect`), `command` or `--` in the synopsis.
+        // Each word of the synopsis describes the argument at the same position. Only arguments that name something,
+        // such as a key, are checked for unusual characters. The arguments from the first `value`, `proposal` (of
+        // `elect`), `command` or `--` on are free text, which may contain any character.
         let checked =
             placeholders.take_while(|word| !["value", "proposal", "command", "--"].contains(word));
         let args = self.args.iter().take(checked.count()).enumerate();
@@ -289,8 +291,9 @@ impl ParsedCommand {
     fn check(&self, program: &str) -> Option<String> {
         let command = self.path.last()?;
         let takes_range = command.synopsis.contains("range_end");
-        // `name` is the text of an argument after its dashes.
-        let counts_as_flag = |name: &str| {
+        // Decides for `mistyped_flag` whether an argument with typographic dashes or spaces was meant as a flag.
+        // `name` is the text after the dashes.
+        let is_flag_name = |name: &str| {
             // A word that starts with a typographic dash sorts after all ASCII keys. If it became `range_end`, the
             // range would include all later ASCII keys. So a command with a range rejects every such word in which
             // a letter follows the dashes, even if no flag has this name.
@@ -300,7 +303,7 @@ impl ParsedCommand {
         for (at, word) in
             self.args[..self.args_before_dash.unwrap_or(self.args.len())].iter().enumerate()
         {
-            if let Some(flag) = mistyped_flag(word, counts_as_flag) {
+            if let Some(flag) = mistyped_flag(word, is_flag_name) {
                 return Some(mistyped_flag_error(&flag, &format!("argument {}", at + 1)));
             }
         }

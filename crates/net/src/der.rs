@@ -2,6 +2,8 @@
 
 /// Returns the content of the first DER element, and the bytes after it. The tag is not checked. Returns `None` if the
 /// element is incomplete, or its length has an unsupported form.
+///
+/// The tag must have one byte. Unlike strict DER, a length may have more bytes than it needs.
 pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&[_, first], rest) = input.split_first_chunk::<2>()?;
     // `first` is the byte after the tag: either the length itself, or 0x80 plus the number of length bytes that follow.

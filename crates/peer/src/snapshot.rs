@@ -3,9 +3,10 @@
 //! The receiver does not know the size, so the end of the body means that the snapshot is complete. If the source (the
 //! stream that reads the local database) fails, the connection is therefore aborted.
 //!
-//! If the receiver's machine fails, TCP reports this only after up to 15 minutes. Until then, raft would send no
-//! entries to that member, so the transfer fails earlier if the peer accepts no data. This time limit ends with the
-//! last part of the body: the wait for the response has none.
+//! The sender aborts the transfer if the peer accepts no data for `SNAPSHOT_STALL_TIMEOUT`. This timeout is needed
+//! because TCP can take 15 minutes to report a failed machine, and raft sends no entries to a member during its
+//! transfer. The timeout ends with the last part of the body. The wait for the response has no timeout, but TCP
+//! keepalive detects a failed machine during that wait.
 
 use crate::connection;
 use crate::lock::lock;
@@ -78,7 +79,7 @@ async fn post(
     let (raft, id) = (peer.raft.clone(), peer.id);
     let mut frames = Box::pin(head.chain(body).map(move |part: io::Result<Bytes>| {
         let part = part?;
-        // Count the sent bytes in the metrics.
+        // `note` adds the sent bytes to the metrics of this peer.
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));

@@ -16,7 +16,8 @@ pub(crate) fn log(call: &mut Call, level: &str, message: &str, fields: Fields<'_
     call.io.print_error(&format!("{now}\t{level}\t{message}\t{{{}}}", fields.join(", ")));
 }
 
-/// Quotes a string as Go does, for use as the value of a field.
+/// Quotes a string as Go does, for use as the value of a field. Some of Go's escapes, such as `\x01`, are not valid
+/// JSON.
 pub(crate) fn quoted(text: impl AsRef<str>) -> String {
     go::quote(text.as_ref())
 }

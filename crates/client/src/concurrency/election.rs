@@ -26,8 +26,9 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
-/// [`Error::NotLeader`] if an existing key is deleted before its value is replaced, [`Error::Gone`] if the caller
-/// has canceled the wait, [`Error::LostWatch`], and the errors of the store.
+/// - [`Error::Gone`] if `canceled` completes during the wait: the caller is gone.
+/// - [`Error::NotLeader`] if the lease's existing key is deleted before its value is replaced.
+/// - [`Error::LostWatch`], and the errors of the store.
 pub async fn campaign<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -120,7 +121,7 @@ impl<S: Store> Observer<S> {
     ///
     /// # Errors
     /// `Error::LostWatch`, and the errors of the store. The observer remains usable: the next call looks up the leader
-    /// again.
+    /// again, and so can return the same value a second time.
     pub async fn next(&mut self) -> Result<(Option<ResponseHeader>, KeyValue)> {
         loop {
             if let Some(pending) = self.pending.pop_front() {
@@ -177,8 +178,8 @@ impl Session {
     /// Waits until this session is the leader of the election with this name. Observers then see `value`. Dropping the
     /// future ends the candidacy.
     ///
-    /// As in etcd, the wait does not detect that another client has deleted the candidate's key. Use `held_condition`
-    /// in transactions that require the leadership.
+    /// As in etcd, the wait does not detect that another client has deleted the candidate's key. So add
+    /// `Leadership::held_condition` to each transaction that requires the leadership.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
@@ -247,7 +248,8 @@ impl Leadership {
         self.held_condition()
     }
 
-    /// Waits until the lease is lost, or may be lost. Another leader can then exist.
+    /// Waits until the lease is lost. It also counts as lost if no renewal succeeded within its time to live, because
+    /// it may have expired. Another leader can then exist.
     pub async fn lost(&self) -> crate::Error {
         self.0.session().lost().await
     }

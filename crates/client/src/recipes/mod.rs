@@ -57,7 +57,8 @@ async fn create_unique<K: Kv>(
 }
 
 /// Deletes the first of these keys that no other client has changed or deleted since they were read. Returns its value,
-/// or `None` if all of them were changed or deleted.
+/// or `None` if all of them were changed or deleted. If the response to a successful deletion is lost, no client
+/// receives that value.
 async fn claim<K: Kv>(store: &K, found: &[KeyValue]) -> Result<Option<Bytes>> {
     for kv in found {
         let unchanged = Compare::mod_revision(&*kv.key).equal(kv.mod_revision);

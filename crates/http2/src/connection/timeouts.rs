@@ -96,9 +96,12 @@ impl<T: StreamData> Connection<T> {
             self.timeouts.early_pings = 0;
             return Ok(());
         }
-        let is_idle = self.streams.is_empty() && !self.options.ping_without_calls;
-        let interval_min =
-            if is_idle { IDLE_PING_INTERVAL_MIN } else { self.options.ping_interval_min };
+        let uses_idle_interval = self.streams.is_empty() && !self.options.ping_without_calls;
+        let interval_min = if uses_idle_interval {
+            IDLE_PING_INTERVAL_MIN
+        } else {
+            self.options.ping_interval_min
+        };
         let is_early = previous.is_some_and(|previous| previous + interval_min > self.now);
         if is_early && interval_min >= MEASURABLE_INTERVAL_MIN {
             self.timeouts.early_pings += 1;
@@ -161,7 +164,7 @@ impl<T: StreamData> Connection<T> {
         if is_due(self.shutdown.next_timeout()) {
             self.send_final_goaway();
         }
-        // Resets each stream whose response is complete, and whose client has stopped sending without ending it.
+        // Resets each stream whose response is complete, if its request is still open and the client sends no more.
         self.reset_silent_half_closed();
         Ok(())
     }
@@ -170,9 +173,10 @@ impl<T: StreamData> Connection<T> {
 /// Maximum number of early pings that are allowed. After one more, the connection is closed.
 const EARLY_PINGS_MAX: u8 = 2;
 
-/// Lowest value of `Options::ping_interval_min` that is enforced; with a lower value, no ping counts as early. The
-/// connection's task reads the clock only once each time it is polled, so all pings that it processes in one poll seem
-/// to arrive at the same time.
+/// Lowest value of `Options::ping_interval_min` that is enforced. The connection's task reads the clock only once each
+/// time it is polled, so all pings that it processes in one poll seem to arrive at the same time.
+///
+/// A lower value of the option does not disable `IDLE_PING_INTERVAL_MIN`.
 const MEASURABLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// Minimum time between the pings of a client without calls, unless `Options::ping_without_calls` is set.

@@ -65,8 +65,8 @@ impl<S: Storage> Raft<S> {
 
     fn forward(&mut self, mut message: Message) {
         message.to = Some(self.lead);
-        // Clear the term, because `send` sets it to this node's term, and panics if it is already set. `send` leaves
-        // proposals and read requests without a term, so that the leader accepts them even if its term is higher.
+        // Clear the term, because `send` panics if it is set. `send` then adds this node's term to `MsgTransferLeader`.
+        // Proposals and read requests stay without a term, so that the leader accepts them even if its term is higher.
         message.term = None;
         self.send(message);
     }

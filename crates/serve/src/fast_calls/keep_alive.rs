@@ -46,6 +46,7 @@ impl KeepAlive {
         }
     }
 
+    /// Handles one request of the stream: renews the lease immediately, or queues the renewal for the task.
     pub(crate) fn message(&mut self, message: Bytes) {
         let Ok(LeaseKeepAliveRequest { id }) = LeaseKeepAliveRequest::decode(message) else {
             self.server.metrics().leases.receive_failures.inc();
@@ -71,7 +72,8 @@ impl KeepAlive {
             self.queue = self.start_task();
         }
         if let (Some(queue), Some(responder)) = (&self.queue, &self.responder) {
-            // If many renewals wait, `pause` keeps the flow-control window of the stream closed.
+            // If `WAITING_REQUESTS_MAX` renewals wait already, the queue calls `pause` and stores the guard with this
+            // renewal. The guard keeps the flow-control window of the stream closed until the task takes the renewal.
             queue.push(id, size_of_val(&id), || responder.pause());
         }
     }

@@ -103,7 +103,8 @@ impl Histogram {
         Self::exponential(start, 1.0, buckets)
     }
 
-    /// Creates a histogram of durations that are exported in seconds, with these upper bounds in ascending order.
+    /// Creates a histogram of durations that are exported in seconds, with one bucket for each element of `bounds`.
+    /// Each element is the upper bound of its bucket. The bounds must be in ascending order.
     pub fn seconds_up_to(bounds: &[Duration]) -> Self {
         Self::with_bounds(bounds.iter().copied().map(nanos).collect(), false, SECOND)
     }

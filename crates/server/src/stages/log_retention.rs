@@ -5,12 +5,14 @@
 //! the first one. This could repeat for as long as clients write. (For the same reason, etcd does not compact the log
 //! while it sends a snapshot, and for half a minute afterwards: `releaseDelayAfterSnapshot`.)
 //!
-//! Invariant: the size of the retained entries is limited, because they are in memory. They are also dropped if a
-//! follower is silent for a while after the transfer. The transfer itself has no time limit.
+//! Invariant: the size of the retained entries is limited, because they are in memory. Retention for a follower ends
+//! when it has caught up, when its entries exceed that limit, or when it is silent for a while after the transfer.
+//! During the transfer, retention has no time limit.
 
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 
+// `random_min` is the lowest value that a test may draw for the limit from its seed.
 limits::limit! {
     /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. The entries are in
     /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.
@@ -38,7 +40,7 @@ pub(crate) struct LogRetention {
 #[derive(Debug)]
 struct Follower {
     /// The last index that the follower has, or will have with the snapshot. It needs only later entries.
-    matched: u64,
+    covered_index: u64,
     /// The tick of the last message from the follower, or of the start or end of the transfer if that is later.
     last_message: u64,
     /// Whether the snapshot is being sent.
@@ -53,7 +55,8 @@ impl LogRetention {
 
     /// Records that the transfer of the snapshot at `index` to the follower `to` starts at tick `now`.
     pub(crate) fn transfer_started(&mut self, to: u64, index: u64, now: u64) {
-        self.followers.insert(to, Follower { matched: index, last_message: now, sending: true });
+        self.followers
+            .insert(to, Follower { covered_index: index, last_message: now, sending: true });
     }
 
     /// Records the end of a transfer, whether it was successful or not.
@@ -74,7 +77,7 @@ impl LogRetention {
     /// caller wants to compact; the result is lower if a follower still needs entries. Stops tracking the followers
     /// that have caught up, are silent, or need too many entries.
     ///
-    /// `matched_of(id)` returns the last matching index of a follower, or `None` if this member does not lead or the
+    /// `matched_of(id)` returns raft's match index of a follower, or `None` if this member does not lead or the
     /// follower was removed. `bytes(after, last)` returns the size of the entries in `after + 1..=last`.
     pub(crate) fn compactable_index(
         &mut self,
@@ -85,14 +88,14 @@ impl LogRetention {
     ) -> u64 {
         let silence_ticks_max = self.silence_ticks_max;
         self.followers.retain(|id, follower| {
-            let Some(acknowledged) = matched_of(*id) else { return false };
-            follower.matched = follower.matched.max(acknowledged);
+            let Some(matched) = matched_of(*id) else { return false };
+            follower.covered_index = follower.covered_index.max(matched);
             let is_active = follower.sending || now - follower.last_message <= silence_ticks_max;
-            // Only an acknowledged index shows that the follower has caught up. `follower.matched` can be the index of
+            // Only raft's match index shows that the follower has caught up. `covered_index` can be the index of
             // a snapshot that is not installed yet, and later compactions must still keep the entries after it.
-            is_active && acknowledged < index
+            is_active && matched < index
         });
-        let mut compactable = self.min_matched(index);
+        let mut compactable = self.min_covered_index(index);
         if compactable == index {
             self.retained.clear();
             return index;
@@ -115,7 +118,8 @@ impl LogRetention {
                 );
                 return compactable;
             }
-            let dropped = self.followers.extract_if(|_, follower| follower.matched <= compactable);
+            let dropped =
+                self.followers.extract_if(|_, follower| follower.covered_index <= compactable);
             for (id, _) in dropped {
                 tracing::warn!(
                     follower = format_args!("{id:x}"),
@@ -124,13 +128,13 @@ impl LogRetention {
                      follower needs another snapshot"
                 );
             }
-            compactable = self.min_matched(index);
+            compactable = self.min_covered_index(index);
         }
     }
 
     /// Returns the index up to which no follower needs entries, at most `index`.
-    fn min_matched(&self, index: u64) -> u64 {
-        self.followers.values().map(|follower| follower.matched).fold(index, u64::min)
+    fn min_covered_index(&self, index: u64) -> u64 {
+        self.followers.values().map(|follower| follower.covered_index).fold(index, u64::min)
     }
 }
 
@@ -196,8 +200,10 @@ mod tests {
         );
     }
 
-    /// Followers 2 and 3 receive snapshots at the indexes 10 and 60. Follower 3 is given up at index 151 and not 161,
-    /// because the entries 51 to 110 were counted together.
+    /// Followers 2 and 3 receive snapshots at the indexes 10 and 60. The limit is 100 entries of one byte.
+    ///
+    /// Follower 3 needs only the entries from 61 on. But the compactions at 50 and 110 record the entries 51 to 110 as
+    /// one range, which counts as a whole. So its 100 bytes are the entries 51 to 150, and entry 151 exceeds the limit.
     #[test]
     fn retained_bytes_are_limited() {
         let _limit = RETAINED_LOG_BYTES_MAX.set(100);

@@ -7,8 +7,8 @@ impl Driver {
     /// Returns true if ticks have no effect until the next input: this member is the leader, there are no other
     /// members, and nothing waits for a write or a timeout.
     pub(crate) fn is_idle(&self) -> bool {
-        // `is_single_member` is true only for a leader. `waiting_forwards` contains forwarded proposals that wait to
-        // be passed to raft.
+        // `is_single_member` checks both that there are no other members and that this member is the leader.
+        // `waiting_forwards` contains forwarded proposals that wait to be passed to raft.
         self.is_single_member()
             && self.outstanding_appends() == 0
             && self.outstanding_applies() == 0

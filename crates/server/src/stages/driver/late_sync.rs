@@ -7,12 +7,13 @@
 //! Each follower decides locally whether it is needed. The voters are ordered by id, starting with the leader and
 //! wrapping around. The first voters that form a majority write at once. The remaining voters and all learners are
 //! *spare*, and can delay their writes. If one of the first voters is slow or has failed, new entries are not
-//! committed in the usual time. A spare follower then stops delaying its writes for a while. This time is called a
-//! *prompt period* or *prompt sync period*, because the follower syncs promptly.
+//! committed in the usual time. A spare follower then syncs promptly, without a delay, for a while. This time is called
+//! a *prompt period*.
 //!
-//! The follower waits between `COMMIT_WAIT` and `COMMIT_WAIT_MAX` for a commit. A prompt period lasts between
-//! `FIRST_PROMPT_SYNC_PERIOD` and `PROMPT_SYNC_PERIOD`. After it, the follower delays its writes again. If it is still
-//! needed, a request then waits until the next prompt period starts.
+//! A spare follower starts a prompt period if a delayed entry stays uncommitted for too long: the timeout is at least
+//! `COMMIT_WAIT` and at most `COMMIT_WAIT_MAX`. The period lasts at least `FIRST_PROMPT_SYNC_PERIOD` and at most
+//! `PROMPT_SYNC_PERIOD`. Afterwards, the follower delays its writes again. If the majority still needs this follower,
+//! the next write of a client waits until the timeout expires and starts another prompt period.
 //!
 //! In this file, an *append* is a write request from raft to the member's own log (`MsgStorageAppend`). It includes the
 //! responses that must be sent after the write.
@@ -42,12 +43,13 @@ limits::limit! {
     /// other members need its acknowledgement. A higher value would delay requests for longer when a member fails. With
     /// a lower value, a slow network would start prompt periods.
     const COMMIT_WAIT: Duration = Duration::from_millis(4), random_min Duration::from_millis(1);
-    /// Upper bound of the time that a follower waits for delayed entries to be committed. The time grows towards this
-    /// bound if commits become slower gradually. If they always take longer than `COMMIT_WAIT`, the follower writes
-    /// nearly all entries at once.
+    /// Upper bound of the time that a follower waits for delayed entries to be committed. The wait is a multiple of the
+    /// average commit time, so it grows if commits become slower gradually. The average includes only commits that
+    /// arrive within the wait. So if every commit takes longer than `COMMIT_WAIT`, the wait never grows, and the
+    /// follower writes nearly all entries without a delay.
     const COMMIT_WAIT_MAX: Duration = Duration::from_millis(40), random_min Duration::from_millis(1);
-    /// Maximum length of a prompt period. While a member is down, a request waits at the end of each period, so a lower
-    /// limit would delay requests more often.
+    /// Maximum length of a prompt period. While a member is down, a client's request waits at the end of each period,
+    /// so a lower limit would delay requests more often.
     const PROMPT_SYNC_PERIOD: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
     /// Length of the first prompt period. It is short, so that a brief pause of a busy machine does not disable delayed
     /// writes for long. The periods grow up to `PROMPT_SYNC_PERIOD` while the other members continue to need this

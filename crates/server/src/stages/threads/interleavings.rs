@@ -1,4 +1,4 @@
-//! Runs the threads of a member in many interleavings (`tests/schedules`).
+//! Runs the threads of a member in many interleavings. The crate `schedules` (in `tests/schedules`) chooses them.
 //!
 //! The tests check in each interleaving that every request receives a response, every watcher receives its events, and
 //! all threads exit after a stop. No entry may be acknowledged before it is durable.
@@ -217,7 +217,8 @@ fn make_snapshot(member: &mut RunningMember) {
         }
     };
     let (done, recorded) = oneshot::channel();
-    // `lock_to` is a log index. The log unlocks old segments without later entries, so that they can be deleted.
+    // `lock_to` is the index for `Wal::release_lock_to`. That call unlocks old segments so that they can be deleted. A
+    // segment stays locked if it has an entry after this index.
     let request = WalSnapshot { record: saved.record.clone(), lock_to: saved.lock_to, done };
     assert!(member.task_channels.wal.try_send(request).is_ok());
     block_on(recorded).expect("the log responds");
@@ -257,7 +258,7 @@ fn a_member_loses_no_request_and_no_event() {
 }
 
 /// Index of the last initial entry of a new cluster with two members. The log starts with one entry for each member.
-const LAST_INITIAL: u64 = 2;
+const LAST_INITIAL_OF_TWO: u64 = 2;
 
 /// The connection of a follower to its leader, which the test simulates. Asserts that acknowledged entries are durable.
 #[derive(Clone)]
@@ -318,10 +319,12 @@ impl Follower {
         let peers = LeaderConnection { disk: disk.clone(), first, acknowledged: Arc::new(acks) };
         let member = RunningMember::start(parts(config.clone(), &disk, peers));
         let (members, id) = (members.expect("the URLs differ"), member.shared.id);
-        // Choose the leader so that this member delays its writes to the log if it is one of three members.
-        // `late_sync.rs` orders the voters by id, starting with the leader and wrapping around, and only the first
-        // majority writes at once. So the leader is the member with the next higher id, or else with the lowest id: it
-        // has the largest wrapping difference. For example, member 2 chooses leader 3, and is last in 3, 1, 2.
+        // In a cluster of three, this member must be the follower that delays its writes to the log. That follower is
+        // the last voter in the order of the ids, starting with the leader and wrapping around (`late_sync.rs`). For
+        // example, with leader 3 the order is 3, 1, 2, and member 2 delays its writes.
+        //
+        // So the leader must be the member with the next higher id, or with the lowest id if there is no higher one.
+        // For that member, `id.wrapping_sub(other)` is largest.
         let others = members.iter().map(|other| other.id).filter(|other| *other != id);
         let leader = others.max_by_key(|other| id.wrapping_sub(*other));
         let leader = leader.expect("there are other members");
@@ -365,20 +368,20 @@ impl Follower {
 #[test]
 fn a_follower_acknowledges_only_durable_entries() {
     check(|| {
-        let mut follower = Follower::start(TWO_MEMBERS, LAST_INITIAL + 1);
-        follower.receive_and_wait_acknowledged((LAST_INITIAL, 1), LAST_INITIAL + 4);
+        let mut follower = Follower::start(TWO_MEMBERS, LAST_INITIAL_OF_TWO + 1);
+        follower.receive_and_wait_acknowledged((LAST_INITIAL_OF_TWO, 1), LAST_INITIAL_OF_TWO + 4);
         follower.member.stop();
     });
 }
 
 /// The leader and the third member are a majority, so the follower under test delays its writes to the log. With three
-/// members, the log starts with `LAST_INITIAL + 1` entries.
+/// members, the log has one more initial entry than with two.
 #[test]
 fn a_stop_writes_entries_that_were_applied_before_they_were_durable() {
     check(|| {
         let cluster = format!("{TWO_MEMBERS},third=http://third:2380");
-        let follower = Follower::start(&cluster, LAST_INITIAL + 2);
-        follower.receive_and_wait_applied((LAST_INITIAL + 1, 1), LAST_INITIAL + 3);
+        let follower = Follower::start(&cluster, LAST_INITIAL_OF_TWO + 2);
+        follower.receive_and_wait_applied((LAST_INITIAL_OF_TWO + 1, 1), LAST_INITIAL_OF_TWO + 3);
         let Follower { member, config, disk, .. } = follower;
         member.stop();
         let restarted = parts(config, &disk.crash(0), NoPeers);
