@@ -1,9 +1,12 @@
 //! [`Reader`], which reads a bbolt database: buckets by name, and items by key. The server reads received snapshots
 //! with it, and `crates/utl` reads backups and the files of etcd.
 //!
-//! The file is divided into *slots* of the page size. A large page occupies further slots, its *overflow*. The *mark*
-//! is the first slot that was never used (bbolt's high-water mark). A small bucket can be *inline*: its only leaf is
-//! stored in the bucket's entry in the list of buckets.
+//! bbolt uses the word "page" both for a unit of the file and for a node of a tree. This crate distinguishes them:
+//! - A *slot* is a unit of the file. Its size is bbolt's page size (`page_bytes`).
+//! - A *page* is a leaf or a branch. It occupies one slot, and a large page also the following ones, its *overflow*.
+//!
+//! `Meta::mark` is bbolt's high-water mark: the first slot that was never used. A small bucket can be *inline*: its
+//! only leaf is stored in the bucket's entry in the list of buckets.
 //!
 //! ```text
 //! meta -> root page -> ... -> leaf of buckets: name, root page or inline page
@@ -11,13 +14,13 @@
 //!                                branch -> ... -> leaf of items: key, value
 //! ```
 //! The file can come from an untrusted source. Everything in it is checked before it is used, and each failure is an
-//! [`Error`]. The following is true for any content:
+//! [`Error`]. The reader guarantees the following, even for a damaged file:
 //! - Reading terminates, because a cursor visits no page twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
 //! - Memory usage is limited. A [`Cursor`] keeps only the pages from the root to its current leaf, which are at most
 //!   `DATABASE_DEPTH_MAX` + 1 different pages. Each has at most [`Limits::page_bytes_max`] bytes. The cursor also needs
 //!   up to one bit for each slot of the file, to record the visited pages.
-//! - Keys are ascending in the whole bucket. Each page is checked on its own, and against the keys of the branches
-//!   above it.
+//! - A cursor returns keys in ascending order, or an error. It checks the order within each page, and against the keys
+//!   of the branches above the page.
 //!
 //! The file must not change while it is read. To read the database of a running server, copy the file while holding
 //! bbolt's lock, or request a snapshot from the server.
@@ -57,7 +60,7 @@ impl<R: ReadAt> Reader<R> {
         Ok(Self { file, meta, limits })
     }
 
-    /// Returns the page size in bytes.
+    /// Returns the size of a slot in bytes, which bbolt calls the page size.
     pub fn page_bytes(&self) -> u32 {
         self.meta.page_bytes
     }
@@ -165,8 +168,8 @@ pub struct Limits {
 }
 
 limits::limit! {
-    /// Default maximum size of a page in bytes, including its overflow. The limit is far above the largest request of
-    /// any etcd, and bounds the memory that reading a damaged file needs.
+    /// Default maximum size of a page in bytes, including its overflow. The limit is far above the default of
+    /// `--max-request-bytes`, and bounds the memory that reading a damaged file needs.
     const DATABASE_PAGE_BYTES_MAX: u64 = 256 << 20, random_min 16 << 20;
     /// Maximum number of branches above a leaf. No valid file that fits on a disk has a deeper tree, so a deeper tree
     /// is reported as corrupt.
@@ -174,7 +177,7 @@ limits::limit! {
 }
 
 impl Default for Limits {
-    /// The default is 256 MiB, which is far above the largest request of any etcd.
+    /// The default is 256 MiB, regardless of `--max-request-bytes`. A database with a larger value cannot be read.
     fn default() -> Self {
         Self { page_bytes_max: DATABASE_PAGE_BYTES_MAX.get() }
     }
@@ -203,8 +206,8 @@ impl<'r, R: ReadAt> Iterator for Buckets<'r, R> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let bucket = self.cursor.advance().and_then(|found| {
-            let Some((page, i)) = found else { return Ok(None) };
-            bucket_at(self.cursor.reader, &self.cursor.stack[page].page, i).map(Some)
+            let Some((depth, i)) = found else { return Ok(None) };
+            bucket_at(self.cursor.reader, &self.cursor.stack[depth].page, i).map(Some)
         });
         if bucket.is_err() {
             self.cursor.stack.clear();
@@ -339,13 +342,13 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
     /// [`Error::Corrupt`], [`Error::Read`], [`Error::PageTooLarge`], and [`Error::Nested`] for a bucket in the bucket.
     pub fn next_item(&mut self) -> Result<Option<(&[u8], &[u8])>> {
         let found = self.advance().inspect_err(|_| self.stack.clear());
-        let Some((at, i)) = found? else { return Ok(None) };
-        if self.stack[at].page.value(i).0 == ValueKind::Bucket {
-            let key = self.stack[at].page.key(i).to_vec();
+        let Some((depth, i)) = found? else { return Ok(None) };
+        if self.stack[depth].page.value(i).0 == ValueKind::Bucket {
+            let key = self.stack[depth].page.key(i).to_vec();
             self.stack.clear();
             return Err(Error::Nested { bucket: std::mem::take(&mut self.bucket), key });
         }
-        let page = &self.stack[at].page;
+        let page = &self.stack[depth].page;
         Ok(Some((page.key(i), page.value(i).1)))
     }
 

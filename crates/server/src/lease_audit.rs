@@ -7,6 +7,9 @@
 //!
 //! Invariant: the recorded keys are exactly those that the revocation deletes, because the apply stage records them
 //! immediately before it applies the entry.
+//!
+//! There is only one record for each lease id. If an id is granted and revoked again before the first request has read
+//! the record, the second revocation overwrites it.
 
 use crate::{Error, RequestResult};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
@@ -38,7 +41,8 @@ type Observer = Box<dyn Fn(ExpiredLease) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct LeaseAudit {
     state: Mutex<State>,
-    /// The sum of `requests` of all records. While it is 0, `before_entry` neither decodes the entry nor locks `state`.
+    /// The number of this member's revoke requests that are registered in `State::revocations`: the sum of
+    /// `RevocationRecord::requests`. While it is 0, `before_entry` neither decodes the entry nor locks `state`.
     pending: AtomicUsize,
     observer: OnceLock<Observer>,
 }
@@ -96,8 +100,8 @@ impl std::fmt::Debug for Revocation {
 }
 
 impl Revocation {
-    /// Returns the keys that the revocation has deleted. Removes them and the creator from the record, so a second call
-    /// returns no keys. Must be called only if the revocation was successful.
+    /// Takes the keys that the revocation has deleted out of the record, and discards the lease's creator. A second
+    /// call returns no keys. Must be called only if the revocation was successful.
     #[must_use]
     pub fn keys(&self) -> Vec<Bytes> {
         self.take().0
@@ -118,8 +122,8 @@ impl Drop for Revocation {
 }
 
 impl LeaseAudit {
-    /// Registers a request to revoke lease `id`, and returns a guard for the lease's record. The keys are recorded
-    /// later, by `before_entry`. Must be called before the revocation is proposed.
+    /// Registers a request to revoke lease `id`, and returns a guard that keeps the lease's `RevocationRecord`. A new
+    /// record is empty until `before_entry` adds the keys. Must be called before the revocation is proposed.
     pub(crate) fn record(self: &Arc<Self>, id: i64) -> Revocation {
         self.lock().revocations.entry(id).or_default().requests += 1;
         self.pending.fetch_add(1, Ordering::Release);
@@ -141,8 +145,8 @@ impl LeaseAudit {
         let _ = self.observer.set(Box::new(observer));
     }
 
-    /// Prepares the report about an expired lease, before its revocation is proposed. Returns `None` if there is no
-    /// observer.
+    /// Registers a request to revoke the expired lease `id`, like `record`. The caller then proposes the request, and
+    /// passes its result to `completed`. Returns `None`, and registers nothing, if there is no observer.
     pub(crate) fn expiring(self: &Arc<Self>, id: i64) -> Option<Revocation> {
         self.observer.get().map(|_| self.record(id))
     }
@@ -157,13 +161,13 @@ impl LeaseAudit {
     ) {
         match result {
             Ok(reply) => self.report(revocation.lease, revocation.take(), revision(reply), request),
-            Err(Error::Api(api::Error::Timeout)) => self.timed_out(revocation, request),
+            Err(Error::Api(api::Error::Timeout)) => self.handle_timeout(revocation, request),
             Err(_) => {}
         }
     }
 
     /// Keeps the record for a request that has timed out, unless the lease has been revoked already.
-    fn timed_out(&self, revocation: &Revocation, request: ExpiryRequest) {
+    fn handle_timeout(&self, revocation: &Revocation, request: ExpiryRequest) {
         let mut state = self.lock();
         let record = state.revocations.entry(revocation.lease).or_default();
         match record.revoked {
@@ -223,13 +227,13 @@ impl LeaseAudit {
             self.lock().creators.insert(grant.id, auth::name_from_bytes(&username).into());
         }
         if let Some(revoke) = request.lease_revoke {
-            self.revoked(revoke.id, applied);
+            self.handle_revocation(revoke.id, applied);
         }
     }
 
     /// Removes the creator of the revoked lease `id`, and records which request has revoked it. If this member has
     /// proposed that request and the request has timed out, reports the lease as expired.
-    fn revoked(&self, id: i64, applied: &AppliedRequest) {
+    fn handle_revocation(&self, id: i64, applied: &AppliedRequest) {
         let revision = applied.reply.as_ref().map_or(0, revision);
         let mut state = self.lock();
         state.creators.remove(&id);
@@ -245,7 +249,8 @@ impl LeaseAudit {
         }
     }
 
-    /// Forgets all creators, and also the requests that have timed out. Called when a snapshot replaces the leases.
+    /// Forgets all creators, and also the requests that have timed out. Called when a snapshot replaces the leases,
+    /// because this member does not apply the grants and revocations that the snapshot includes.
     pub(crate) fn forget_creators(&self) {
         self.lock().creators.clear();
         self.forget_timed_out();

@@ -15,7 +15,7 @@ failpoint::planted_bugs! {
         CrcNotChained,
         /// A finished segment is not synced before the next one starts.
         CutWithoutSync,
-        /// The bytes that torn writes have left after the end of the log are not overwritten with zeros.
+        /// The remains of torn writes, which are the bytes after the end of the log, are not overwritten with zeros.
         RemainsKept,
         /// A repair does not truncate the segment.
         RepairDoesNotTruncate,
@@ -25,11 +25,11 @@ failpoint::planted_bugs! {
         SnapshotNotSynced,
         /// The record of a snapshot is written before the name of its file is durable.
         SnapshotNameNotSynced,
-        /// Replaced entries reappear when the log is read. An entry replaces all previously written entries from its
-        /// index on. With this bug, it replaces nothing if its index is at most the snapshot's index.
+        /// When the log is read, an entry at or below the snapshot's index does not discard the higher entries that
+        /// were written before it. These replaced entries reappear.
         ReplacedEntriesReturn,
-        /// A snapshot from a leader replaces the whole log. With this bug, the replaced entries above the snapshot's
-        /// index reappear when the log is read.
+        /// When the log is read, a snapshot from a leader does not discard the entries above its index that were
+        /// written before it. These replaced entries reappear.
         ReceivedSnapshotKeepsLog,
     }
 }

@@ -23,6 +23,7 @@ impl<K: Kv> Barrier<K> {
     /// # Errors
     /// The errors of the store.
     pub async fn hold(&self) -> Result<bool> {
+        // The key has an empty value and no lease (0). `create` returns `None` if the key exists already.
         Ok(create(&self.store, &self.key, b"", 0).await?.is_some())
     }
 

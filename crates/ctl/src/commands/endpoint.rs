@@ -1,4 +1,7 @@
 //! `endpoint` and `defrag`: requests that are sent to each member separately.
+//!
+//! A `Call` is one invocation of a command, with its flags and its output. `client.at(endpoint)` creates a client that
+//! contacts only that endpoint.
 
 use super::no_arguments;
 use crate::command::Call;
@@ -13,6 +16,7 @@ use tokio::task::JoinSet;
 
 /// Returns the endpoints from the flags, or those of all members if the boolean flag `--cluster` is set.
 pub(super) async fn endpoints(call: &Call, client: &Client) -> Result<Vec<String>, Exit> {
+    // `switch` returns the value of a boolean flag.
     if !call.switch("cluster") {
         return call.endpoints();
     }
@@ -161,8 +165,8 @@ mod tests {
     fn a_member_with_an_alarm_is_unhealthy() {
         let test_server = TestServer::start();
         let server = &test_server.server;
-        // This also tests an exception in `no_arguments`: it ignores the arguments `true` and `false`, because scripts
-        // for etcdctl contain `--cluster true`. It rejects all other arguments.
+        // The surplus argument `true` is intentional, and unrelated to alarms. It tests that `no_arguments` ignores
+        // this word, because scripts for etcdctl contain `--cluster true`.
         let health = || test_server.run(&["endpoint", "health", "--cluster=false", "true"], "");
         let unhealthy = |cause: &str| {
             let endpoint = test_server.address;

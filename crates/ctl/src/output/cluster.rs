@@ -1,9 +1,11 @@
 //! Formats the responses of the commands `member`, `endpoint` and `alarm`. The `endpoint` commands list one response
 //! for each contacted member. [`Preformatted`] also serves other commands, such as `move-leader` and `user list`.
 //!
-//! [`Printable`] has a method for each format of `--write-out`. The method `rows` is for the format `table`. The method
-//! `fields` returns true if the response supports the format `fields`. `Rows::simple` writes a table as comma-separated
-//! lines without headings.
+//! Each response implements [`Printable`] (`output/mod.rs`), which has a method for each format of `--write-out`:
+//! - `rows` returns the table for the format `table`. `Rows::simple` writes such a table in the format `simple`, as
+//!   comma-separated lines without headings.
+//! - `fields` writes the format `fields`, and returns true. Its default implementation returns false, which means that
+//!   the format is not supported.
 
 use super::json::Value;
 use super::{Json, Printable, Rows, TextOutput};
@@ -19,7 +21,8 @@ pub(crate) struct Preformatted<M> {
     /// The output in the format `simple`. It is written unchanged, so it must include its final newline.
     pub(crate) text: String,
     pub(crate) response: M,
-    /// Whether `--hex` changes the ids in JSON to hexadecimal text. Set by `member remove`, `update` and `promote`.
+    /// Whether the JSON output supports `--hex`, which writes ids as hexadecimal text. True for `member remove`,
+    /// `member update` and `member promote`.
     pub(crate) has_hex_ids: bool,
 }
 
@@ -185,8 +188,8 @@ impl Printable for StatusList {
         for (endpoint, status) in &self.0 {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             let quoted = |text: &str| quote(text);
-            // Compat: `status.raft_term` is not printed, as the header already has a line `RaftTerm`. `Leader` is
-            // decimal even with `--hex`.
+            // Compat: `status.raft_term` is not printed, as the header already has a line `RaftTerm`. Older releases of
+            // etcdctl print both (etcd-io/etcd#22208). `Leader` is decimal even with `--hex`.
             out.header(status.header.as_ref());
             out.line(format_args!("\"Version\" : {}", quoted(&status.version)));
             out.line(format_args!("\"StorageVersion\" : {}", quoted(&status.storage_version)));

@@ -65,9 +65,10 @@ impl<T: StreamData> Connection<T> {
             return;
         }
         self.shutdown.stage = Stage::Announced(self.now + GOAWAY_TIMEOUT.get());
-        // The highest possible stream id excludes no request yet (RFC 9113, section 6.8).
+        // Append the first GOAWAY to the output. Its stream id is the highest possible one, so it excludes no request
+        // yet (RFC 9113, section 6.8).
         self.put_go_away(frame::ID_MAX, Reason::NO_ERROR, b"");
-        self.put_ping(0, PING_DATA);
+        self.put_ping(/* flags */ 0, PING_DATA);
     }
 
     /// Sends the second GOAWAY, with the id of the last accepted request.
@@ -76,10 +77,11 @@ impl<T: StreamData> Connection<T> {
         self.put_go_away(self.last_id, Reason::NO_ERROR, b"");
     }
 
-    /// Advances the shutdown, and returns true if the connection can be closed once its output is sent.
+    /// Sends the second GOAWAY if the client has acknowledged the ping. Then returns true if the connection can be
+    /// closed once its output is sent.
     ///
-    /// First sends the second GOAWAY if the client has acknowledged the ping. The connection can be closed if it has
-    /// failed, or if it has no open streams and will receive no further requests.
+    /// The connection can be closed if it has failed, or if it has no open streams and will receive no further
+    /// requests.
     pub(crate) fn is_done(&mut self) -> bool {
         if matches!(self.shutdown.stage, Stage::Acknowledged) {
             self.send_final_goaway();

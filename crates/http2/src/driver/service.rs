@@ -96,8 +96,8 @@ where
     H: Handler,
     F: Service,
 {
-    /// Passes the request whose header fields were just decoded to the service. `end` is true if the request has no
-    /// body. `timeout` is the value of `grpc-timeout`.
+    /// Passes the request whose header fields were just decoded to the service. `key` identifies its stream. `end` is
+    /// true if the request has no body. `timeout` is the value of `grpc-timeout`.
     pub(super) fn call_service(&mut self, key: Key, end: bool, timeout: Option<Duration>) {
         let Some(request) = request(&self.connection.fields) else {
             self.connection.reset(key, Reason::PROTOCOL_ERROR);
@@ -107,7 +107,8 @@ where
         if !end && expectation.is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue")) {
             self.connection.send_continue(key);
         }
-        // `idle_states` is a pool of the states of finished calls. Reusing one saves an allocation.
+        // Take the state of a finished call from the pool to save an allocation, or else create one. `outbox` is the
+        // queue through which the call sends its response to the connection's task.
         let state = self.idle_states.state_for(key, &self.outbox);
         let content_length = self.connection.stream(key).and_then(|stream| stream.remaining_body);
         let (body_queue, body) = if end {

@@ -33,15 +33,17 @@ struct Entry {
     /// The identifier of the name. The bytes of the name are in `texts`.
     name: Name,
     /// The value has only valid characters.
-    legal: bool,
+    is_value_legal: bool,
 }
 
 /// A field in one of the tables.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row<'a> {
-    /// The identifier of the name. Names that the server does not read share `Name::OTHER`.
+    /// The identifier of the name, or `Name::OTHER` if the name has no identifier of its own. Such a field is still
+    /// passed to the service. The static table is constant, so it also has `Name::OTHER` for the names in
+    /// `Options::names`, such as `authorization`. The decoder looks up their identifiers.
     pub(super) name: Name,
-    /// The value has only valid characters.
+    /// The value has only valid characters. This does not cover the name: an invalid name is `Name::ILLEGAL`.
     pub(super) legal: bool,
     /// The bytes of the name, such as `content-type`.
     pub(super) name_text: &'a [u8],
@@ -72,7 +74,7 @@ impl Table {
         let start = entry.start - self.removed_bytes;
         let (name_text, rest) = self.texts[start..].split_at(entry.name_len);
         let value = &rest[..entry.value_len];
-        Ok(Row { name: entry.name, legal: entry.legal, name_text, value })
+        Ok(Row { name: entry.name, legal: entry.is_value_legal, name_text, value })
     }
 
     /// Adds a field, and evicts the oldest fields to make space. A field that is larger than `size_max` is not added,
@@ -88,8 +90,9 @@ impl Table {
         self.texts.extend_from_slice(name_text);
         self.texts.extend_from_slice(value);
         self.size += size;
-        let (name_len, value_len, legal) = (name_text.len(), value.len(), is_legal_value(value));
-        self.entries.push_front(Entry { start, name_len, value_len, name, legal });
+        let (name_len, value_len) = (name_text.len(), value.len());
+        let is_value_legal = is_legal_value(value);
+        self.entries.push_front(Entry { start, name_len, value_len, name, is_value_legal });
     }
 
     /// Changes the maximum size, as requested by the client's encoder.

@@ -1,10 +1,11 @@
 //! `grpc-proxy start`: forwards the calls of many clients over one connection to each member.
 //!
 //! `start.rs` reads the flags, `accept.rs` accepts connections, and `route.rs` decides which module handles a call.
-//! `accept.rs` reads the first bytes of a connection to detect its HTTP version, and `rewound.rs` replays these bytes.
+//! `accept.rs` reads the first bytes of a connection to detect its HTTP version. It then wraps the connection in a
+//! stream that replays these bytes to the HTTP server (`rewound.rs`).
 //!
-//! The proxy forwards a call to the next ready member without parsing it, so that every method works, including streams
-//! (`call.rs`). It handles only these calls itself:
+//! By default, the proxy forwards a call to the next ready member without parsing it, so that every method works,
+//! including streams (`call.rs`). It handles only these calls itself:
 //! - Watches, so that clients can share them (`watch`).
 //! - Requests for the member list, if the proxy advertises an address. The response then lists the proxies
 //!   (`registry.rs`).
@@ -12,10 +13,12 @@
 //!   (`--experimental-serializable-ordering`). See `keys.rs`. A namespace also applies to locks and elections
 //!   (`locks.rs`).
 //!
-//! Monitoring pages are in `pages.rs`, HTTP/1 is in `http.rs`.
+//! `pages.rs` serves the HTTP endpoints for monitoring, such as `/health` and `/metrics`. `http.rs` serves HTTP/1
+//! connections.
 //!
 //! Invariant: with `--namespace`, only methods that concern the whole cluster are forwarded without parsing. Some of
-//! them also affect keys outside of the namespace, such as `Compact` and `Snapshot`.
+//! them also affect keys outside of the namespace, such as `Compact` and `Snapshot`. Unknown methods are rejected,
+//! because they could access any key.
 //!
 //! Source of the flags and error messages: etcd `server/etcdmain/grpc_proxy.go`.
 

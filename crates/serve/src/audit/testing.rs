@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// An audit log in a temporary folder.
+/// An audit log in a temporary folder. `text` and `lines` close the log, so a test must call them after its last
+/// request.
 pub(crate) struct TestLog {
     pub log: Arc<AuditLog>,
     path: PathBuf,

@@ -1,4 +1,5 @@
-//! Frequent calls with one request and one response: starts them, and sends their responses.
+//! Starts the fast calls that have one request and one response (`Put`, `Txn`, `DeleteRange` and `Range`), and sends
+//! their results.
 
 use crate::grpc::call::Call;
 use crate::grpc::encode::{CallResponse, range_bytes};
@@ -20,7 +21,7 @@ pub(super) fn put(call: Call<'_>, request: PutRequest, responder: Responder<Call
 
 pub(super) fn txn(call: Call<'_>, request: TxnRequest, responder: Responder<CallResponse>) {
     kv::txn(call, request, move |result| {
-        finish(responder, result, CallResponse::Txn, |response| response.encode_to_vec());
+        respond(responder, result, CallResponse::Txn, |response| response.encode_to_vec());
     });
 }
 
@@ -30,7 +31,7 @@ pub(super) fn delete_range(
     responder: Responder<CallResponse>,
 ) {
     kv::delete_range(call, request, move |result| {
-        finish(responder, result, CallResponse::DeleteRange, |response| response.encode_to_vec());
+        respond(responder, result, CallResponse::DeleteRange, |response| response.encode_to_vec());
     });
 }
 
@@ -43,18 +44,20 @@ pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<
             responder.send_in_parts(message, len);
         }
         Ok(RangeReply::Whole(response)) => {
-            finish(responder, Ok(response), CallResponse::Range, range_bytes);
+            respond(responder, Ok(response), CallResponse::Range, range_bytes);
         }
         Err(status) => responder.finish(status),
     });
 }
 
-/// Responds to a call. A small response is wrapped with `small`, and encoded later by the connection's task. A large
-/// response is encoded here with `encode`, so that the connection's task need not spend time on that.
+/// Sends the result of a call: a response, or only an error status.
 ///
-/// Only a large response has a `share`, which is its reservation in the memory budget for responses. The encoded bytes
-/// keep that reservation until they are sent.
-fn finish<T>(
+/// A small response is wrapped with `small`, and encoded later by the connection's task. A large response is encoded
+/// here with `encode`, so that the connection's task need not spend time on that.
+///
+/// Only a large response has a reservation in the memory budget for responses (`BudgetedResponse::share`). The encoded
+/// bytes keep that reservation until they are sent.
+fn respond<T>(
     responder: Responder<CallResponse>,
     result: Result<BudgetedResponse<T>, Status>,
     small: impl FnOnce(T) -> CallResponse,
@@ -62,11 +65,11 @@ fn finish<T>(
 ) {
     match result {
         Ok(BudgetedResponse { response, share: None }) => responder.send_last(small(response)),
-        Ok(BudgetedResponse { response, share: Some(share) }) => {
+        Ok(BudgetedResponse { response, share: Some(reservation) }) => {
             let bytes = encode(response);
             // The unencoded response is now dropped, so release the part of the reservation that covered it.
-            share.release_records();
-            responder.send_last(CallResponse::Encoded(share.attach_to(bytes)));
+            reservation.release_records();
+            responder.send_last(CallResponse::Encoded(reservation.attach_to(bytes)));
         }
         Err(status) => responder.finish(status),
     }

@@ -40,8 +40,9 @@ pub struct Restore<'a> {
     pub initial_advertise_peer_urls: &'a str,
     /// Whether to accept a file without a hash, or with a wrong one.
     pub skip_hash_check: bool,
-    /// Number that is added to the snapshot's revision. The history before the new revision is then compacted, so that
-    /// clients with watches read all keys again. With 0, the revision and the history stay unchanged.
+    /// Number that is added to the revision of the snapshot's last record, or to 0 if it has no records. The history
+    /// before the new revision is then compacted, so that clients with watches read all keys again. With 0, the
+    /// revision and the history stay unchanged.
     pub bump_revision: u64,
 }
 
@@ -50,7 +51,8 @@ pub struct Restore<'a> {
 pub struct RestoredMember {
     /// The member's id, in hexadecimal.
     pub member_id: String,
-    /// The revision of the restored store, including [`Restore::bump_revision`].
+    /// The revision of the restored store, including [`Restore::bump_revision`]. It is computed from the last record.
+    /// The member can start at a higher revision if an older etcd has compacted the last tombstones.
     pub revision: i64,
     /// Number of members in the new cluster.
     pub members: usize,
@@ -85,7 +87,7 @@ pub fn restore(
     check_new(&OsFs, &restore.data_dir, restore.wal_dir.as_deref())?;
     check_file(restore, report_progress)?;
     let reader = open_database(&OsFs, restore.snapshot)?;
-    // `Fatal::image` reports invalid content. An image is a database in etcd's format.
+    // Every database of etcd has the bucket `key`. `Fatal::image` converts an error from reading the database.
     if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
         let reason = format!("{} is not an etcd database", restore.snapshot.display());
         return Err(Fatal::Config { field: "snapshot", reason });
@@ -173,6 +175,7 @@ fn check_file(
             path.display()
         ));
     }
+    // `hash_error` hashes the whole file. It returns a text only if the hash is wrong.
     hash_error(path, report_progress)?.map_or(Ok(()), invalid)
 }
 
@@ -244,8 +247,7 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
     /// revision.
     ///
     /// # Errors
-    /// Those of the reader and of `emit`. For an invalid key or a bump that is too large, `bolt::Error::source` creates
-    /// the error of a `Source` that cannot return its data.
+    /// The errors of the reader and of `emit`. `bolt::Error::Source` if a key is invalid, or if the bump is too large.
     fn visit_keys(&mut self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let mut last = Revision::default();
         self.reader.visit(KEY_BUCKET, &mut |key, value| {
@@ -260,7 +262,8 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
             emit(key, value)
         })?;
         if self.bump > 0 {
-            // Leave enough revisions for the changes of the new cluster.
+            // Compat: like etcdutl, start from the last record, and ignore the compact revision.
+            // `REVISION_MAX` leaves enough revisions for the changes of the new cluster.
             let main = last.main.checked_add(self.bump).filter(|main| *main <= REVISION_MAX);
             let main = main.ok_or_else(|| {
                 let reason = "--bump-revision is too large: no revisions would be left";
@@ -287,8 +290,9 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
         if bucket == Bucket::Meta {
             new_items.insert(b"consistent_index".to_vec(), self.index.to_be_bytes().to_vec());
             new_items.insert(b"term".to_vec(), FIRST_TERM.to_be_bytes().to_vec());
-            // Compat: like etcdutl, do not add a new `confState`. The old one stays until the membership changes.
-            // Otherwise, members that were restored with different tools would report different hashes.
+            // Compat: like etcdutl, keep the old cluster's `confState` until the membership changes. Otherwise, members
+            // that were restored with different tools would report different hashes. The outdated value is harmless:
+            // Quorate never reads it, and the snapshot at the start of the new log has the new configuration.
             if self.bump > 0 {
                 // The member compacts up to this revision when it starts.
                 let last = RevisionKey::new(self.last, false).as_bytes().to_vec();

@@ -25,9 +25,9 @@ limits::limit! {
 /// is the version of the cluster that a new member joins; `None` if the member does not join, or the version is
 /// unknown.
 ///
-/// A member of etcd 3.4 panics if it applies the current form of the entry. So while the cluster may have such a
-/// member, the entry is a request of the v2 API. The task then keeps running, and publishes the name and URLs again in
-/// the current form after the upgrade.
+/// The entry is normally a `ClusterMemberAttrSetRequest`, but a member of etcd 3.4 panics if it applies one. So while
+/// the cluster may have such a member, the task proposes a request of the v2 API instead. It then keeps running, and
+/// proposes a `ClusterMemberAttrSetRequest` after the upgrade.
 pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
     let mut applied = server.shared.applied.subscribe();
     failpoint::hit("beforePublishing");
@@ -61,9 +61,9 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
         // This cannot fail, because the sender lives as long as the member.
         let _ = applied.changed().await;
     }
-    // The first version of Quorate did not check permissions, so its store may contain writes that other members have
-    // rejected. For such a store, `unchecked` is true until its keys are compared with those of the other members
-    // (`corruption/unchecked.rs`). Serve no clients before that.
+    // `unchecked` is true while the store may contain writes whose permissions were not checked. The first version of
+    // Quorate applied such writes, while the other members rejected them. To detect this, `corruption/unchecked.rs`
+    // compares the keys with those of the other members, and then clears the flag. Serve no clients before that.
     let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
     server.shared.published.send_replace(true);
     let config = &server.shared.config;
@@ -116,8 +116,8 @@ async fn propose_attributes(
     server: &Server,
     joined_version: Option<Version>,
 ) -> Result<bool, Error> {
-    // `find_older_members` returns true if a member may run etcd 3.4. Unlike `has_older_members`, it also works before
-    // this member knows the cluster's version.
+    // Use the v2 API only if a member may run etcd 3.4. `has_older_members` cannot decide that here, because it returns
+    // false until this member knows the cluster's version.
     if !server.find_older_members(joined_version).await? {
         let request = attributes_request(&server.shared);
         return server.propose(request).await.map(|_| false);
@@ -180,19 +180,19 @@ mod tests {
             server.propose(request).await.expect("the member exists");
         };
         let op = Op::of(&attributes_request(&server.shared));
-        // Counts the successful requests that set a member's name and URLs in the current form, as `rename` does.
-        // `good` is the histogram of successful requests, and `read` returns a snapshot of it.
-        let requests = || server.metrics().requests.of(op).good.read().count;
+        // Returns the number of successful `ClusterMemberAttrSetRequest`s, including those of `rename`. `good` is the
+        // histogram of their durations.
+        let request_count = || server.metrics().requests.of(op).good.read().count;
         set_cluster_version(&server, "3.4.0").await;
         rename().await;
-        let before = requests();
+        let before = request_count();
         assert_eq!(propose_attributes(&server, None).await, Ok(true));
         assert!(is_published(&server.shared));
-        assert_eq!(requests(), before, "the member must use the v2 API for etcd 3.4");
+        assert_eq!(request_count(), before, "the member must use the v2 API for etcd 3.4");
         rename().await;
         tokio::join!(publish_again(&server), set_cluster_version(&server, "3.7.0"));
         assert!(is_published(&server.shared));
-        assert_eq!(requests(), before + 2, "`rename` and `publish_again` have sent one each");
+        assert_eq!(request_count(), before + 2, "`rename` and `publish_again` have sent one each");
         server.stop().await;
     }
 
@@ -202,14 +202,14 @@ mod tests {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = learner.start_real_leader().await;
         let op = Op::of(&attributes_request(&server.shared));
-        let requests = || server.metrics().requests.of(op).good.read().count;
+        let request_count = || server.metrics().requests.of(op).good.read().count;
         // The member's name is already in the list of members. Pretend that it came from an installed snapshot.
         server.shared.installed.store(1, Ordering::Release);
         for version_in_snapshot in ["3.4.0", "3.7.0"] {
             set_cluster_version(&server, version_in_snapshot).await;
-            let before = requests();
+            let before = request_count();
             tokio::join!(run(server.clone(), None), set_cluster_version(&server, "3.7.0"));
-            assert_eq!(requests(), before + 1, "{version_in_snapshot}");
+            assert_eq!(request_count(), before + 1, "{version_in_snapshot}");
         }
         server.stop().await;
     }
@@ -255,22 +255,23 @@ mod tests {
     async fn publish_again_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, running) = other.start_real_follower().await;
-        // The request with this URL is too large, so each attempt fails. The metrics have a quirk of etcd: they record
-        // a request that is too large in `good`. So `requests` below counts the failed attempts.
+        // The request with this URL is too large, so each attempt fails.
         let advertise_client_urls = vec![format!("http://{}:1", "h".repeat(100))];
         let config = Config { advertise_client_urls, max_request_bytes: 60, ..Config::default() };
         let mut single = SingleMember::start(config);
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: "3.7.0".to_owned() });
         let request = InternalRaftRequest { cluster_version_set, ..<_>::default() };
         single.propose(request).expect("the version is valid");
+        // `server` is a `Server` with the state of the simulated member. It borrows the transport of `running`.
         let server = single.handle(&running);
         let op = Op::of(&attributes_request(&server.shared));
-        let requests = || server.metrics().requests.of(op).good.read().count;
-        let before = requests();
+        // This counts the failed attempts: like etcd, the metrics record a request that is too large as successful.
+        let request_count = || server.metrics().requests.of(op).good.read().count;
+        let before = request_count();
         tokio::time::pause();
         let two_attempts = UPGRADE_CHECK_PERIOD.get() * 5 / 2;
         timeout(two_attempts, publish_again(&server)).await.expect_err("all attempts fail");
-        assert_eq!(requests(), before + 2);
+        assert_eq!(request_count(), before + 2);
         tokio::time::resume();
         running.stop().await;
     }

@@ -1,4 +1,9 @@
 //! Tests responses that wait for a window or for space in the output: their data stays complete and in order.
+//!
+//! The tests use these methods of `TestConnection`:
+//! - `widen(id, bytes)` passes a `WINDOW_UPDATE` from the client to the server. The id 0 stands for the connection.
+//! - `frames` removes all frames from the server's output, and returns them.
+//! - `sent` does the same, but omits `WINDOW_UPDATE` frames from the result.
 
 use super::SplitMessage;
 use super::test_peer::TestConnection;
@@ -45,7 +50,7 @@ fn a_small_message_does_not_overtake_a_large_one() {
         peer.connection.finish(key, ResponseEnd::NoTrailers);
         let first = data(&mut peer, 1);
         assert_eq!(first.len(), 37_004.min(window as usize));
-        // The client sends a `WINDOW_UPDATE` of 30,000 bytes for stream 1, which permits the rest of the 37,004 bytes.
+        // The larger window permits the rest of the 37,004 bytes.
         peer.widen(1, 30_000);
         assert_eq!([first, data(&mut peer, 1)].concat(), messages.concat(), "window {window}");
         assert_eq!(peer.connection.streams_len(), 0);
@@ -108,9 +113,9 @@ fn queued_data_of_a_closed_stream_is_not_sent_on_a_stream_that_reuses_its_slot()
     assert_eq!(third.slot, second.slot);
     peer.connection.send_bytes(third, vec![3; 10].into());
     peer.connection.finish(third, ResponseEnd::NoTrailers);
-    // Discard the frames that the server has sent so far. `sent` is like `frames`, but omits `WINDOW_UPDATE` frames.
+    // Discard the frames that the server has sent so far.
     peer.sent();
-    // The client sends a `WINDOW_UPDATE` for the connection (id 0).
+    // Reopen the window of the connection, so that the server can send the queued data.
     peer.widen(0, 100);
     peer.connection.fill_output();
     let frames = peer.sent();
@@ -147,9 +152,9 @@ fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     let stream = connection.stream(open).expect("the new stream is still open");
     assert_eq!((stream.head_sent, stream.queued, stream.unconsumed), (false, 0, 10));
     assert_eq!(peer.sent(), []);
-    // The first cancellation has used up `cancelled_max`, so another rapid reset is a connection error. A cancellation
-    // after half of a stream's timeout is not a rapid reset. So this one would succeed if `set_timeout` had applied
-    // its timeout of zero to the new stream.
+    // Check that `set_timeout` has not affected the new stream: its cancellation must fail as the second rapid reset,
+    // which exceeds `cancelled_max`. With a timeout of zero, the server would accept the cancellation, because one that
+    // arrives after half of the timeout is not a rapid reset.
     assert!(
         !cancel(&mut peer, 3),
         "the new stream has no timeout, so cancelling it is a rapid reset"

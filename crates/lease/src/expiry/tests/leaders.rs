@@ -1,12 +1,14 @@
 //! Tests of lease expiry across changes of the leader. Checkpoints of the previous leader can be rejected, or lost with
 //! its leadership.
 //!
-//! A checkpoint records the remaining time of a lease in the log. There are two kinds. etcd's checkpoints need
-//! `Options::checkpoints`. Term checkpoints (`term_checkpoint.rs`) are Quorate's own, and are only valid for the next
-//! leader. They let an idle lease expire even if the leader changes often.
+//! A checkpoint records the remaining time of a lease in the log. The sign of its `remaining_ttl` shows its kind:
+//! - A positive value is a checkpoint of etcd, in seconds. Leaders write these only with `Options::checkpoints`.
+//! - A negative value is a term checkpoint (`term_checkpoint.rs`), which is Quorate's own. It encodes the remaining
+//!   time and the term in which it was written. A new leader uses it only if that is the previous term. Term
+//!   checkpoints let an idle lease expire even if the leader changes often.
 //!
-//! The argument 9 of `due` and `due_checkpoints` is the maximum number of results, and exceeds the number of leases in
-//! each test.
+//! `due` returns the expired leases, which the leader must revoke. `due_checkpoints` returns the checkpoints that it
+//! must propose. Their argument 9 is the maximum number of results, and exceeds the number of leases in each test.
 
 use super::*;
 use std::collections::{BTreeSet, VecDeque};
@@ -131,7 +133,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes the checkpoints that are due. The log can reject them.
+    /// Proposes the checkpoints that are due. One in four proposals fails, and does not enter the log.
     fn record_remaining_times(&mut self) {
         let max = 1 + self.rng.below(3);
         let due = self.members[self.leader].due_checkpoints(self.now, max);
@@ -208,6 +210,7 @@ impl Cluster {
 fn a_lease_never_expires_within_its_ttl_after_a_renewal() {
     let (mut removals, mut expired) = (0, 0);
     for seed in 0..500 {
+        // Each seed also selects random values for the `limit!` constants.
         let _limits = limits::draw(seed);
         let _interval = CHECKPOINT_INTERVAL.set(s(4));
         let mut cluster = Cluster::new(seed);
@@ -249,7 +252,8 @@ fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
     }
     // etcd's checkpoints are recorded after 300, 600 and 900 seconds. The last one is 1000 + 1 (`EXTENSION`) - 900.
     assert_eq!(remaining_ttl, 101);
-    // Each later leader, even one that runs etcd, starts from this checkpoint and does not replace it.
+    // Each later leader, even one that runs etcd, starts from this checkpoint. It writes no further checkpoint,
+    // because the remaining 101 seconds are less than the checkpoint interval of 300 seconds.
     for current in 6..9 {
         let terms = Terms { current, previous: current - 1 };
         let mut next =

@@ -82,11 +82,13 @@ fn client_config_with_response(
     (config, received)
 }
 
+/// Starts an exporter. `Exporter::end` stops it, after it has sent the remaining spans or has timed out.
 fn start(collector: Config) -> (Tracer, Exporter) {
     let tracing = Tracing {
         address: String::new(),
         service: "quorate".to_owned(),
         instance: String::new(),
+        // The sampling rate: every call is traced.
         per_million: 1_000_000,
     };
     Exporter::start_with(collector, tracing).expect("a valid configuration")

@@ -26,7 +26,7 @@ fn reply(clients: u32) -> Reply {
 }
 
 #[test]
-fn a_view_shows_the_load_the_missing_members_and_the_help_line() {
+fn a_view_shows_the_load_the_errors_of_members_and_the_help_line() {
     let mut view = view();
     assert_eq!(view.lines(SIZE)[0], "Measuring the load...");
     view.replies[0] = Some(reply(1));
@@ -65,9 +65,10 @@ fn key_presses_change_the_sorting_and_the_grouping() {
     }
     assert_eq!((view.options.sort, view.replies[0].is_some()), (SortColumn(1), true));
     view.press(Key::Character('p'));
-    // Figures by client cannot be shown by prefix.
+    // The view discards the replies, because their statistics are grouped by client and not by prefix.
     assert_eq!((view.options.group, view.replies[0].is_some()), (Group::Prefix, false));
     view.replies[0] = Some(reply(1));
+    // The grouping does not change this time, so the view keeps the replies.
     view.press(Key::Character('p'));
     assert!(view.replies[0].is_some(), "the figures are still valid");
 }
