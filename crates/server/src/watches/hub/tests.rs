@@ -215,7 +215,7 @@ fn a_watch_ends_if_its_past_events_cannot_be_read() {
         "{items:?}"
     );
     let lines = logs.take(Level::ERROR);
-    assert!(matches!(&lines[..], [line] if line.starts_with("a watch ends")), "{lines:?}");
+    assert!(matches!(&lines[..], [line] if line.starts_with("canceled a watch")), "{lines:?}");
 }
 
 #[test]
