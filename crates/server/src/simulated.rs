@@ -303,12 +303,9 @@ impl Member {
         let mut effects = StepEffects::default();
         match stage {
             Stage::Driver => {
-                self.parts.driver_loop.gather(&self.parts.driver_channels);
-                self.driver_must_run = self
-                    .parts
-                    .driver_loop
-                    .run_turn(&self.parts.driver_channels, &self.parts.stages)?
-                    == Turn::RanStage;
+                let Parts { driver_loop, driver_channels: channels, stages, .. } = &mut self.parts;
+                driver_loop.gather(channels);
+                self.driver_must_run = driver_loop.run_turn(channels, stages)? == Turn::RanStage;
             }
             Stage::Log => self.run_log(&mut effects)?,
             Stage::Apply => {
