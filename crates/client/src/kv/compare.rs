@@ -1,7 +1,7 @@
 //! Conditions of a transaction, which compare a property or the value of a key.
 
 use super::range_options;
-use api::etcdserverpb::Compare as ProtoCompare;
+use api::etcdserverpb::Compare as Message;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ pub enum KeyProperty {
 #[derive(Debug, Clone)]
 #[must_use = "a condition has no effect until it is passed to `Txn::when`"]
 pub struct Compare<O = KeyProperty> {
-    request: ProtoCompare,
+    request: Message,
     property: O,
 }
 
@@ -40,7 +40,7 @@ pub struct Value;
 
 fn condition<O>(key: impl Into<Vec<u8>>, target: CompareTarget, property: O) -> Compare<O> {
     let (key, target) = (Bytes::from(key.into()), target.into());
-    Compare { request: ProtoCompare { key, target, ..ProtoCompare::default() }, property }
+    Compare { request: Message { key, target, ..Message::default() }, property }
 }
 
 impl Compare {
@@ -69,7 +69,7 @@ impl Compare {
         condition(key, CompareTarget::Value, Value)
     }
 
-    fn with_number(mut self, result: CompareResult, number: i64) -> ProtoCompare {
+    fn with_number(mut self, result: CompareResult, number: i64) -> Message {
         self.request.result = result.into();
         self.request.target_union = Some(match self.property {
             KeyProperty::Version => TargetUnion::Version(number),
@@ -81,74 +81,74 @@ impl Compare {
     }
 
     /// True if the property is equal to `number`.
-    pub fn equal(self, number: i64) -> ProtoCompare {
+    pub fn equal(self, number: i64) -> Message {
         self.with_number(CompareResult::Equal, number)
     }
 
     /// True if the property is not equal to `number`.
-    pub fn not_equal(self, number: i64) -> ProtoCompare {
+    pub fn not_equal(self, number: i64) -> Message {
         self.with_number(CompareResult::NotEqual, number)
     }
 
     /// True if the property is greater than `number`.
-    pub fn greater(self, number: i64) -> ProtoCompare {
+    pub fn greater(self, number: i64) -> Message {
         self.with_number(CompareResult::Greater, number)
     }
 
     /// True if the property is less than `number`.
-    pub fn less(self, number: i64) -> ProtoCompare {
+    pub fn less(self, number: i64) -> Message {
         self.with_number(CompareResult::Less, number)
     }
 }
 
 impl Compare<Value> {
-    fn with_value(mut self, result: CompareResult, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    fn with_value(mut self, result: CompareResult, value: impl Into<Vec<u8>>) -> Message {
         self.request.result = result.into();
         self.request.target_union = Some(TargetUnion::Value(value.into().into()));
         self.request
     }
 
     /// True if the value is equal to `value`.
-    pub fn equal(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn equal(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Equal, value)
     }
 
     /// True if the value is not equal to `value`.
-    pub fn not_equal(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn not_equal(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::NotEqual, value)
     }
 
     /// True if the value is greater than `value`, compared byte by byte.
-    pub fn greater(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn greater(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Greater, value)
     }
 
     /// True if the value is less than `value`, compared byte by byte.
-    pub fn less(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn less(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Less, value)
     }
 
     /// The earlier name of [`equal`](Compare::equal).
     #[deprecated(note = "use `equal`")]
-    pub fn equals(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn equals(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Equal, value)
     }
 
     /// The earlier name of [`not_equal`](Compare::not_equal).
     #[deprecated(note = "use `not_equal`")]
-    pub fn differs_from(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn differs_from(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::NotEqual, value)
     }
 
     /// The earlier name of [`greater`](Compare::greater).
     #[deprecated(note = "use `greater`")]
-    pub fn is_behind(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn is_behind(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Greater, value)
     }
 
     /// The earlier name of [`less`](Compare::less).
     #[deprecated(note = "use `less`")]
-    pub fn is_before(self, value: impl Into<Vec<u8>>) -> ProtoCompare {
+    pub fn is_before(self, value: impl Into<Vec<u8>>) -> Message {
         self.with_value(CompareResult::Less, value)
     }
 }
