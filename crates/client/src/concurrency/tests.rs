@@ -263,16 +263,19 @@ async fn a_call_whose_key_has_moved_to_the_end_of_the_queue_does_not_get_the_loc
     let session = async || Session::new(&client, 60).await.expect("the server responds");
     let (holder, moved, other) = (session().await, session().await, session().await);
     let held = holder.lock("a").await.expect("the lock is free");
-    let queue = async |session: &Session| {
+    let lock_after = |delay, session: &Session| {
         let session = session.clone();
-        let waiting = tokio::spawn(boxed(async move { session.lock("a").await }));
-        sleep(millis(1)).await;
-        waiting
+        tokio::spawn(boxed(async move {
+            sleep(millis(delay)).await;
+            session.lock("a").await
+        }))
     };
-    let first_call = queue(&moved).await;
+    let first_call = lock_after(0, &moved);
+    sleep(millis(1)).await;
     // All calls of a session share one key, which the failed attempt deletes.
     assert!(moved.try_lock("a").await.expect("the server responds").is_none());
-    let (other_call, second_call) = (queue(&other).await, queue(&moved).await);
+    let (other_call, second_call) = (lock_after(0, &other), lock_after(1, &moved));
+    sleep(millis(2)).await;
     held.unlock().await.expect("the server responds");
     let _lock = other_call.await.unwrap().expect("its key is the oldest");
     assert!(matches!(first_call.await.unwrap(), Err(Error::SessionExpired)));
