@@ -26,7 +26,7 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
-/// - [`Error::Gone`] if `canceled` completes during the wait: the caller is gone.
+/// - [`Error::Gone`] if the caller cancels the wait through `canceled`.
 /// - [`Error::NotLeader`] if the lease's existing key is deleted before its value is replaced.
 /// - [`Error::LostWatch`], and the errors of the store.
 pub async fn campaign<S: Store>(

@@ -122,7 +122,7 @@ impl<T: StreamData> Connection<T> {
             timeouts.idle_since.and_then(|since| since.checked_add(options.idle_max?)),
             // The second GOAWAY of the connection's graceful shutdown.
             self.shutdown.next_timeout(),
-            // The reset of a stream whose response is complete, but whose request is not.
+            // The server resets a stream if the client has not ended its request some time after the response.
             self.closing.next_timeout(),
         ];
         deadlines.into_iter().flatten().min()

@@ -29,7 +29,7 @@ impl Inflights {
         Inflights { appends: VecDeque::new(), bytes: 0, count_max, bytes_max }
     }
 
-    /// Adds an append whose last entry is at `index`, and whose entries have a payload of `bytes` bytes.
+    /// Records a sent append. `index` is the index of its last entry, and `bytes` is the size of its payload.
     ///
     /// # Panics
     /// If the window is full.

@@ -94,8 +94,8 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
         member.put("large", 700_000).await;
     }
     let (requests, mut responses) = open(&slow, create("large", 2)).await;
-    // `behind` is the number of watchers whose events the member has not all queued yet. It is 0 once both large events
-    // are queued for the stream, although the client has not read them.
+    // The gauge `behind` counts lagging watchers. It is 0 once the member has queued both large events for the stream,
+    // although the client has not read them.
     wait_until(|| metrics.watchers.get() == 2 && metrics.behind.get() == 0).await;
     for _ in 1..WATCHERS {
         requests.send(create("small", 0)).await.expect("the stream is open");
