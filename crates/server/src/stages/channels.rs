@@ -55,6 +55,13 @@ pub(crate) struct DriverChannels {
     pub stop: oneshot::Receiver<()>,
 }
 
+impl DriverChannels {
+    /// Returns true if an input or a result is waiting.
+    pub(crate) fn has_work(&self) -> bool {
+        !(self.results.is_empty() && self.inputs.is_empty())
+    }
+}
+
 /// The receivers of the log, the apply stage and the store.
 pub(crate) struct StageReceivers {
     pub appends: Receiver<Message>,

@@ -7,6 +7,7 @@
 
 use crate::Fatal;
 use crate::inline_task::{WokenTasks, collect_wakes};
+use crate::stages::busy_poll::BusyPoll;
 use crate::stages::channels::DriverChannels;
 use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::group_commit::GroupCommitDelay;
@@ -29,6 +30,9 @@ limits::limit! {
     /// Maximum number of committed entries that the driver's thread applies itself in one turn. For a larger batch, it
     /// is quicker to wake the thread of the apply stage.
     const INLINE_ENTRIES_MAX: usize = 8, random_min 1;
+    /// Time for which the driver of a member without peers runs turns in a row before it lets the other tasks of its
+    /// thread run. These tasks only serve the peer port, and each check for their work costs a system call.
+    const SINGLE_MEMBER_YIELD_PERIOD: Duration = Duration::from_millis(1), random_min Duration::ZERO;
 }
 
 /// Receives the driver's output on the driver's thread.
@@ -48,7 +52,8 @@ pub(crate) struct Stages<W, A> {
 
 /// Runs the driver until the member stops or a stage exits. Returns the error of a stage that ran on this thread.
 ///
-/// After each turn, the other tasks of the thread run: they exchange messages with the peers.
+/// After each turn, the other tasks of the thread run: they exchange messages with the peers. Without peers, they run
+/// less often (`SINGLE_MEMBER_YIELD_PERIOD`).
 ///
 /// If the member has no peers, this thread also writes the log, and waits for the disk. This saves three thread
 /// switches for a single request, and requests that arrive during a sync still share the next sync. If the member has
@@ -62,6 +67,8 @@ pub(crate) async fn run<W: Stage, A: Stage>(
     let mut group_commit = GroupCommitDelay::default();
     let mut tick_timer = TickTimer::new(tick_period, Instant::now());
     let mut wake_timer = WakeTimer::new();
+    let mut busy_poll = BusyPoll::new();
+    let mut yielded_at = Instant::now();
     let count_proposals = |input: &Input| usize::from(matches!(input, Input::Propose { .. }));
     loop {
         let proposals = driver_loop.batch.iter().map(count_proposals).sum();
@@ -72,26 +79,24 @@ pub(crate) async fn run<W: Stage, A: Stage>(
         if proposals > 0 && turn == Turn::RanStage {
             group_commit.record_sync(started.into_std(), proposals, channels.inputs.len());
         }
-        match turn {
+        let (ended, is_single_member) = (Instant::now(), driver_loop.driver.is_single_member());
+        let has_work = match turn {
             Turn::Stopped => return Ok(()),
-            Turn::RanStage => yield_now().await,
-            Turn::Idle => {
-                // Convert `wake_at` from the member's clock to tokio's. The member's clock is read first, so that the
-                // time between the two readings makes the result later, not earlier. If the thread woke up too early,
-                // the driver would have no work yet.
-                let next_step = driver_loop.driver.wake_at().map(|wake_at| {
-                    let delay = wake_at.saturating_sub(driver_loop.output_handler.now());
-                    Instant::now() + delay
-                });
-                let RaftState { lead: leader_id, leads: is_leader, .. } =
-                    driver_loop.driver.raft_state();
-                // An idle driver needs no ticks. The argument of `wake_at` is true for a follower that knows its
-                // leader. Such a follower can delay a tick until its next message (`tick_timer.rs`).
-                let next_tick = (!driver_loop.driver.is_idle())
-                    .then(|| tick_timer.wake_at(leader_id != raft::NONE && !is_leader));
-                let deadline = next_tick.into_iter().chain(next_step).min();
-                wait_for_work(channels, &mut wake_timer, deadline).await;
-            }
+            Turn::RanStage => true,
+            // While the apply stage works on its own thread, the wait is for a whole batch, which is too long to poll.
+            Turn::Idle if driver_loop.driver.outstanding_applies() > 0 => false,
+            Turn::Idle => is_single_member && busy_poll.poll(|| channels.has_work()),
+        };
+        if !has_work {
+            wait_for_work(channels, &mut wake_timer, driver_loop.deadline(&tick_timer)).await;
+            yielded_at = Instant::now();
+        } else if !is_single_member || ended >= yielded_at + SINGLE_MEMBER_YIELD_PERIOD.get() {
+            yield_now().await;
+            yielded_at = Instant::now();
+        }
+        let now = Instant::now();
+        if turn == Turn::Idle {
+            busy_poll.record_wait(now - ended);
         }
         if channels.stop.try_recv() == Err(TryRecvError::Closed) {
             // The log must still write the appends that the driver has delayed: their entries may be applied already.
@@ -101,7 +106,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             }
             return Ok(());
         }
-        let ticks = tick_timer.take_due(Instant::now());
+        let ticks = tick_timer.take_due(now);
         driver_loop.batch.extend((0..ticks).map(|_| Input::Tick));
         driver_loop.gather(channels);
         if driver_loop.batch.iter().any(|input| matches!(input, Input::Step(_))) {
@@ -123,7 +128,7 @@ async fn wait_for_work(
     loop {
         let mut woken = pin!(channels.wake.notified());
         let was_notified = woken.as_mut().enable();
-        if !(channels.results.is_empty() && channels.inputs.is_empty()) {
+        if channels.has_work() {
             return yield_now().await;
         }
         // The queues are empty. So a stored notification was for inputs that the last turn has already processed.
@@ -167,6 +172,23 @@ impl<O: OutputHandler> DriverLoop<O> {
     #[cfg(any(test, feature = "stages"))]
     pub(crate) fn is_due(&self) -> bool {
         self.driver.wake_at().is_some_and(|due| due <= self.output_handler.now())
+    }
+
+    /// Returns the time of the next turn if no input arrives; `None` if the driver then needs no turn.
+    fn deadline(&self, tick_timer: &TickTimer) -> Option<Instant> {
+        // Convert `wake_at` from the member's clock to tokio's. The member's clock is read first, so that the time
+        // between the two readings makes the result later, not earlier. If the thread woke up too early, the driver
+        // would have no work yet.
+        let next_step = self.driver.wake_at().map(|wake_at| {
+            let delay = wake_at.saturating_sub(self.output_handler.now());
+            Instant::now() + delay
+        });
+        let RaftState { lead: leader_id, leads: is_leader, .. } = self.driver.raft_state();
+        // An idle driver needs no ticks. The argument of `wake_at` is true for a follower that knows its leader. Such a
+        // follower can delay a tick until its next message (`tick_timer.rs`).
+        let next_tick = (!self.driver.is_idle())
+            .then(|| tick_timer.wake_at(leader_id != raft::NONE && !is_leader));
+        next_tick.into_iter().chain(next_step).min()
     }
 
     /// Adds the results of the stages and the available inputs to the next turn.
@@ -380,6 +402,50 @@ mod tests {
         let commit = lock(&stages.log).stage.wal_mut().hard_state().commit();
         assert_eq!(commit, shared.applied_index(), "the last tick writes the commit index");
         assert_eq!(shared.views.revision(), 3);
+    }
+
+    /// Returns how often the driver of a member without peers lets another task run while it processes one put.
+    async fn count_yields_during_a_put() -> usize {
+        let config = Config { data_dir: "/data".into(), ..Config::default() };
+        let Parts {
+            shared,
+            driver_loop,
+            mut driver_channels,
+            stages,
+            receivers,
+            task_channels,
+            ..
+        } = parts(config, &MemFs::new(), NoPeers);
+        let period = Duration::from_millis(100);
+        let count_yields = async {
+            // Simulates the threads of the stages, which the member needs until it leads.
+            for _ in 0..100 {
+                sleep(period / 10).await;
+                lock(&stages.log).run(receivers.appends.try_iter().collect()).unwrap();
+                lock(&stages.apply).run(receivers.applies.try_iter().collect()).unwrap();
+            }
+            shared.submit(put("key", "value"), Box::new(drop));
+            let mut polls = 0;
+            while shared.views.revision() < 2 {
+                yield_now().await;
+                polls += 1;
+            }
+            drop(task_channels);
+            polls - 1
+        };
+        let running = run(driver_loop, &mut driver_channels, &stages, period);
+        let (result, yields) = tokio::join!(biased; running, count_yields);
+        result.unwrap();
+        yields
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_without_peers_runs_turns_in_a_row_until_its_period_ends() {
+        // A put needs one turn for the log, and one to apply it.
+        for (period, yields) in [(Duration::from_millis(1), 0), (Duration::ZERO, 1)] {
+            let _limit = SINGLE_MEMBER_YIELD_PERIOD.set(period);
+            assert_eq!(count_yields_during_a_put().await, yields, "{period:?}");
+        }
     }
 
     #[test]

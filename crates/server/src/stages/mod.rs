@@ -28,6 +28,7 @@
 //!   in the store is retried if it cannot write its new file.
 
 pub(crate) mod apply;
+mod busy_poll;
 pub(crate) mod channels;
 pub(crate) mod driver;
 pub(crate) mod driver_loop;
