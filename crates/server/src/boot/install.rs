@@ -30,7 +30,9 @@ use vfs::{File, Fs, OpenMode};
 use wal::snap::Snapshotter;
 
 /// Reads a database from `from`, saves it as the database of the snapshot at `index`, and checks it. Deletes the file
-/// if the check fails. Invalid content results in `Fatal::Image` (*image* is another name for such a database).
+/// if its content is invalid, which results in `Fatal::Image` (*image* is another name for such a database).
+///
+/// Keeps the file after a disk error: an earlier transfer may have saved it, and the log may already refer to it.
 pub(crate) fn receive_database(
     metrics: &Metrics,
     dirs: &Dirs,
@@ -48,7 +50,9 @@ pub(crate) fn receive_database(
     if planted::is(Bug::SnapshotDatabaseRemovedEarly) {
         snapshotter.release_snap_dbs(index)?;
     }
-    if checked.is_err() {
+    if let Err(Fatal::Image { source, .. }) = &checked
+        && !matches!(source, apply::ImageError::Database(bolt::Error::Read { .. }))
+    {
         // `save_db_from` keeps an existing file, so an invalid file would block a valid database with the same index.
         dirs.fs.remove(&path).map_err(Fatal::disk(&path))?;
     }
@@ -183,6 +187,26 @@ mod tests {
             assert!(matches!(error, Fatal::Image { .. }), "{error:?}");
             assert_eq!(dirs.fs.read_dir(&dirs.snap).unwrap(), Vec::<String>::new());
         }
+    }
+
+    #[test]
+    fn a_disk_error_during_the_check_does_not_delete_a_saved_database() {
+        let disk = vfs::MemFs::new();
+        let config = crate::Config { data_dir: "/data".into(), ..Default::default() };
+        let mut dirs = Dirs::new(&config, &Arc::default());
+        dirs.fs = Arc::new(disk.clone());
+        dirs.snap_fs = Arc::new(disk.clone());
+        disk.create_dir_all(&dirs.snap).unwrap();
+        let single = SingleMember::start(crate::Config::default());
+        let (mut image, mut database) =
+            (single.member.with_machine(|machine| machine.image()), Vec::new());
+        bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();
+        let receive = || receive_database(&Metrics::default(), &dirs, &mut &*database, 7);
+        receive().unwrap();
+        let path = dirs.snap.join("0000000000000007.snap.db");
+        disk.fail_reads(&path);
+        let error = receive().unwrap_err();
+        assert!(disk.exists(&path).unwrap(), "{error:?}");
     }
 
     #[test]
