@@ -4,8 +4,8 @@
 //! The first version of Quorate did not support users. In a cluster with authentication, a member with that version
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
 //! and the store does not show whether they do. A member that starts with such a store therefore serves no clients
-//! until a majority of the members, including itself, has the same keys. If its keys differ from those of any member
-//! that replies, it stops, and does not repair or remove its files.
+//! until a majority of the voters has the same keys. If its keys differ from those of any member that replies, it
+//! stops, and does not repair or remove its files.
 //!
 //! Later versions mark stores that cannot contain such writes, and do not compare them
 //! (`apply::StateMachine::may_lack_permission_checks`).
@@ -72,7 +72,8 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
 
 /// Compares the keys once. Returns:
 /// - `Some(false)` if any other member has different keys.
-/// - `Some(true)` if no member differs, and a majority has the same keys. This member and learners count too.
+/// - `Some(true)` if no member differs, and a majority of the voters has the same keys. This member counts if it is a
+///   voter. If it is the only voter and there are learners, one of them must have the same keys too.
 /// - `None` if too few members reply with a comparable hash.
 ///
 /// # Errors
@@ -80,11 +81,10 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
 async fn compare(server: &Server) -> Result<Option<bool>, Error> {
     // Revision 0 means the current revision.
     let own = own_hash(server, 0).await?;
-    // The count starts with this member.
-    let (cluster, mut same_count) = (server.cluster(), 1);
+    let (cluster, mut same_ids) = (server.cluster(), vec![server.id()]);
     for peer_hash in request_hashes(server, own.hash_revision).await {
         match has_same_hash(own, &peer_hash) {
-            Some(true) => same_count += 1,
+            Some(true) => same_ids.push(peer_hash.id),
             Some(false) => return Ok(Some(false)),
             None if peer_hash.reply == Err(HashError::FutureRev) => {
                 // The other member lags behind, or this one has applied writes that the other rejected. Up to the other
@@ -102,7 +102,9 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
             None => {}
         }
     }
-    Ok((same_count > cluster.members().len() / 2).then_some(true))
+    let same_voters = cluster.voters().filter(|voter| same_ids.contains(&voter.id)).count();
+    let is_compared = same_ids.len() > 1 || cluster.members().len() == 1;
+    Ok((is_compared && same_voters > cluster.voters().count() / 2).then_some(true))
 }
 
 /// Returns whether another member has the same keys at the revision of `own`. Returns `None` if that member sent no
@@ -184,6 +186,44 @@ mod tests {
             assert_eq!(replies.lock().expect("the lock is not poisoned").len(), 0, "{list:?}");
         }
         server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn only_voters_count_for_the_majority() {
+        // Each case lists the other learners and voters: true for a member with the same keys, false for one that
+        // sends no hash.
+        let cases: [(&[bool], &[bool], Option<bool>); 4] = [
+            (&[true, true], &[false], None),
+            (&[false, false], &[true], Some(true)),
+            (&[true, false, false], &[], Some(true)),
+            (&[], &[], Some(true)),
+        ];
+        for (learners, voters, result) in cases {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let config = crate::Config {
+                data_dir: dir.path().to_owned(),
+                max_learners: 3,
+                strict_reconfig_check: false,
+                ..crate::Config::default()
+            };
+            let server = Server::start(config).await.expect("the directory is new");
+            assert!(server.ready().await);
+            let own = own_hash(&server, 0).await.expect("the store works");
+            // The mocks do not run raft, so the cluster has no quorum after the voter is added.
+            for (is_learner, members) in [(true, learners), (false, voters)] {
+                for &has_hash in members {
+                    let mock = MockMember::start(move |path, _| match path {
+                        "/members/hashkv" if has_hash => hash_reply(own),
+                        _ => (404, Vec::new()),
+                    });
+                    let other = member::Member::new("", vec![mock.url], "", None);
+                    let other = member::Member { is_learner, ..other };
+                    server.add_member(&other).await.expect("the URL is new");
+                }
+            }
+            assert_eq!(compare(&server).await, Ok(result), "{learners:?} {voters:?}");
+            server.stop().await;
+        }
     }
 
     #[tokio::test]
