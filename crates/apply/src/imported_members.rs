@@ -20,11 +20,16 @@ use std::time::Duration;
 /// members need no correction.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
+/// The fixed limit of learners in etcd 3.4 and 3.5. Some builds, such as OpenShift's, permit more.
+const ETCD_3_5_MAX_LEARNERS: usize = 1;
+
 /// Replaces the members of an imported database, and syncs the store. Does nothing for a database of etcd 3.6 or later.
 ///
 /// `v2_store` is the JSON of etcd's v2 store from the `.snap` file at which the log starts, if there is such a file.
-/// It provides the initial members. `entries` are the log entries after that snapshot, which change these members. A
-/// change that would result in more than `max_learners` learners is rejected.
+/// It provides the initial members. `entries` are the log entries after that snapshot, which change these members.
+///
+/// The log also contains the learners that etcd rejected because of its limit, which can differ from this member's
+/// `--max-learners`. So a learner is added beyond the limit of etcd 3.5 only if the database contains its id.
 ///
 /// # Errors
 /// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
@@ -32,17 +37,21 @@ pub fn import_members(
     opened: &mut Opened,
     v2_store: Option<&[u8]>,
     entries: &[Entry],
-    max_learners: usize,
 ) -> Result<(), ImageError> {
     let store = &mut opened.store;
     if store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some() {
         return Ok(());
     }
+    let stored_ids: Vec<u64> = [Bucket::Members, Bucket::MembersRemoved]
+        .into_iter()
+        .flat_map(|bucket| store.buckets().bucket(bucket).keys())
+        .filter_map(|key| u64::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok())
+        .collect();
     let mut cluster = v2_store.map(member::parse_v2_store).transpose()?.unwrap_or_default();
     cluster.replace_in(store)?;
     let (index, term) = (store.consistent_index(), store.term());
     for entry in entries.iter().take_while(|entry| entry.index() <= index) {
-        apply_cluster_effects(&mut cluster, store, entry, max_learners)?;
+        apply_cluster_effects(&mut cluster, store, entry, &stored_ids)?;
     }
     store.commit(index, term);
     // The flusher writes only changes whose log entries are durable. `u64::MAX` declares all entries durable.
@@ -50,16 +59,19 @@ pub fn import_members(
     Ok(opened.flusher.sync()?)
 }
 
-/// Applies only the effect of an entry on the members and the cluster version.
+/// Applies only the effect of an entry on the members and the cluster version. `stored_ids` are the current and the
+/// removed members in etcd's database.
 fn apply_cluster_effects(
     cluster: &mut Cluster,
     store: &mut Store,
     entry: &Entry,
-    max_learners: usize,
+    stored_ids: &[u64],
 ) -> Result<(), member::Error> {
     if entry.r#type() == EntryType::EntryConfChange {
         let change = ConfChange::decode(entry.data())
             .map_err(|error| member::Error::BadContext { reason: error.to_string() })?;
+        let was_accepted = stored_ids.contains(&change.node_id());
+        let max_learners = if was_accepted { usize::MAX } else { ETCD_3_5_MAX_LEARNERS };
         return match cluster.validate(&change, max_learners) {
             Ok(valid) => {
                 cluster.apply(store, valid);
@@ -132,7 +144,7 @@ mod tests {
         let v2_store = v2_store_json(&Cluster::with_members(vec![member(1), member(2), member(3)]));
         let entries = [removal(11, 2), removal(12, 3)];
         let mut opened = database(11);
-        import_members(&mut opened, Some(v2_store.as_bytes()), &entries, 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &entries).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         assert_eq!(cluster.members().map(|member| member.id).collect::<Vec<_>>(), [1, 3]);
         assert_eq!(cluster.removed().collect::<Vec<_>>(), [2]);
@@ -144,7 +156,7 @@ mod tests {
         let v2_store = v2_store_json(&Cluster::with_members(vec![member(1), member(2)]));
         let import = |entry: Entry| {
             let mut opened = database(11);
-            import_members(&mut opened, Some(v2_store.as_bytes()), &[entry, removal(11, 2)], 1)?;
+            import_members(&mut opened, Some(v2_store.as_bytes()), &[entry, removal(11, 2)])?;
             let cluster = Cluster::load(opened.store.buckets()).unwrap();
             Ok::<_, ImageError>(cluster.members().map(|member| member.id).collect::<Vec<_>>())
         };
@@ -160,10 +172,36 @@ mod tests {
     }
 
     #[test]
+    fn the_database_shows_whether_etcd_accepted_a_second_learner() {
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(1)]));
+        let learner = |id| Member { is_learner: true, ..member(id) };
+        let addition = |index, id| {
+            let change = ConfChange {
+                r#type: Some(raftpb::ConfChangeType::ConfChangeAddLearnerNode.into()),
+                node_id: Some(id),
+                context: Some(learner(id).to_json().into()),
+                ..ConfChange::default()
+            };
+            Entry { data: Some(change.encode_to_vec().into()), ..removal(index, id) }
+        };
+        // etcd accepted the learners 2, 3 and 4, rejected 5, and then removed 4.
+        let entries =
+            [addition(7, 2), addition(8, 3), addition(9, 4), addition(10, 5), removal(11, 4)];
+        let mut opened = database(11);
+        let stored = Cluster::with_members(vec![member(1), learner(2), learner(3)]);
+        stored.replace_in(&mut opened.store).unwrap();
+        opened.store.set(Bucket::MembersRemoved, b"4", b"removed");
+        import_members(&mut opened, Some(v2_store.as_bytes()), &entries).unwrap();
+        let cluster = Cluster::load(opened.store.buckets()).unwrap();
+        assert_eq!(cluster.members().map(|member| member.id).collect::<Vec<_>>(), [1, 2, 3]);
+        assert_eq!(cluster.removed().collect::<Vec<_>>(), [4]);
+    }
+
+    #[test]
     fn databases_with_a_storage_version_are_unchanged() {
         let mut opened = database(11);
         opened.store.set(Bucket::Meta, STORAGE_VERSION, b"3.6.0");
-        import_members(&mut opened, None, &[], 1).unwrap();
+        import_members(&mut opened, None, &[]).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         assert_eq!(cluster.members().map(|member| member.id).collect::<Vec<_>>(), [99]);
     }
@@ -194,7 +232,7 @@ mod tests {
         let entries: Vec<_> = data.into_iter().zip(10..).map(entry).collect();
         // The entries have the indexes 10 to 13, so the last one is after the consistent index.
         let mut opened = database(12);
-        import_members(&mut opened, Some(v2_store.as_bytes()), &entries, 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &entries).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         assert_eq!(cluster.version(), Some(Version { major: 3, minor: 5, patch: 0 }));
         assert_eq!(
@@ -211,7 +249,7 @@ mod tests {
         let data = [&start[..], b"b\xfcro", &[0x12, 3], b"u:1"].concat();
         let entry = Entry { index: Some(10), data: Some(data.into()), ..Entry::default() };
         let mut opened = database(11);
-        import_members(&mut opened, Some(v2_store.as_bytes()), &[entry], 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &[entry]).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         let member = cluster.member(1).unwrap();
         assert_eq!(

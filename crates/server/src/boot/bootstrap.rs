@@ -377,7 +377,7 @@ fn open_log_and_store(
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
         let log = etcd_directory::Log { start: start.index(), members, entries: &contents.entries };
-        store = etcd_directory::import(config, dirs, store, &database, &log)?;
+        store = etcd_directory::import(dirs, store, &database, &log)?;
     }
     let position = (start.index(), start.term());
     let store = install::complete_replacement(dirs, snapshotter, store, position)?;

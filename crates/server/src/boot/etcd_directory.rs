@@ -14,9 +14,9 @@
 //! database's last one. If etcd then applies more entries, the store catches up from the log. The database is imported
 //! again only if the store is empty or the log no longer has these entries. `db.imported` can be imported again too.
 
+use crate::Fatal;
 use crate::boot::dirs::Dirs;
 use crate::boot::install::{self, Database};
-use crate::{Config, Fatal};
 use backend::{Bucket, Opened};
 use bytes::Bytes;
 use raftpb::Entry;
@@ -124,7 +124,6 @@ fn databases(dirs: &Dirs) -> Result<Vec<PathBuf>, Fatal> {
 /// # Errors
 /// [`Fatal`]; the database and the log have not changed. The old store is replaced only by a complete new one.
 pub(crate) fn import(
-    config: &Config,
     dirs: &Dirs,
     old_store: Opened,
     database: &EtcdDatabase,
@@ -133,8 +132,7 @@ pub(crate) fn import(
     drop(old_store);
     let mut new = fill_new_store(dirs, database)?;
     let members = log.members.as_deref();
-    apply::import_members(&mut new, members, log.entries, config.max_learners)
-        .map_err(Fatal::image(&database.path))?;
+    apply::import_members(&mut new, members, log.entries).map_err(Fatal::image(&database.path))?;
     if new.store.buckets().bucket(Bucket::Members).is_empty() && log.start > 0 {
         let reason = "neither it nor the log names any members";
         return Err(Fatal::Lost { path: database.path.clone(), reason: reason.to_owned() });
@@ -220,7 +218,7 @@ mod tests {
     #[test]
     fn a_database_without_keys_is_ignored_and_one_with_damaged_keys_is_an_error() {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let config = Config { data_dir: home.path().to_owned(), ..Config::default() };
+        let config = crate::Config { data_dir: home.path().to_owned(), ..Default::default() };
         let dirs = Dirs::new(&config, &Arc::default());
         dirs.fs.create_dir_all(&dirs.snap).expect("the directory is writable");
         let read = |bucket, is_damaged: bool| {
