@@ -37,6 +37,7 @@ pub(crate) fn remove_others(
     let hard_state = contents.hard_state;
     // Applied entries are committed, even if the saved commit index is lower.
     let commit = hard_state.commit().max(machine.consistent_index()).min(wal.last_index());
+    let commit = advance_commit_while_only_voter(machine, &contents.entries, commit, id);
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
         let reason = format!(
@@ -82,6 +83,27 @@ pub(crate) fn remove_others(
     let new_commit = entries.last().map(Entry::index);
     wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;
     Ok(true)
+}
+
+/// Returns the last index that is known to be committed, which is at least `commit`. While `id` is the only voter, its
+/// own log is a quorum. So its entries are committed, up to and including one that adds another voter.
+fn advance_commit_while_only_voter(
+    machine: &StateMachine,
+    entries: &[Entry],
+    mut commit: u64,
+    id: u64,
+) -> u64 {
+    let is_only_voter = |index| {
+        let members = members_at(machine, entries, index);
+        members.into_iter().filter(|(_, is_learner)| !is_learner).eq([(id, false)])
+    };
+    let changes = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange);
+    for index in changes.chain(entries.last()).map(Entry::index) {
+        if index > commit && is_only_voter(commit) {
+            commit = index;
+        }
+    }
+    commit
 }
 
 /// Returns the members after all entries up to `commit` are applied, and whether each is a learner. This function does
@@ -205,6 +227,43 @@ mod tests {
         let dropped = format!("dropped_entries=2 removed_members=[{removed:?}]");
         let warnings = logs.take(Level::WARN);
         assert!(warnings.iter().any(|line| line.contains(&dropped)), "{warnings:?}");
+    }
+
+    #[test]
+    fn the_entries_of_a_single_voter_count_as_committed() {
+        use ConfChangeType::{ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add};
+        let single = SingleMember::start(Config::default());
+        let (own, applied) = (single.member.id(), single.member.applied());
+        // Each case has the entries after the saved commit index, where `None` is a normal entry. The two numbers are
+        // the entries that are kept, and the members that are removed.
+        let cases = [
+            (vec![None, None], 2, 0),
+            (vec![None, Some((AddLearner, 2)), None], 3, 1),
+            (vec![None, Some((Add, 2)), None, None], 2, 1),
+            (vec![Some((Add, 2)), Some((Add, 3)), None], 1, 1),
+        ];
+        for (tail, kept, removed) in cases {
+            let entry = |(addition, index): (Option<(ConfChangeType, u64)>, u64)| Entry {
+                r#type: addition.map(|_| EntryType::EntryConfChange.into()),
+                term: Some(1),
+                index: Some(index),
+                data: addition
+                    .map(|(kind, id)| change(kind, id, Bytes::new()).encode_to_vec().into()),
+            };
+            let additions = (0..applied).map(|_| None).chain(tail.iter().copied());
+            let entries: Vec<Entry> = additions.zip(1..).map(entry).collect();
+            let hard_state = HardState { term: Some(1), vote: Some(own), commit: Some(applied) };
+            let options = wal::Options { segment_bytes: 4096, sync: true };
+            let wal = Wal::create(Arc::new(MemFs::new()), Path::new("/wal"), b"m", options);
+            let mut wal = wal.expect("the disk works");
+            wal.save(&hard_state, &entries).expect("the entries are valid");
+            let contents = Contents { metadata: Bytes::new(), hard_state, entries };
+            let result = single.member.with_machine(|machine| {
+                remove_others(&Config::default(), machine, (&mut wal, &contents), own)
+            });
+            assert_eq!(result.expect("the member was not removed"), removed > 0, "{tail:?}");
+            assert_eq!(wal.last_index(), applied + kept + removed, "{tail:?}");
+        }
     }
 
     #[test]
