@@ -123,8 +123,14 @@ impl RotatingFile {
         let len = line.len() as u64;
         let is_full = self.bytes > 0 && self.bytes + len > self.rotation.max_bytes;
         let rotated = if is_full { self.rotate(&Local::now().fixed_offset()) } else { Ok(()) };
-        self.bytes += len;
-        self.file.write_all(line).and(rotated)
+        let written = self.file.write_all(line);
+        self.bytes = if written.is_ok() {
+            self.bytes + len
+        } else {
+            // A failed write can have written a part of the line.
+            self.file.metadata().map_or(self.bytes, |metadata| metadata.len())
+        };
+        written.and(rotated)
     }
 
     fn rotate(&mut self, now: &DateTime<FixedOffset>) -> io::Result<()> {
@@ -344,6 +350,20 @@ mod tests {
         fs::remove_file(&logs).expect("the path exists");
         file.write(b"d\n").expect("the line is written");
         assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "d\n");
+    }
+
+    #[test]
+    fn failed_writes_do_not_fill_a_file() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
+        let path = folder.path().join("etcd.log");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
+        file.write(b"1234\n").expect("the line is written");
+        let read_only = File::open(&path).expect("the log file is readable");
+        let writable = std::mem::replace(&mut file.file, read_only);
+        file.write(b"lost\n").expect_err("the file is not open for writing");
+        file.file = writable;
+        file.write(b"5678\n").expect("the line is written");
+        assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "1234\n5678\n");
     }
 
     #[test]
