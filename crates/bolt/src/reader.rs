@@ -17,8 +17,8 @@
 //! [`Error`]. The reader guarantees the following, even for a damaged file:
 //! - Reading terminates, because a cursor visits no page twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
 //! - Memory usage is limited. A [`Cursor`] keeps only the pages from the root to its current leaf, which are at most
-//!   `DATABASE_DEPTH_MAX` + 1 different pages. Each has at most [`Limits::page_bytes_max`] bytes. The cursor also needs
-//!   up to one bit for each slot of the file, to record the visited pages.
+//!   `DATABASE_DEPTH_MAX` + 1 different pages. Each has at most [`Limits::page_bytes_max`] bytes, and together they are
+//!   no longer than the file. The cursor also needs up to one bit for each slot, to record the visited pages.
 //! - A cursor returns keys in ascending order, or an error. It checks the order within each page, and against the keys
 //!   of the branches above the page.
 //!
@@ -168,16 +168,16 @@ pub struct Limits {
 }
 
 limits::limit! {
-    /// Default maximum size of a page in bytes, including its overflow. The limit is far above the default of
-    /// `--max-request-bytes`, and bounds the memory that reading a damaged file needs.
-    const DATABASE_PAGE_BYTES_MAX: u64 = 256 << 20, random_min 16 << 20;
+    /// Default maximum size of a page in bytes, including its overflow. No valid page is larger, because offsets in a
+    /// page have 32 bits and a value is below 2 GiB. A page must also be within its file.
+    const DATABASE_PAGE_BYTES_MAX: u64 = 8 << 30, random_min 16 << 20;
     /// Maximum number of branches above a leaf. No valid file that fits on a disk has a deeper tree, so a deeper tree
     /// is reported as corrupt.
     const DATABASE_DEPTH_MAX: usize = 40, random_min 20;
 }
 
 impl Default for Limits {
-    /// The default is 256 MiB, regardless of `--max-request-bytes`. A database with a larger value cannot be read.
+    /// The default is 8 GiB, which permits every valid database.
     fn default() -> Self {
         Self { page_bytes_max: DATABASE_PAGE_BYTES_MAX.get() }
     }

@@ -238,6 +238,14 @@ fn malformed_and_nested_buckets_are_reported() {
 }
 
 #[test]
+fn the_default_limit_permits_the_largest_valid_page() {
+    // The last element starts at an offset of 32 bits, and has the longest key and value.
+    let item_bytes = (page::KEY_BYTES_MAX + page::VALUE_BYTES_MAX) as u64;
+    let page_bytes = element_at(usize::from(u16::MAX)) as u64 + u64::from(u32::MAX) + item_bytes;
+    assert!(DATABASE_PAGE_BYTES_MAX.in_release() > page_bytes);
+}
+
+#[test]
 fn a_page_may_be_as_large_as_the_limit() {
     let _limit = DATABASE_PAGE_BYTES_MAX.set(2048);
     // `bytes` is the size of the value. Its page has 33 bytes more, and is padded to a multiple of 1024.
