@@ -61,10 +61,24 @@ impl RawSettings {
 
     /// Returns the non-empty items of a flag whose value is a list.
     pub(super) fn list(&self, flag: Flag) -> Vec<String> {
-        let in_file = self.file.as_ref().and_then(|file| file.lists.get(&flag)).cloned();
-        let items = in_file
-            .unwrap_or_else(|| self.get(flag).split(',').map(str::to_owned).collect::<Vec<_>>());
-        items.into_iter().filter(|item| !item.is_empty()).collect()
+        self.items(flag).into_iter().filter(|item| !item.is_empty()).collect()
+    }
+
+    /// Returns the names that a flag allows in certificates. Empty names are omitted unless there are no others,
+    /// because an empty list would allow all certificates.
+    pub(super) fn allowed_names(&self, flag: Flag) -> Vec<String> {
+        let names = self.list(flag);
+        if names.is_empty() { self.items(flag) } else { names }
+    }
+
+    /// Returns all items of a flag whose value is a list. An empty value has no items.
+    fn items(&self, flag: Flag) -> Vec<String> {
+        let in_file = self.file.as_ref().and_then(|file| file.lists.get(&flag));
+        match (in_file, self.get(flag)) {
+            (Some(items), _) => items.clone(),
+            (None, "") => Vec::new(),
+            (None, value) => value.split(',').map(str::to_owned).collect(),
+        }
     }
 
     /// Returns true if a boolean flag is on.

@@ -52,7 +52,7 @@ pub(super) fn tls(
         client_cert_auth: on(Flag::ClientCertAuth),
         crl_file: path(Flag::ClientCrlFile),
         allowed_cns: raw.client_allowed_cns(),
-        allowed_hostnames: raw.list(Flag::ClientCertAllowedHostname),
+        allowed_hostnames: raw.allowed_names(Flag::ClientCertAllowedHostname),
         ..common.clone()
     };
     let peer = TlsOptions {
@@ -63,8 +63,8 @@ pub(super) fn tls(
         trusted_ca_file: path(Flag::PeerTrustedCaFile),
         client_cert_auth: on(Flag::PeerClientCertAuth),
         crl_file: path(Flag::PeerCrlFile),
-        allowed_cns: raw.list(Flag::PeerCertAllowedCn),
-        allowed_hostnames: raw.list(Flag::PeerCertAllowedHostname),
+        allowed_cns: raw.allowed_names(Flag::PeerCertAllowedCn),
+        allowed_hostnames: raw.allowed_names(Flag::PeerCertAllowedHostname),
         skip_client_san_verify: on(Flag::PeerSkipClientSanVerification),
         ..common
     };
@@ -158,6 +158,15 @@ mod tests {
         match parse(args, []).expect("all flags are known") {
             Action::Run(raw) => check(&raw),
             other => panic!("{line}: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_flag_with_only_commas_does_not_allow_all_certificates() {
+        for (value, expected) in [(",", &["", ""][..]), ("a,", &["a"]), ("", &[])] {
+            let settings = checked(&format!("--peer-cert-allowed-cn={value}"));
+            let peer = settings.expect("the settings are valid").tls.peer;
+            assert_eq!(peer.allowed_cns, expected, "{value}");
         }
     }
 

@@ -247,6 +247,22 @@ fn an_item_of_a_list_can_contain_a_comma() {
 }
 
 #[test]
+fn a_list_of_only_empty_names_does_not_allow_all_certificates() {
+    let tls = |raw: &RawSettings| crate::check(raw).expect("the settings are valid").tls;
+    for (list, expected) in [("['']", &[""][..]), ("[~, '']", &["", ""]), ("[]", &[]), ("''", &[])]
+    {
+        let names = tls(&read(&format!("peer-transport-security: {{allowed-cn: {list}}}")));
+        assert_eq!(names.peer.allowed_cns, expected, "{list}");
+        let hosts = tls(&read(&format!(
+            "peer-transport-security: {{allowed-hostname: {list}}}\n\
+             client-transport-security: {{allowed-hostname: {list}}}"
+        )));
+        assert_eq!(hosts.peer.allowed_hostnames, expected, "{list}");
+        assert_eq!(hosts.client.allowed_hostnames, expected, "{list}");
+    }
+}
+
+#[test]
 fn an_empty_list_of_urls_is_the_default() {
     let raw = read("listen-peer-urls: ''\n");
     assert!(!raw.has(Flag::ListenPeerUrls));
