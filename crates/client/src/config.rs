@@ -161,12 +161,15 @@ pub(crate) fn parse_all<E: AsRef<str>>(
     endpoints: impl IntoIterator<Item = E>,
     secure: bool,
 ) -> Result<Vec<Address>> {
-    let mut addresses = Vec::new();
-    for item in endpoints {
-        let endpoints = item.as_ref().split(',').filter(|one| !one.trim().is_empty());
-        addresses.extend(endpoints.map(|endpoint| parse(endpoint, secure)));
-    }
-    match addresses.into_iter().collect::<Result<Vec<_>>>() {
+    let items: Vec<String> = endpoints.into_iter().map(|item| item.as_ref().to_owned()).collect();
+    let list = items.join(",");
+    let endpoints = || list.split(',').map(str::trim).filter(|one| !one.is_empty());
+    match endpoints().map(|endpoint| parse(endpoint, secure)).collect::<Result<Vec<_>>>() {
+        // A comma may have split a password, and the error for a single endpoint would show a part of it.
+        Err(_) if endpoints().any(|one| one.contains('@') && !one.starts_with("unix")) => {
+            let list = net::redact_credentials(&list);
+            Err(Error::Invalid(format!("endpoint {list:?}: must not contain a user name")))
+        }
         Ok(addresses) if addresses.is_empty() => {
             Err(Error::Invalid("no endpoints: specify at least one".to_owned()))
         }
@@ -263,5 +266,18 @@ mod tests {
             2
         );
         parse_all(["", ""], false).expect_err("all endpoints are blank");
+    }
+
+    #[test]
+    fn errors_hide_passwords_with_commas() {
+        let error =
+            |list: &[&str]| parse_all(list, false).expect_err("a URL is invalid").to_string();
+        for list in [&["http://ann:se,cret@h:1"][..], &["http://ann:se", "cret@h:1"]] {
+            let error = error(list);
+            assert!(error.ends_with("\"http://...@h:1\": must not contain a user name"), "{error}");
+        }
+        // In the path of a socket, `@` does not end a password.
+        let error = error(&["unix:///a@b,h"]);
+        assert!(error.ends_with("\"http://h\": must contain a host and a port"), "{error}");
     }
 }

@@ -136,3 +136,23 @@ pub enum UrlError {
         url: String,
     },
 }
+
+impl UrlError {
+    /// Hides user names and passwords. `list` is the comma-separated text that contains the invalid URL. A password can
+    /// contain commas. So if `list` has an `@`, the error shows the whole list, hidden up to its last `@`.
+    pub(crate) fn without_credentials(mut self, list: &str) -> Self {
+        if let Some((before, host)) = list.rsplit_once('@')
+            && let Self::Parse { url, .. }
+            | Self::HostPort { url }
+            | Self::Path { url }
+            | Self::Scheme { url } = &mut self
+        {
+            *url = match before.split_once("://") {
+                // If a colon precedes `://`, then `://` can be a part of a password.
+                Some((scheme, _)) if !scheme.contains(':') => format!("{scheme}://(hidden)@{host}"),
+                _ => format!("(hidden)@{host}"),
+            };
+        }
+        self
+    }
+}

@@ -30,7 +30,7 @@ impl InitialCluster {
         }
         let mut urls = BTreeMap::new();
         for (name, list) in urls_by_name {
-            urls.insert(name, parse_urls(list)?);
+            urls.insert(name, parse_urls(list).map_err(|error| error.without_credentials(text))?);
         }
         Ok(Self { urls })
     }
@@ -109,8 +109,9 @@ pub fn bootstrap_entries(members: &[Member]) -> Vec<Entry> {
 /// # Errors
 /// All variants of [`UrlError`].
 pub fn parse_urls<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<String>, UrlError> {
-    let mut urls =
-        texts.into_iter().map(|text| parse_url(text.trim())).collect::<Result<Vec<_>, _>>()?;
+    let texts: Vec<&str> = texts.into_iter().collect();
+    let urls: Result<Vec<_>, _> = texts.iter().map(|text| parse_url(text.trim())).collect();
+    let mut urls = urls.map_err(|error| error.without_credentials(&texts.join(",")))?;
     if urls.is_empty() {
         return Err(UrlError::None);
     }
@@ -226,6 +227,25 @@ mod tests {
         assert_eq!(InitialCluster::parse("name"), Err(UrlError::Scheme { url: String::new() }));
         let some = parse_urls(["http://u@h:1?q", "https://h:"]).expect("unusual URLs are valid");
         assert_eq!(some, ["http://u@h:1?q", "https://h:"]);
+    }
+
+    #[test]
+    fn url_errors_hide_passwords() {
+        for password in ["se,cret", "1,cret", "se/cret", "1/cret", "se cret", "s@e,cret"] {
+            let url = format!("http://ann:{password}@h:1");
+            let errors = [
+                parse_urls(url.split(',')).expect_err(&url),
+                InitialCluster::parse(&format!("a={url}")).expect_err(&url),
+            ];
+            for error in errors.map(|error| error.to_string()) {
+                assert!(error.contains("http://(hidden)@h:1"), "{error}");
+                assert!(!error.contains("ann") && !error.contains("cret"), "{error}");
+            }
+        }
+        for text in ["ann:secret@h:1", "ann:se://cret@h:1"] {
+            let url = "(hidden)@h:1".to_owned();
+            assert_eq!(parse_urls([text]), Err(UrlError::Scheme { url }));
+        }
     }
 
     /// The expected data is the first entry of a log that etcd 3.7.1 has written.

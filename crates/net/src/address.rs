@@ -73,11 +73,11 @@ impl Address {
             return Ok(Address { endpoint: Endpoint::Unix(path.into()), secure });
         }
         let authority = after_slashes.ok_or_else(|| error(scheme_rule))?;
-        if authority.contains(['/', '?', '#']) {
-            return Err(error("must not contain a path"));
-        }
         if authority.contains('@') {
             return Err(error("must not contain a user name"));
+        }
+        if authority.contains(['/', '?', '#']) {
+            return Err(error("must not contain a path"));
         }
         let (host, port) =
             authority.rsplit_once(':').ok_or_else(|| error("must contain a host and a port"))?;
@@ -98,19 +98,22 @@ impl Address {
     /// # Errors
     /// [`AddressError`].
     pub fn parse_endpoint(endpoint: &str, is_secure: bool) -> Result<Address, AddressError> {
-        let without_path =
-            |text: &str| text.split(['/', '?', '#']).next().unwrap_or(text).to_owned();
         let endpoint = endpoint.trim();
         if let Some((scheme, path)) = endpoint.split_once(':')
             && ["unix", "unixs"].contains(&&*scheme.to_ascii_lowercase())
         {
             return Address::parse(&format!("{}:{path}", scheme.to_ascii_lowercase()));
         }
-        let (scheme, authority) = match endpoint.split_once("://") {
-            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), without_path(rest)),
-            None => ((if is_secure { "https" } else { "http" }).to_owned(), without_path(endpoint)),
+        let (scheme, rest) = match endpoint.split_once("://") {
+            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
+            None => ((if is_secure { "https" } else { "http" }).to_owned(), endpoint),
         };
-        Address::parse(&format!("{scheme}://{authority}"))
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
+        match Address::parse(&format!("{scheme}://{authority}")) {
+            // The authority may end within a password. Only the error for the whole text hides that password.
+            Err(_) if rest.contains('@') => Address::parse(&format!("{scheme}://{rest}")),
+            result => result,
+        }
     }
 
     /// Returns the `:authority` of HTTP/2 requests to this endpoint: `host:port`, or the file name of a unix socket.
@@ -153,8 +156,10 @@ impl Address {
     }
 }
 
-/// Replaces the user name and the password in a URL with `...`, so that errors do not show them.
-fn redact_credentials(url: &str) -> String {
+/// Replaces the user name and the password in a URL with `...`, so that errors do not show them. In a list of
+/// URLs, everything from the first user name to the last `@` is replaced, because a password can contain commas.
+#[must_use]
+pub fn redact_credentials(url: &str) -> String {
     let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
     match before.split_once("://") {
         // If a colon precedes `://`, as in `user:pass://word@host`, then `://` is a part of the password.
@@ -232,6 +237,19 @@ mod tests {
         ] {
             assert_eq!(Address::parse(url).expect_err(url).url, expected);
         }
+    }
+
+    #[test]
+    fn errors_of_endpoints_hide_passwords_with_delimiters() {
+        for password in ["se/cret", "se?cret", "se#cret", "s@e/cret"] {
+            for scheme in ["http://", ""] {
+                let endpoint = format!("{scheme}ann:{password}@h:1");
+                let error = Address::parse_endpoint(&endpoint, false).expect_err(&endpoint);
+                assert_eq!(error.to_string(), "\"http://...@h:1\": must not contain a user name");
+            }
+        }
+        let address = Address::parse_endpoint("h:1/a@b", false).expect("the path is ignored");
+        assert_eq!(address.authority(), "h:1");
     }
 
     #[test]

@@ -39,7 +39,7 @@ mod text;
 mod verify;
 
 pub use acceptor::Acceptor;
-pub use address::{Address, AddressError, Endpoint};
+pub use address::{Address, AddressError, Endpoint, redact_credentials};
 pub use boxed::{Boxed, boxed};
 pub use certificate::common_name;
 pub use dialer::Dialer;

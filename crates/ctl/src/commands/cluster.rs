@@ -22,15 +22,23 @@ fn member_change_text(id: u64, action: &str, header: Option<ResponseHeader>) -> 
 const NO_URLS: &str = "member peer urls not provided";
 
 fn peer_urls(call: &Call) -> Result<Vec<String>, Exit> {
-    match call.text("peer-urls") {
-        "" => Err(Exit::bad_args(NO_URLS)),
-        urls => urls.split(',').map(check_peer_url).collect(),
+    let urls = call.text("peer-urls");
+    if urls.is_empty() {
+        return Err(Exit::bad_args(NO_URLS));
     }
+    let check = |url: &str| {
+        check_peer_url(url).map_err(|reason| {
+            // A comma may have split a password, so a list with an `@` is redacted as a whole.
+            let shown = net::redact_credentials(if urls.contains('@') { urls } else { url });
+            Exit::error(format!("{reason}: {shown}"))
+        })
+    };
+    urls.split(',').map(check).collect()
 }
 
 /// Checks a peer URL as etcd's clients do, and returns it unchanged. For `member add`, the server also rejects an
 /// invalid URL, but its error does not contain the reason. For `member update`, the server does not check URLs.
-fn check_peer_url(url: &str) -> Result<String, Exit> {
+fn check_peer_url(url: &str) -> Result<String, &'static str> {
     let trimmed = url.trim();
     let (scheme, rest) = trimmed.split_once("://").unwrap_or(("", trimmed));
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -43,7 +51,7 @@ fn check_peer_url(url: &str) -> Result<String, Exit> {
         "http" | "https" => return Ok(url.to_owned()),
         _ => "URL scheme must be http, https, unix, or unixs",
     };
-    Err(Exit::error(format!("{reason}: {url}")))
+    Err(reason)
 }
 
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
@@ -151,7 +159,6 @@ pub(crate) async fn downgrade(call: &mut Call, action: DowngradeAction) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use crate::exit::Exit;
     use crate::testing::TestServer;
     use api::etcdserverpb::alarm_request::AlarmAction;
     use api::etcdserverpb::{
@@ -227,7 +234,20 @@ mod tests {
             ("https://a:1/b", "URL must not contain a path"),
             ("a:1", "URL scheme must be http, https, unix, or unixs"),
         ] {
-            assert_eq!(super::check_peer_url(url), Err(Exit::error(format!("{error}: {url}"))));
+            assert_eq!(super::check_peer_url(url), Err(error), "{url}");
+        }
+    }
+
+    #[test]
+    fn errors_of_peer_urls_hide_passwords() {
+        let test_server = TestServer::start();
+        for (urls, shown) in [
+            ("http://ann:se/cret@h:1", "http://...@h:1"),
+            ("http://ann:se,cret@h:1", "http://...@h:1"),
+            ("http://a:1,http://b", "http://b"),
+        ] {
+            let result = test_server.run(&["member", "add", "m", "--peer-urls", urls], "");
+            assert!(result.errors.ends_with(&format!(": {shown}\n")), "{result:?}");
         }
     }
 
