@@ -89,14 +89,26 @@ async fn sleep_or_pending(timeout: Option<Duration>) {
     }
 }
 
-/// Creates the file for an incomplete image, or empties the one that an interrupted command has left. The file is
-/// locked until it is closed.
+/// Creates the file for an incomplete image, which only its owner can read. The file is locked until it is closed.
+///
+/// A file that an interrupted command has left is removed first. If it were reused, the image would keep its mode and
+/// its owner, and a process that has the file open could read the image.
+fn create_locked(part: &Path) -> Result<File, Exit> {
+    if std::fs::symlink_metadata(part).is_ok() {
+        let _locked = open_locked(part, OFlags::empty())?;
+        // If the file remains, the exclusive creation fails and reports it.
+        drop(std::fs::remove_file(part));
+    }
+    open_locked(part, OFlags::EXCL)
+}
+
+/// Opens or creates the file for an incomplete image with `extra_flags`, and locks it.
 ///
 /// Two commands can run at once, for example if a scheduled backup takes too long. Without the lock, the first command
 /// to finish would report a success, and the other command would then write into the saved image.
 ///
-/// A link is rejected, because the command would overwrite another file through it.
-fn create_locked(part: &Path) -> Result<File, Exit> {
+/// A link is rejected, because no interrupted command has left it.
+fn open_locked(part: &Path, extra_flags: OFlags) -> Result<File, Exit> {
     let name = part.display();
     let failed = |error: io::Error| {
         let why = io_error_text(&error);
@@ -110,7 +122,7 @@ fn create_locked(part: &Path) -> Result<File, Exit> {
     // Without `NONBLOCK`, opening a named pipe would wait for a reader. The flag has no effect on a regular file.
     let flags =
         OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = match rustix::fs::open(part, flags, Mode::RUSR | Mode::WUSR) {
+    let file = match rustix::fs::open(part, flags | extra_flags, Mode::RUSR | Mode::WUSR) {
         Ok(descriptor) => File::from(descriptor),
         Err(_) if part.is_symlink() => return Err(not_regular()),
         Err(error) => return Err(failed(error.into())),
@@ -122,14 +134,13 @@ fn create_locked(part: &Path) -> Result<File, Exit> {
         return Err(not_regular());
     }
     // Another command may have finished between `open` and `try_lock`, and renamed the file. The opened file is then
-    // that command's complete image, and must not be emptied. So check that `part` still names the opened file.
+    // that command's complete image. So check that `part` still names the opened file.
     let is_current = std::fs::symlink_metadata(part)
         .is_ok_and(|present| (present.dev(), present.ino()) == (opened.dev(), opened.ino()));
     if is_locked_by_other || !is_current {
         let why = "another command is saving a snapshot to this file";
         return Err(Exit::interrupted(format!("could not open {name} ({why})")));
     }
-    file.set_len(0).map_err(failed)?;
     Ok(file)
 }
 

@@ -9,6 +9,7 @@ use client::EtcdError;
 use fake_server::{FakeServer, Outcome};
 use prost::Message as _;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -260,4 +261,21 @@ fn a_file_that_another_command_is_writing_is_not_changed() {
     assert_eq!(result.code, 0, "{result:?}");
     assert_eq!(fs::read(&file).expect("the backup is saved"), image.as_ref());
     assert!(!part.exists());
+}
+
+#[test]
+fn a_backup_does_not_inherit_the_mode_or_the_readers_of_an_old_temporary_file() {
+    let test_server = TestServer::start();
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
+    let (file, part) = (folder.path().join("backup.db"), folder.path().join("backup.db.part"));
+    fs::write(&part, "old").expect("the file is written");
+    fs::set_permissions(&part, fs::Permissions::from_mode(0o666)).expect("the mode is set");
+    let reader = fs::File::open(&part).expect("the temporary file exists");
+    set_snapshot(&test_server, digest(&SHA256, b"").as_ref(), 50);
+    let result =
+        test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
+    assert_eq!(result.code, 0, "{result:?}");
+    let mode = fs::metadata(&file).expect("the backup is saved").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    assert_eq!(std::io::read_to_string(reader).expect("the old file is readable"), "old");
 }
