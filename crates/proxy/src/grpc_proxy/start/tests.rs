@@ -98,6 +98,20 @@ fn inconsistent_flags_are_rejected() {
     }
 }
 
+#[test]
+fn the_minimum_tls_version_must_not_exceed_the_maximum() {
+    for (max, expected) in [
+        ("TLS1.2", "min version (TLS1.3) is greater than max version (TLS1.2)"),
+        // With valid versions, the proxy continues to the next check.
+        ("TLS1.3", "--trusted-ca-file needs a certificate"),
+    ] {
+        let flags =
+            ["--tls-min-version=TLS1.3", "--tls-max-version", max, "--trusted-ca-file=ca.pem"];
+        let error = error_of(&flags);
+        assert!(error.contains(expected), "{max}: {error}");
+    }
+}
+
 /// A command that parses the flags of `grpc-proxy start`, but only runs `check_revocation_list`.
 static CHECK_REVOCATION_COMMAND: Command =
     Command { run: Some(check_revocation_list), ..*GRPC_PROXY.commands[0] };
