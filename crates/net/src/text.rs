@@ -5,6 +5,7 @@
 //! guess would silently change non-ASCII names in the file, such as paths.
 
 use std::borrow::Cow;
+use std::path::Path;
 
 /// Decodes a file to text, without its byte-order mark.
 ///
@@ -54,6 +55,14 @@ pub fn decode_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     }
 }
 
+/// Reads a file of the system's resolver, such as `/etc/hosts`. A missing or unreadable file counts as empty.
+///
+/// Unlike [`decode`], this replaces bytes that are not UTF-8. Such a file has no defined encoding, and a comment in
+/// Latin-1 must not invalidate the other lines.
+pub(crate) fn read_system_file(path: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,5 +95,14 @@ mod tests {
         check(b"\xff\xfea", "invalid UTF-16");
         check(b"\xff\xfe\x00\xd8", "invalid UTF-16");
         check(b"\xff\xfe\0\0a\0\0\0", "the text is UTF-32");
+    }
+
+    #[test]
+    fn an_invalid_byte_does_not_discard_a_system_file() {
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
+        let path = folder.path().join("resolv.conf");
+        assert_eq!(read_system_file(&path), "");
+        std::fs::write(&path, b"# Z\xfcrich\nnameserver ::1\n").expect("the file can be written");
+        assert_eq!(read_system_file(&path), "# Z\u{fffd}rich\nnameserver ::1\n");
     }
 }

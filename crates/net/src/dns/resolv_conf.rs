@@ -2,6 +2,7 @@
 //!
 //! Source: Go's `net/dnsconfig_unix.go`, whose rules etcd's lookups follow.
 
+use crate::text::read_system_file;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -31,9 +32,9 @@ pub(crate) struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Reads this machine's file. A file that is missing, unreadable or not valid UTF-8 is the same as an empty one.
+    /// Reads this machine's file. A file that is missing or unreadable is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
-        let text = std::fs::read_to_string(PATH).unwrap_or_default();
+        let text = read_system_file(PATH);
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         ResolvConf::parse(&text, host_name.trim_end())
     }
