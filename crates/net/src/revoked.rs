@@ -10,16 +10,18 @@ use crate::der::without_leading_zeros;
 use crate::pem::{self, PemBlock, pem_blocks};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 /// A file with certificate revocation lists, and a cache of its parsed content.
 #[derive(Debug)]
 pub(crate) struct Revoked {
     path: PathBuf,
-    /// The bytes of the file when it was last parsed successfully (`.0`), and the serial numbers in them (`.1`).
-    cache: Mutex<(Vec<u8>, BTreeSet<Vec<u8>>)>,
+    cache: Mutex<Cache>,
 }
+
+/// The bytes of the file when it was last parsed successfully (`.0`), and the serial numbers in them (`.1`).
+type Cache = (Vec<u8>, BTreeSet<Vec<u8>>);
 
 impl Revoked {
     pub(crate) fn new(path: PathBuf) -> Revoked {
@@ -28,8 +30,7 @@ impl Revoked {
 
     /// Returns an error text if one of the certificates is revoked, or if the file cannot be read or parsed.
     pub(crate) fn check(&self, certificates: &[Certificate]) -> Result<(), String> {
-        self.reload().map_err(|error| error.to_string())?;
-        let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.reload().map_err(|error| error.to_string())?;
         match certificates.iter().find(|certificate| cache.1.contains(&certificate.serial)) {
             None => Ok(()),
             Some(Certificate { serial, .. }) => {
@@ -39,7 +40,9 @@ impl Revoked {
         }
     }
 
-    fn reload(&self) -> Result<(), Error> {
+    /// Reads the file, and returns the cache with its content. The cache stays locked, because a concurrent handshake
+    /// that has read the file before a change could otherwise restore the old list before the caller uses the new one.
+    fn reload(&self) -> Result<MutexGuard<'_, Cache>, Error> {
         let file = std::fs::read(&self.path).map_err(Error::of_file(&self.path))?;
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         // The cache starts empty, so an empty file would look unchanged. It must be parsed, and is rejected.
@@ -48,7 +51,7 @@ impl Revoked {
             let serials = parse_serials(&file).map_err(content_error)?;
             *cache = (file, serials);
         }
-        Ok(())
+        Ok(cache)
     }
 }
 
@@ -56,7 +59,7 @@ impl Revoked {
 /// logged, because it may be downloaded later. Compat: until then, all clients with certificates are rejected, as in
 /// etcd.
 pub(crate) fn check_file(path: &Path) -> Result<(), Error> {
-    match Revoked::new(path.to_owned()).reload() {
+    match Revoked::new(path.to_owned()).reload().map(drop) {
         Err(error @ Error::File { .. }) => {
             let error = error.to_string();
             tracing::warn!(error, "rejecting all certificates: cannot read the revocation list");
