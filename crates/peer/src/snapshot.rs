@@ -5,8 +5,8 @@
 //!
 //! The sender aborts the transfer if the peer accepts no data for `SNAPSHOT_STALL_TIMEOUT`. This timeout is needed
 //! because TCP can take 15 minutes to report a failed machine, and raft sends no entries to a member during its
-//! transfer. The timeout ends with the last part of the body. The wait for the response has no timeout, but TCP
-//! keepalive detects a failed machine during that wait.
+//! transfer. After the last part of the body, the peer syncs and checks the database, so the timeout for the response
+//! grows with the size. It detects a peer that hangs; TCP keepalive detects a failed machine earlier.
 
 use crate::connection;
 use crate::lock::lock;
@@ -23,7 +23,7 @@ use hyper::header::HOST;
 use raftpb::Message;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
@@ -32,6 +32,23 @@ limits::limit! {
     /// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
     /// disk of the peer causes in a transfer. Simulations choose a random value of at least `random_min`.
     const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(10);
+    /// Time after which a completely sent snapshot fails if the peer does not respond. The time to check the snapshot
+    /// at `SNAPSHOT_CHECK_BYTES_PER_SECOND` is added.
+    const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(900), random_min Duration::from_secs(60);
+    /// Lowest expected speed at which a peer syncs and checks a received snapshot. It is below the speed of a hard disk
+    /// that seeks for each page, because a peer that always exceeds the timeout causes endless transfers.
+    const SNAPSHOT_CHECK_BYTES_PER_SECOND: usize = 256 << 10, random_min 64 << 10;
+}
+
+/// What the sender of a snapshot waits for.
+#[derive(Clone, Copy)]
+enum Wait {
+    /// The connection or the next part of the local database. This can take long, and does not count as a stall.
+    Source,
+    /// Space in the buffer of the connection, which takes the next part of the body only when the peer accepts data.
+    Space { since: Instant },
+    /// The response, after the end of the body.
+    Response { since: Instant, timeout: Duration },
 }
 
 /// Sends a snapshot and reports the result.
@@ -83,42 +100,57 @@ async fn post(
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));
-    // The time at which the connection last took a part of the body from the source. It takes the next part only when
-    // its buffer has space, so an old time means that the peer accepts no data. `None` while the connection waits for
-    // the source or for the response: both can take long, and do not count as a stall.
-    let idle_since = Arc::new(Mutex::new(None));
-    let idle_since_writer = Arc::clone(&idle_since);
+    let wait = Arc::new(Mutex::new(Wait::Source));
+    let (wait_writer, mut sent_bytes) = (Arc::clone(&wait), 0);
     let frames = stream::poll_fn(move |context| {
-        *lock(&idle_since_writer) = None;
-        let part = frames.as_mut().poll_next(context);
-        if let Poll::Ready(Some(_)) = part {
-            *lock(&idle_since_writer) = Some(Instant::now());
+        *lock(&wait_writer) = Wait::Source;
+        let part = ready!(frames.as_mut().poll_next(context));
+        if let Some(Ok(frame)) = &part {
+            sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
         }
-        part
+        let since = Instant::now();
+        *lock(&wait_writer) = match part {
+            Some(_) => Wait::Space { since },
+            None => Wait::Response { since, timeout: response_timeout(sent_bytes) },
+        };
+        Poll::Ready(part)
     });
     let body = StreamBody::new(frames);
     let mut request = peer.local.post("/raft/snapshot", "application/octet-stream", body);
     request.headers_mut().insert(HOST, url.host_header());
-    let exchange = tokio::select! {
-        exchange = connection::send(&peer.settings, url, request) => exchange,
-        error = wait_for_stall(&idle_since) => return Err(error),
+    let exchange = async {
+        let exchange = connection::send(&peer.settings, url, request).await;
+        let mut exchange = exchange.map_err(|error| PostError::Failed(go::error_text(&error)))?;
+        // Borrow the body, because the connection is closed when `exchange` is dropped.
+        check_response(exchange.response.status(), exchange.response.body_mut()).await
     };
-    let mut exchange = exchange.map_err(|error| PostError::Failed(go::error_text(&error)))?;
-    // Borrow the body, because the connection is closed when `exchange` is dropped.
-    check_response(exchange.response.status(), exchange.response.body_mut()).await
+    tokio::select! {
+        result = exchange => result,
+        error = wait_for_stall(&wait) => Err(error),
+    }
 }
 
-/// Waits until the connection has not requested a part of the body for [`SNAPSHOT_STALL_TIMEOUT`], and returns the
-/// error for that.
-async fn wait_for_stall(idle_since: &Mutex<Option<Instant>>) -> PostError {
+/// Returns the time within which the peer must respond after the end of a body of this size.
+fn response_timeout(bytes: u64) -> Duration {
+    let check_seconds = bytes / SNAPSHOT_CHECK_BYTES_PER_SECOND.get() as u64;
+    SNAPSHOT_RESPONSE_TIMEOUT.get() + Duration::from_secs(check_seconds)
+}
+
+/// Waits until the peer has accepted no data for [`SNAPSHOT_STALL_TIMEOUT`] or has not responded in time, and returns
+/// the error for that.
+async fn wait_for_stall(wait: &Mutex<Wait>) -> PostError {
     let limit = SNAPSHOT_STALL_TIMEOUT.get();
     loop {
         let now = Instant::now();
-        let deadline = lock(idle_since).unwrap_or(now) + limit;
-        if deadline <= now {
-            return PostError::Failed(format!("the peer accepted no data for {limit:?}"));
+        let (since, timeout, failure) = match *lock(wait) {
+            Wait::Source => (now, limit, "accepted no data"),
+            Wait::Space { since } => (since, limit, "accepted no data"),
+            Wait::Response { since, timeout } => (since, timeout, "did not confirm the snapshot"),
+        };
+        if since + timeout <= now {
+            return PostError::Failed(format!("the peer {failure} for {timeout:?}"));
         }
-        sleep_until(deadline).await;
+        sleep_until(since + timeout).await;
     }
 }
 
@@ -188,5 +220,44 @@ mod tests {
             post(&member, &url, &message(2, 0), body).await.expect_err("the peer reads nothing");
         assert_eq!(error.to_string(), "the peer accepted no data for 10.007s");
         assert_eq!(start.elapsed(), Duration::from_secs(3600) + limit);
+    }
+
+    /// Returns a peer that reads a whole snapshot and sends `response`. The connection remains open.
+    fn member_that_reads_all(response: &'static str) -> (PeerState, PeerUrl) {
+        member_served_by(&Arc::default(), move |mut peer_end| async move {
+            let mut received = Vec::new();
+            while !received.ends_with(b"\r\n0\r\n\r\n") {
+                peer_end.read_buf(&mut received).await.expect("the connection is open");
+            }
+            peer_end.write_all(response.as_bytes()).await.expect("the connection is open");
+            std::future::pending::<()>().await;
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_fails_without_a_complete_response() {
+        let without_body = "HTTP/1.1 500 Internal Server Error\r\nContent-Length: 9\r\n\r\n";
+        for response in ["", without_body] {
+            let (member, url) = member_that_reads_all(response);
+            let message = message(2, 0);
+            let sending = post(&member, &url, &message, Box::pin(stream::empty()));
+            let result = tokio::time::timeout(Duration::from_secs(3600), sending).await;
+            result.expect("the sender stops waiting").expect_err("the peer does not confirm");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_for_the_response_grows_with_the_size_of_the_snapshot() {
+        assert!(response_timeout(32 << 30) > Duration::from_secs(24 * 3600));
+        let _timeout = SNAPSHOT_RESPONSE_TIMEOUT.set(Duration::from_secs(100));
+        let _speed = SNAPSHOT_CHECK_BYTES_PER_SECOND.set(1000);
+        let (member, url) = member_that_reads_all("");
+        let part = Bytes::from(vec![7; 1000]);
+        let body = Box::pin(stream::iter(std::iter::repeat_n(part, 7).map(io::Result::Ok)));
+        let start = Instant::now();
+        let error =
+            post(&member, &url, &message(2, 0), body).await.expect_err("the peer does not respond");
+        assert_eq!(error.to_string(), "the peer did not confirm the snapshot for 107s");
+        assert_eq!(start.elapsed(), Duration::from_secs(107));
     }
 }
