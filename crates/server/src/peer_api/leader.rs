@@ -2,12 +2,12 @@
 //! to promote a learner, and to admit a member without data.
 
 use super::bodies::JSON;
+use super::request_body;
 use crate::{Error, NOT_A_LEARNER, RenewBatchRequest, RenewBatchResponse, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::Bytes;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use member::Member;
@@ -152,13 +152,8 @@ async fn read_body(request: Request<Incoming>) -> Result<Bytes, Response<Respons
         // Compat: as in etcd, this response has no `Allow` header.
         return Err(http_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"));
     }
-    let collected =
-        Limited::new(request.into_body(), LEADER_REQUEST_BYTES_MAX.get()).collect().await;
-    let collected = collected.map_err(|failed| match failed.is::<LengthLimitError>() {
-        true => http_error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large"),
-        false => http_error(StatusCode::BAD_REQUEST, "error reading body"),
-    })?;
-    Ok(collected.to_bytes())
+    let too_large = (StatusCode::PAYLOAD_TOO_LARGE, "request body too large");
+    request_body::read(request.into_body(), LEADER_REQUEST_BYTES_MAX.get(), too_large).await
 }
 
 /// Returns the response for an error. `default` is the status of errors that have no status of their own.

@@ -13,6 +13,7 @@ mod bodies;
 mod leader;
 #[cfg(test)]
 pub(crate) mod mock;
+mod request_body;
 mod responses;
 
 pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};

@@ -2,9 +2,8 @@
 //! them.
 
 use super::bodies::JSON;
-use super::{HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, leader};
+use super::{HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, leader, request_body};
 use crate::Server;
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;
@@ -122,11 +121,13 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     if has_other_cluster_id(server, &request) {
         return http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let body = Limited::new(request.into_body(), HASH_REQUEST_BYTES_MAX.get()).collect().await;
-    let Ok(body) = body else {
-        return http_error(StatusCode::BAD_REQUEST, "error reading body");
+    let too_large = (StatusCode::BAD_REQUEST, request_body::UNREADABLE);
+    let body = request_body::read(request.into_body(), HASH_REQUEST_BYTES_MAX.get(), too_large);
+    let body = match body.await {
+        Ok(body) => body,
+        Err(failure) => return failure,
     };
-    let Some(HashKvRequest { revision }) = HashKvRequest::read(&body.to_bytes()) else {
+    let Some(HashKvRequest { revision }) = HashKvRequest::read(&body) else {
         return http_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
     let current_revision = server.view().revision();
@@ -185,7 +186,9 @@ mod tests {
     use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
     use crate::peer_api::mock::MockMember;
     use crate::peer_api::mock::{padded_json, padded_message};
+    use crate::peer_api::request_body::PEER_BODY_TIMEOUT;
     use crate::simulated::testing::put;
+    use crate::test_clock::assert_takes;
     use crate::{RENEWALS_PATH, RenewBatchRequest, RenewBatchResponse};
     use api::etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -407,5 +410,48 @@ mod tests {
         // 404 shows that the request within the limit was read: there is no such lease.
         assert_eq!([status(renewal(40)).await, status(renewal(41)).await], [404, 413]);
         server.stop().await;
+    }
+
+    /// Sends a request with an incomplete body on a connection in memory, which works with a paused clock. Returns the
+    /// response after the member has closed the connection.
+    async fn send_incomplete(server: &Server, request: &str) -> String {
+        let (mut client, connection) = tokio::io::duplex(1024);
+        let request = format!("{request} HTTP/1.1\r\nhost: h\r\ncontent-length: 9\r\n\r\n1");
+        client.write_all(request.as_bytes()).await.expect("the connection is open");
+        let server = server.clone();
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let server = server.clone();
+            let path = Path::parse(request.uri().path()).expect("the path exists");
+            async move { std::io::Result::Ok(respond(&server, path, request).await) }
+        });
+        let serving = hyper::server::conn::http1::Builder::new()
+            .serve_connection(hyper_util::rt::TokioIo::new(connection), service);
+        let served = tokio::time::timeout(Duration::from_secs(3600), serving).await;
+        served.expect("the member stops waiting").expect("the member sends a response");
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("the response is text");
+        response
+    }
+
+    #[tokio::test]
+    async fn requests_with_an_incomplete_body_time_out() {
+        let (_dir, server) = start().await;
+        // The handlers read the body first, so the member need not run while the clock advances.
+        server.stop().await;
+        tokio::time::pause();
+        for request in [
+            "GET /members/hashkv",
+            "POST /leases",
+            "POST /leases/internal",
+            "POST /quorate/leases",
+            "POST /quorate/join",
+        ] {
+            let response = send_incomplete(&server, request).await;
+            assert!(response.starts_with("HTTP/1.1 400 "), "{request}: {response}");
+            assert!(response.contains("error reading body"), "{request}: {response}");
+        }
+        let timeout = Duration::from_secs(7);
+        let _limit = PEER_BODY_TIMEOUT.set(timeout);
+        assert_takes(timeout, send_incomplete(&server, "POST /leases")).await;
     }
 }
