@@ -80,8 +80,11 @@ pub(super) async fn lease_times(
     }
 }
 
-/// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual. Unlike
-/// etcd, this function does not check the client's token.
+/// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual.
+///
+/// Unlike etcd, this function does not check the client's token. The forwarding member has checked the client's
+/// permission, and valid requests can lack a token: those of older versions of etcd and Quorate, those for a client
+/// with only a certificate, and those of a learner that promotes itself (`boot/auto_join/promotion.rs`).
 pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Response<ResponseBody> {
     if method != Method::POST {
         return method_not_allowed("POST");
