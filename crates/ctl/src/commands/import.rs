@@ -63,13 +63,40 @@ struct Import {
 }
 
 impl Import {
-    async fn add(&mut self, line: usize, key: Vec<u8>, value: Vec<u8>) -> Result<(), Exit> {
-        if !self.batch.can_add(&key, &value) {
+    async fn add(&mut self, line: usize, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Exit> {
+        if !self.batch.can_add(&key, value.as_deref().unwrap_or_default()) {
             self.send().await?;
         }
-        self.batch.add(key, value);
+        // The batch does not contain the key now, so the server has its latest value.
+        if value.is_none() {
+            self.check_has_no_value(line, &key).await?;
+        }
+        self.batch.add(key, value.unwrap_or_default());
         self.batch_lines.push(line);
         Ok(())
+    }
+
+    /// Returns an error unless the key is missing or empty at the server.
+    async fn check_has_no_value(&mut self, line: usize, key: &[u8]) -> Result<(), Exit> {
+        let name = String::from_utf8_lossy(key);
+        match self.client.get(key).await {
+            Ok(current) if current.kvs.iter().all(|kv| kv.value.is_empty()) => Ok(()),
+            Ok(_) => {
+                let reason = format!(
+                    "the value of the key {name:?} would be erased, because the input has no values: create the \
+                     input with `export` or without --keys-only, or delete the key first"
+                );
+                self.fail(line, &reason).await
+            }
+            Err(error) => {
+                self.send().await?;
+                Err(Exit::from(error).map_text(|reason| {
+                    let reason =
+                        format!("cannot check whether the key {name:?} has a value: {reason}");
+                    self.error_at_line(line, &reason)
+                }))
+            }
+        }
     }
 
     /// Sets the keys of the batch, if it has any.
@@ -98,8 +125,9 @@ impl Import {
     }
 }
 
-/// A key and its value, or the reason why they cannot be read.
-type Pair = Result<(Vec<u8>, Vec<u8>), String>;
+/// A key and its value, or the reason why they cannot be read. The value is `None` if it is either empty or was omitted
+/// by `get --keys-only`. The key is then set to the empty value, unless that would erase another value.
+type Pair = Result<(Vec<u8>, Option<Vec<u8>>), String>;
 
 /// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
 /// the line on which the value ends, and its keys with their values.
@@ -126,7 +154,13 @@ fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
 /// Returns the keys and values of an object, of a list of objects, or of the whole response to `get -w json`.
 fn pairs(value: Value) -> Vec<Pair> {
     match value {
-        Value::Array(items) => items.into_iter().flat_map(pairs).collect(),
+        Value::Array(items) => {
+            // `--keys-only` omits all values. So if one key of a list has a value, the omitted values are empty.
+            let omitted = items.iter().any(|item| item.get("value").is_some()).then(Vec::new);
+            let complete =
+                |pair: Pair| pair.map(|(key, value)| (key, value.or_else(|| omitted.clone())));
+            items.into_iter().flat_map(pairs).map(complete).collect()
+        }
         // If no key matches, the response has no field `kvs`.
         Value::Object(mut response) if response.contains_key("header") => {
             response.remove("kvs").map(pairs).unwrap_or_default()
@@ -143,16 +177,15 @@ fn pairs(value: Value) -> Vec<Pair> {
 /// do not.
 fn pair(object: &Map<String, Value>) -> Pair {
     if !object.contains_key("mod_revision") {
-        return Ok((field_bytes(object, "key")?, field_bytes(object, "value")?));
+        return Ok((field_bytes(object, "key")?, Some(field_bytes(object, "value")?)));
     }
-    // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values, so importing
-    // its output sets every value to empty.
+    // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values.
     let decoded = |name: &str| match object.get(name) {
-        None => Ok(Vec::new()),
+        None => Ok(None),
         // A field that is not a string is replaced by the text "?", which `decode` rejects as invalid base64.
-        Some(text) => decode(name, text.as_str().unwrap_or("?")),
+        Some(text) => decode(name, text.as_str().unwrap_or("?")).map(Some),
     };
-    Ok((decoded("key")?, decoded("value")?))
+    Ok((decoded("key")?.unwrap_or_default(), decoded("value")?))
 }
 
 /// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in
@@ -212,7 +245,7 @@ mod tests {
     }
 
     fn ok_pair(key: &str, value: &str) -> Pair {
-        Ok((key.into(), value.into()))
+        Ok((key.into(), Some(value.into())))
     }
 
     #[test]
@@ -228,7 +261,7 @@ mod tests {
             [ok_pair("a", "1")]
         );
         assert_eq!(read(r#"{"header":{}}"#), []);
-        assert_eq!(read(r#"{"key":"YQ==","mod_revision":2}"#), [ok_pair("a", "")]);
+        assert_eq!(read(r#"{"key":"YQ==","mod_revision":2}"#), [Ok((b"a".to_vec(), None))]);
         for wrong in
             ["1", r#"{"key":"a"}"#, r#"{"key":"a","value":2}"#, r#"{"key":"a!","mod_revision":2}"#]
         {
@@ -327,6 +360,48 @@ mod tests {
         assert!(result.errors.starts_with("Error: line 1: "), "{result:?}");
         assert!(result.errors.ends_with("; 0 keys were set before this error\n"), "{result:?}");
         assert_eq!(test_server.server.requests::<PutRequest>("Put"), []);
+    }
+
+    #[test]
+    fn the_output_of_keys_only_does_not_erase_values() {
+        let test_server = TestServer::start();
+        test_server.server.put("a", "1");
+        let keys = test_server.succeed(&["get", "a", "--keys-only", "-w", "json"], "");
+        let single = r#"{"key":"YQ==","mod_revision":2}"#;
+        // The values of one response are no evidence for another response.
+        let both = format!("[{},{keys}]", test_server.succeed(&["get", "a", "-w", "json"], ""));
+        test_server.server.put("a", "");
+        // `both` sets the value again, so the following inputs find it.
+        for input in [&*both, &*keys, single, &*list(single)] {
+            let result = test_server.run(&["import"], input);
+            assert!(result.code == 3 && result.errors.contains("--keys-only"), "{result:?}");
+            assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n1\n");
+        }
+        // If the current value cannot be read, the key is not set.
+        test_server
+            .server
+            .queue_outcome("Range", Outcome::Fail(client::EtcdError::PermissionDenied));
+        let result = test_server.run(&["import"], single);
+        assert!(result.errors.starts_with("Error: line 1: cannot check"), "{result:?}");
+        assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n1\n");
+    }
+
+    #[test]
+    fn empty_values_are_imported() {
+        let test_server = TestServer::start();
+        let empty = r#"{"key":"YQ==","mod_revision":2}"#;
+        // The key is first missing, and then empty, so no value is lost.
+        for _ in 0..2 {
+            assert_eq!(test_server.succeed(&["import"], empty), "1 keys set\n");
+            assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n\n");
+        }
+        // These inputs cannot come from `--keys-only`.
+        let other = r#"{"key":"Yg==","mod_revision":2,"value":"MQ=="}"#;
+        for input in [format!(r#"{{"header":{{}},"kvs":[{empty},{other}]}}"#), line("a", "")] {
+            test_server.server.put("a", "1");
+            test_server.succeed(&["import"], &input);
+            assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n\n");
+        }
     }
 
     #[test]
