@@ -31,7 +31,7 @@ async fn enable_with_root_role(client: &Client, fails_if_role_exists: bool) -> R
     Ok(())
 }
 
-/// `auth init`: creates the user `root`, or sets its password if it exists, and enables authentication. Changes nothing
+/// `auth init`: creates the user `root`, or replaces it if it exists, and enables authentication. Changes nothing
 /// if authentication is already enabled. So scripts can repeat this command, unlike `user add root`.
 pub(crate) async fn init(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "auth init command does not accept any arguments")?;
@@ -50,12 +50,26 @@ pub(crate) async fn init(call: &mut Call) -> Result<(), Exit> {
     }
     match client.user_add(&name, &password).await {
         Err(Error::Refused(EtcdError::UserAlreadyExist)) => {
-            client.user_change_password(&name, &password).await?;
+            replace_user(&client, &name, &password).await?;
         }
         added => drop(added?),
     }
     enable_with_root_role(&client, false).await?;
     call.io.print("Authentication Enabled\n")
+}
+
+/// Deletes a user, and adds it again with this password and the same roles.
+///
+/// Changing the password is not enough: for a user that was added with `--no-password`, the server reports success but
+/// stores no password, as etcd does. No response shows this option while authentication is disabled.
+async fn replace_user(client: &Client, name: &str, password: &str) -> Result<(), Exit> {
+    let roles = client.user_get(name).await?.roles;
+    client.user_delete(name).await?;
+    client.user_add(name, password).await?;
+    for role in &roles {
+        client.user_grant_role(name, role).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn disable(call: &mut Call) -> Result<(), Exit> {
@@ -211,7 +225,7 @@ mod tests {
     use crate::testing::TestServer;
     use api::etcdserverpb::{
         AuthEnableResponse, AuthRoleAddResponse, AuthStatusResponse, AuthUserAddRequest,
-        AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
+        AuthUserAddResponse, AuthUserDeleteRequest, AuthUserDeleteResponse, AuthUserGetResponse,
         AuthUserGrantRoleRequest, AuthUserGrantRoleResponse,
     };
     use client::EtcdError;
@@ -233,6 +247,32 @@ mod tests {
         assert_eq!(server.requests::<AuthUserGrantRoleRequest>("UserGrantRole"), [granted]);
     }
 
+    /// The server reports success for a new password of a user with `--no-password`, but does not store it.
+    #[test]
+    fn auth_init_replaces_an_existing_user_root_and_keeps_its_roles() {
+        let test_server = TestServer::start();
+        let server = &test_server.server;
+        let user = AuthUserGetResponse { roles: vec!["ops".to_owned()], ..Default::default() };
+        for (method, outcome) in [
+            ("AuthStatus", Outcome::message(&AuthStatusResponse::default())),
+            ("UserAdd", Outcome::Fail(EtcdError::UserAlreadyExist)),
+            ("UserGet", Outcome::message(&user)),
+            ("UserDelete", Outcome::message(&AuthUserDeleteResponse::default())),
+            ("UserAdd", Outcome::message(&AuthUserAddResponse::default())),
+            ("UserGrantRole", Outcome::message(&AuthUserGrantRoleResponse::default())),
+            ("AuthEnable", Outcome::message(&AuthEnableResponse::default())),
+        ] {
+            server.queue_outcome(method, outcome);
+        }
+        test_server.succeed(&["auth", "init", "--user", "root", "--password", "secret"], "");
+        let deleted = AuthUserDeleteRequest { name: "root".to_owned() };
+        assert_eq!(server.requests::<AuthUserDeleteRequest>("UserDelete"), [deleted]);
+        let added: Vec<AuthUserAddRequest> = server.requests("UserAdd");
+        assert_eq!((&*added[1].name, &*added[1].password), ("root", "secret"));
+        let granted = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "ops".to_owned() };
+        assert_eq!(server.requests::<AuthUserGrantRoleRequest>("UserGrantRole"), [granted]);
+    }
+
     #[test]
     fn auth_init_can_be_repeated() {
         let mut test_server = TestServer::start();
@@ -245,11 +285,13 @@ mod tests {
         };
         // In the second iteration, the user already exists, as after an interrupted `auth init`.
         let added = Outcome::message(&AuthUserAddResponse::default());
-        let changed = Outcome::message(&AuthUserChangePasswordResponse::default());
-        server.queue_outcome("UserChangePassword", changed);
-        for outcome in [added, Outcome::Fail(EtcdError::UserAlreadyExist)] {
-            set_status(false);
+        for outcome in [added.clone(), Outcome::Fail(EtcdError::UserAlreadyExist), added] {
             server.queue_outcome("UserAdd", outcome);
+        }
+        server.queue_outcome("UserGet", Outcome::message(&AuthUserGetResponse::default()));
+        server.queue_outcome("UserDelete", Outcome::message(&AuthUserDeleteResponse::default()));
+        for _ in 0..2 {
+            set_status(false);
             server.queue_outcome("AuthEnable", Outcome::Fail(EtcdError::RootRoleNotExist));
             server.queue_outcome("RoleAdd", Outcome::message(&AuthRoleAddResponse::default()));
             let granted = Outcome::message(&AuthUserGrantRoleResponse::default());
@@ -259,8 +301,6 @@ mod tests {
         }
         let added: Vec<AuthUserAddRequest> = server.requests("UserAdd");
         assert_eq!((&*added[0].name, &*added[0].password), ("root", "secret"));
-        let changed: Vec<AuthUserChangePasswordRequest> = server.requests("UserChangePassword");
-        assert_eq!((changed.len(), &*changed[0].password), (1, "secret"));
 
         set_status(true);
         test_server.env = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "secret")]
@@ -268,7 +308,7 @@ mod tests {
             .into();
         let output = test_server.succeed(&["auth", "init"], "");
         assert_eq!(output, "Authentication was enabled already\n");
-        assert_eq!(server.requests::<AuthUserAddRequest>("UserAdd").len(), 2);
+        assert_eq!(server.requests::<AuthUserAddRequest>("UserAdd").len(), 3);
 
         let result = test_server.run(&["auth", "init", "--user", "ann"], "");
         assert!(result.code == 128 && result.errors.contains("requires --user root"), "{result:?}");
