@@ -106,7 +106,12 @@ impl Error {
             ),
             Error::Other { code, .. } => matches!(
                 code,
-                Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
+                Code::Unavailable
+                    | Code::DeadlineExceeded
+                    | Code::Cancelled
+                    | Code::Unknown
+                    | Code::Internal
+                    | Code::DataLoss
             ),
             Error::Compacted(_) | Error::LeaseLost(_) | Error::Invalid(_) => false,
         }
@@ -118,7 +123,9 @@ impl Error {
         use api::Error as E;
         match self {
             Error::Refused(E::TooManyRequests | E::NoLeader | E::Unhealthy) => true,
-            Error::InvalidResponse { .. } | Error::Refused(E::NoSpace) => false,
+            Error::InvalidResponse { .. }
+            | Error::Refused(E::NoSpace)
+            | Error::Other { code: Code::Internal | Code::DataLoss, .. } => false,
             error => error.is_uncertain(),
         }
     }
@@ -205,6 +212,16 @@ mod tests {
             no_space.is_uncertain() && no_space.code() == Code::ResourceExhausted,
             "{no_space:?}"
         );
+    }
+
+    /// A server or proxy can fail after it has applied a change, for example while it encodes the response. Such a
+    /// fault can be permanent, so locks and elections must not repeat their requests.
+    #[test]
+    fn internal_errors_are_uncertain_but_not_temporary() {
+        for code in [Code::Internal, Code::DataLoss] {
+            let error = Error::of_status(code, "the text of a proxy".to_owned());
+            assert!(error.is_uncertain() && !error.is_temporary(), "{error:?}");
+        }
     }
 
     /// If `NoSpace` were temporary, locks and elections would repeat their requests until an operator frees space.

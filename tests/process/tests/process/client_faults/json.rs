@@ -74,7 +74,8 @@ impl Json {
                 http_response.into_body().collect().await.map_err(connection_error)?.to_bytes();
             if !status.is_success() {
                 let message = format!("{status}: {}", String::from_utf8_lossy(&body));
-                return Err(Error::Other { code: Code::Internal, message });
+                // The tests tolerate uncertain errors, so this code must not be one of them.
+                return Err(Error::Other { code: Code::FailedPrecondition, message });
             }
             Ok(from_json(response, &body))
         };
