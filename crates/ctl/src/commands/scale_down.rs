@@ -131,31 +131,42 @@ async fn wait_until_stopped(
     remaining: &[&Member],
     deadline: Instant,
 ) -> Result<(), Exit> {
-    let mut stopped_since = None;
+    // `stopped_since`: no port has accepted a connection. `closed_since`: all ports have rejected each connection.
+    let (mut stopped_since, mut closed_since) = (None, None);
     loop {
         let start = Instant::now();
         match check_stopped(surplus, remaining).await {
-            Ok(required_time) => {
-                if stopped_since.get_or_insert(start).elapsed() >= required_time {
+            Ok(are_all_closed) => {
+                // A check can take seconds, and probes each port only once. So only the time from the end of the first
+                // check to the start of the latest one counts.
+                let end = Instant::now();
+                let stopped_at = *stopped_since.get_or_insert(end);
+                let (since, required_time) = if are_all_closed {
+                    (*closed_since.get_or_insert(end), POD_STOPPED_TIME.get())
+                } else {
+                    closed_since = None;
+                    (stopped_at, POD_LOST_TIME.get())
+                };
+                if start.saturating_duration_since(since) >= required_time {
                     return Ok(());
                 }
             }
             Err(problem) if Instant::now() > deadline => return Err(Exit::error(problem)),
-            Err(_) => stopped_since = None,
+            Err(_) => (stopped_since, closed_since) = (None, None),
         }
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Checks that no surplus member accepts connections, and that at least one remaining member does. Returns how long
-/// these checks must succeed in a row before the surplus members count as stopped, or otherwise a message for the user.
-async fn check_stopped(surplus: &[&Member], remaining: &[&Member]) -> Result<Duration, String> {
-    let mut required_time = POD_STOPPED_TIME.get();
+/// Checks that no surplus member accepts connections, and that at least one remaining member does. Returns true if
+/// all surplus members reject connections, and false if one does not respond. The error is a message for the user.
+async fn check_stopped(surplus: &[&Member], remaining: &[&Member]) -> Result<bool, String> {
+    let mut are_all_closed = true;
     for member in surplus {
         let (id, name) = (member.id, pod_name(member));
         match probe_peer_port(member).await {
             PeerPort::Closed => {}
-            PeerPort::Unreachable => required_time = POD_LOST_TIME.get(),
+            PeerPort::Unreachable => are_all_closed = false,
             PeerPort::Open => {
                 return Err(format!(
                     "{name} still runs: first reduce the number of replicas of the StatefulSet"
@@ -170,7 +181,7 @@ async fn check_stopped(surplus: &[&Member], remaining: &[&Member]) -> Result<Dur
         }
     }
     if is_any_open(remaining).await {
-        return Ok(required_time);
+        return Ok(are_all_closed);
     }
     Err("cannot check whether the pods have stopped, because this computer cannot connect to the peer port of any \
          other pod: run this command in a pod of the StatefulSet"
@@ -399,6 +410,63 @@ mod tests {
         (listener, TcpStream::connect(address).await.expect("the queue is empty"))
     }
 
+    fn member_at(address: std::net::SocketAddr) -> Member {
+        Member { peer_urls: vec![format!("http://{address}")], ..Member::default() }
+    }
+
+    /// When a node returns, it rejects connections until its pod has restarted.
+    #[tokio::test(start_paused = true)]
+    async fn the_time_without_a_response_does_not_count_as_rejecting_connections() {
+        let _limits = (POD_STOPPED_TIME.set(millis(5000)), POD_LOST_TIME.set(millis(60_000)));
+        let open = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        // This socket reserves the port while the node is unreachable, and afterwards.
+        let (reserved, _) = closed_port();
+        reserved.set_reuseaddr(true).expect("the option exists");
+        let address = reserved.local_addr().expect("the socket is bound");
+        let node = async {
+            // The port is first closed, then unresponsive as in `unresponsive_port`, and then closed again.
+            sleep(millis(1100)).await;
+            let socket = TcpSocket::new_v4().expect("the socket is created");
+            socket.set_reuseaddr(true).expect("the option exists");
+            socket.bind(address).expect("the port is reserved");
+            let listener = socket.listen(0).expect("the socket is bound");
+            let waiting = TcpStream::connect(address).await.expect("the queue is empty");
+            sleep(millis(9000)).await;
+            drop((listener, waiting));
+            Instant::now()
+        };
+        let surplus = member_at(address);
+        let remaining = member_at(open.local_addr().expect("a listener has an address"));
+        let (surplus, remaining) = ([&surplus], [&remaining]);
+        let waiting = async {
+            let deadline = Instant::now() + millis(60_000);
+            assert_eq!(wait_until_stopped(&surplus, &remaining, deadline).await, Ok(()));
+            Instant::now()
+        };
+        let (ended_at, returned_at) = tokio::join!(waiting, node);
+        assert!(ended_at >= returned_at + millis(5000), "{:?}", ended_at - returned_at);
+    }
+
+    /// An unresponsive remaining member delays each check by 2 s. The surplus pod restarts during the first check.
+    #[tokio::test(start_paused = true)]
+    async fn the_duration_of_a_slow_check_does_not_count_as_stopped() {
+        let _limit = POD_STOPPED_TIME.set(millis(1000));
+        let (slow, _waiting) = unresponsive_port().await;
+        let open = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let [slow_member, open_member] = [&slow, &open]
+            .map(|port| member_at(port.local_addr().expect("a listener has an address")));
+        let (socket, _) = closed_port();
+        let surplus = member_at(socket.local_addr().expect("the socket is bound"));
+        let restart = async {
+            sleep(millis(500)).await;
+            socket.listen(1024).expect("the socket is bound")
+        };
+        let (surplus, remaining) = ([&surplus], [&slow_member, &open_member]);
+        let waiting = wait_until_stopped(&surplus, &remaining, Instant::now());
+        let (result, _pod) = tokio::join!(waiting, restart);
+        assert!(result.is_err(), "{result:?}");
+    }
+
     /// The first URL has no port, so the state of the member is unknown. If the timeout of the second URL replaced this
     /// result, a member that may still run would be removed.
     #[test]
@@ -415,7 +483,8 @@ mod tests {
     /// the loss of a node.
     #[test]
     fn a_member_on_a_lost_node_is_removed() {
-        let _limits = (POD_STOPPED_TIME.set(millis(1)), POD_LOST_TIME.set(millis(1)));
+        // With a time of zero, one check of 2 s is enough.
+        let _limits = (POD_STOPPED_TIME.set(millis(1)), POD_LOST_TIME.set(Duration::ZERO));
         let (test_server, runtime) = (TestServer::start(), runtime());
         let (listener, _waiting) = runtime.block_on(unresponsive_port());
         let address = listener.local_addr().expect("a listener has an address");
