@@ -72,7 +72,12 @@ impl Cache {
             _task_guard: task_guard,
         });
         let weak = Arc::downgrade(&inner);
-        tokio::spawn(boxed(follow(store, prefix, mirror, weak, progress_wanted, dropped)));
+        let guard = FollowGuard(Weak::clone(&weak));
+        let following = boxed(follow(store, prefix, mirror, weak, progress_wanted, dropped));
+        tokio::spawn(boxed(async move {
+            following.await;
+            drop(guard);
+        }));
         Ok(Cache(inner))
     }
 
@@ -153,6 +158,17 @@ impl Inner {
         // After a lost connection, another member can respond to a progress request with an older revision.
         let before = self.state.borrow().as_ref().map_or(0, |revision| *revision);
         self.set_state(Ok(revision.max(before)));
+    }
+}
+
+/// A guard that reports an error if the task `follow` is dropped with its runtime while the cache still exists.
+struct FollowGuard(Weak<Inner>);
+
+impl Drop for FollowGuard {
+    fn drop(&mut self) {
+        if let Some(inner) = self.0.upgrade() {
+            inner.set_state(Err(Error::runtime_stopped()));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The queue has no size limit of its own. It stays short because each watch or lease has at most a few commands in it.
 
+use net::{Boxed, boxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
@@ -18,7 +19,7 @@ struct Inner<C> {
 #[derive(Debug)]
 struct State<C> {
     commands: Vec<C>,
-    /// Whether a task processes the commands. Only `try_stop` resets this, so it stays true if the task is dropped.
+    /// Whether a task processes the commands.
     has_task: bool,
 }
 
@@ -57,7 +58,7 @@ impl<C> CommandQueue<C> {
         self.0.added.notified().await;
     }
 
-    /// Records that a task processes the queue. Returns true if no task was running; the caller must then start one.
+    /// Records that a task processes the queue. Returns true if no task was running; the caller must then `spawn` one.
     /// Call `push` first, because a running task can stop whenever the queue is empty.
     pub(crate) fn try_start(&self) -> bool {
         !std::mem::replace(&mut self.state().has_task, true)
@@ -69,6 +70,42 @@ impl<C> CommandQueue<C> {
         let mut state = self.state();
         state.has_task = !state.commands.is_empty();
         !state.has_task
+    }
+
+    /// Spawns the task, which must return only after `try_stop` has returned true. If its runtime drops the task
+    /// earlier, the remaining commands are dropped too, and `try_start` succeeds again.
+    pub(crate) fn spawn(&self, task: Boxed<'static, ()>)
+    where
+        C: Send + 'static,
+    {
+        // The guard is created outside of the task, because a runtime can drop a task before its first poll.
+        let mut guard = TaskGuard(Some(self.clone()));
+        tokio::spawn(boxed(async move {
+            task.await;
+            guard.disarm();
+        }));
+    }
+}
+
+/// A guard that resets the queue if its task is dropped before it has returned.
+struct TaskGuard<C>(Option<CommandQueue<C>>);
+
+impl<C> TaskGuard<C> {
+    /// Leaves the queue unchanged, because another task can already be running after `try_stop`.
+    fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl<C> Drop for TaskGuard<C> {
+    fn drop(&mut self) {
+        let Some(queue) = &self.0 else { return };
+        let mut state = queue.state();
+        state.has_task = false;
+        let commands = std::mem::take(&mut state.commands);
+        // Dropping a command notifies its sender, which can take other locks.
+        drop(state);
+        drop(commands);
     }
 }
 

@@ -130,6 +130,13 @@ impl Error {
         }
     }
 
+    /// Returns the error for work whose background task was dropped with its runtime.
+    pub(crate) fn runtime_stopped() -> Error {
+        let message = "the Tokio runtime of the client's background task has stopped: start the operation again \
+                       in a running runtime";
+        Error::Other { code: Code::Cancelled, message: message.to_owned() }
+    }
+
     /// Returns true if the requested revision was compacted.
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, Error::Compacted(_) | Error::Refused(api::Error::Compacted))

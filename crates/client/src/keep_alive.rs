@@ -178,7 +178,7 @@ impl Renewals {
         self.commands.push(Command::Renew(lease, deadline, sender));
         // `try_start` returns true if no background task is running.
         if self.commands.try_start() {
-            tokio::spawn(boxed(run(self.caller.clone(), self.commands.clone())));
+            self.commands.spawn(boxed(run(self.caller.clone(), self.commands.clone())));
         }
         KeepAlive { state, registration: Registration { lease, commands: self.commands.clone() } }
     }

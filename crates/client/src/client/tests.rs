@@ -159,3 +159,70 @@ async fn a_unix_socket_path_need_not_be_a_valid_host_name() {
     let client = Config { endpoints, ..config(&server) }.connect().expect("valid settings");
     client.put("a", "1").await.expect("the server responds");
 }
+
+/// Runs `work` on a new runtime, and then drops the runtime with its tasks. Panics if `work` hangs.
+fn on_new_runtime<T>(work: impl Future<Output = T>) -> T {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    let runtime = runtime.expect("the runtime starts");
+    let result = runtime.block_on(async { tokio::time::timeout(millis(60_000), work).await });
+    result.expect("the work does not hang")
+}
+
+#[test]
+fn a_client_connects_again_if_its_runtime_stopped_during_an_attempt() {
+    let server = FakeServer::default();
+    let client = connect(&server);
+    server.pause();
+    on_new_runtime(async {
+        let read = tokio::time::timeout(millis(1), async { client.get("a").await }).await;
+        assert!(read.is_err(), "the server is paused");
+    });
+    server.resume();
+    on_new_runtime(async { client.get("a").await }).expect("the client connects again");
+}
+
+#[test]
+fn a_login_does_not_use_the_connection_of_a_stopped_runtime() {
+    let server = FakeServer::default();
+    server.require_login("ann", "secret");
+    let client = config(&server).user("ann", "secret").connect().expect("valid settings");
+    server.queue_outcome("Authenticate", Outcome::Fail(EtcdError::AuthFailed));
+    on_new_runtime(client.log_in()).expect_err("the first login fails");
+    drop(on_new_runtime(async { client.watch("a").await }).expect("the client connects again"));
+}
+
+#[test]
+fn watches_and_caches_fail_after_their_runtime_has_stopped() {
+    let server = FakeServer::default();
+    let client = connect(&server);
+    let (mut watcher, cache) = on_new_runtime(async {
+        let watcher = client.watch("a").await.expect("the server responds");
+        (watcher, crate::Cache::new(client.clone(), "a").await.expect("the server responds"))
+    });
+    on_new_runtime(async {
+        let error = watcher.next().await.expect_err("the watch has ended");
+        assert!(error.to_string().contains("runtime"), "{error}");
+        let error = cache.wait_for(i64::MAX).await.expect_err("the updates have ended");
+        assert!(error.to_string().contains("runtime"), "{error}");
+        let mut watcher = client.watch("a").await.expect("a new watch starts");
+        server.put("a", "1");
+        assert_eq!(watcher.next().await.expect("the watch runs").events.len(), 1);
+    });
+}
+
+#[test]
+fn a_lease_counts_as_lost_after_the_runtime_of_its_renewals_has_stopped() {
+    let server = FakeServer::default();
+    let client = connect(&server);
+    // The runtime stops before the task of the renewals has read its first command.
+    let keep_alive = on_new_runtime(async {
+        let lease = client.grant(60).await.expect("the server responds").id;
+        client.keep_alive(lease)
+    });
+    on_new_runtime(async {
+        assert!(matches!(keep_alive.lost().await, Error::LeaseLost(_)));
+        let mut keep_alive = client.keep_alive(keep_alive.lease());
+        assert_eq!(keep_alive.renewed().await.expect("the renewals start again"), 60);
+    });
+}

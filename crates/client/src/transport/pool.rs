@@ -7,7 +7,7 @@
 use super::{Connection, PingSettings};
 use net::{Address, Dialer, boxed};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -158,7 +158,11 @@ impl Pool {
                 _ => {
                     state.connecting = true;
                     drop(state);
-                    tokio::spawn(boxed(connect(Arc::clone(&self.0), Arc::clone(endpoint))));
+                    tokio::spawn(boxed(connect(Attempt {
+                        shared: Arc::clone(&self.0),
+                        endpoint: Arc::clone(endpoint),
+                        error: Some("the Tokio runtime has stopped".into()),
+                    })));
                 }
             }
         }
@@ -194,50 +198,84 @@ async fn sleep_until_retry(retry_at: Option<Instant>) {
     }
 }
 
-/// Connects to an endpoint, and runs the connection until it ends. If the attempt fails, records the error and the time
-/// for the next attempt.
-async fn connect(shared: Arc<Shared>, endpoint: Arc<Endpoint>) {
-    let attempt = async {
+/// Connects to an endpoint, and runs the connection until it ends.
+async fn connect(mut attempt: Attempt) {
+    let (shared, endpoint) = (&attempt.shared, &attempt.endpoint);
+    let opening = async {
         let stream = shared.dialer.connect(&endpoint.address, shared.connect_timeout).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let handshake = Connection::open(stream, &endpoint.address, &endpoint.url, shared.pings);
         let handshake = tokio::time::timeout(shared.connect_timeout, handshake).await;
         handshake.map_err(|_| "no answer".to_owned())?.map_err(|error| error.to_string())
     };
-    match attempt.await {
+    let opened = opening.await;
+    match opened {
         Ok((connection, run_connection)) => {
-            let serial = {
-                let mut state = endpoint.state();
-                let serial = state.serial + 1;
-                *state = State { connection: Some(connection), serial, ..State::default() };
-                serial
-            };
-            shared.changed.send_replace(());
-            // The connection closes when its last `Connection` handle is dropped, and the endpoint holds one. If this
-            // task kept the endpoint or the pool alive, the connection would stay open after the client is dropped.
-            let weak = Arc::downgrade(&endpoint);
-            drop((shared, endpoint));
+            let _guard = attempt.succeed(connection);
             run_connection.await;
-            let Some(endpoint) = weak.upgrade() else { return };
-            let mut state = endpoint.state();
-            if state.serial == serial {
-                state.connection = None;
-            }
         }
-        Err(error) => {
-            let mut state = endpoint.state();
+        Err(error) => attempt.set_error(error),
+    }
+}
+
+/// An attempt to connect to an endpoint. Dropping it records the result, so the endpoint does not remain `connecting`
+/// if a runtime stops and drops the task.
+struct Attempt {
+    shared: Arc<Shared>,
+    endpoint: Arc<Endpoint>,
+    /// The error to record; `None` if the attempt has succeeded.
+    error: Option<Arc<str>>,
+}
+
+impl Attempt {
+    fn set_error(&mut self, error: String) {
+        self.error = Some(error.into());
+    }
+
+    /// Adds the connection to the endpoint until the returned guard is dropped.
+    fn succeed(mut self, connection: Connection) -> ConnectionGuard {
+        self.error = None;
+        let mut state = self.endpoint.state();
+        let serial = state.serial + 1;
+        *state = State { connection: Some(connection), serial, ..State::default() };
+        drop(state);
+        ConnectionGuard { endpoint: Arc::downgrade(&self.endpoint), serial }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(error) = self.error.take() {
+            let mut state = self.endpoint.state();
             // The exponent is limited so that the shift cannot overflow.
             let pause = CONNECT_RETRY_DELAY.get().saturating_mul(1 << state.failures.min(10));
             let pause = pause.min(CONNECT_RETRY_DELAY_MAX.get());
             *state = State {
                 failures: state.failures + 1,
-                last_error: Some(error.into()),
+                last_error: Some(error),
                 retry_at: Some(Instant::now() + pause),
                 serial: state.serial,
                 ..State::default()
             };
-            drop(state);
-            shared.changed.send_replace(());
+        }
+        self.shared.changed.send_replace(());
+    }
+}
+
+/// A guard that removes a connection from its endpoint when the task of the connection ends or is dropped.
+struct ConnectionGuard {
+    /// The connection closes when its last `Connection` handle is dropped, and the endpoint has one. If the task kept
+    /// the endpoint or the pool alive, the connection would stay open after the client is dropped.
+    endpoint: Weak<Endpoint>,
+    serial: u64,
+}
+
+impl Drop for ConnectionGuard {
+    fn drop(&mut self) {
+        let Some(endpoint) = self.endpoint.upgrade() else { return };
+        let mut state = endpoint.state();
+        if state.serial == self.serial {
+            state.connection = None;
         }
     }
 }

@@ -68,12 +68,12 @@ impl Hub {
     pub(crate) async fn watch(&self, request: WatchCreateRequest) -> Result<Watcher> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let queue = ResponseQueue::default();
-        let reader = Reader::new(queue.clone(), self.commands.clone(), number);
+        let reader = Reader::new(&queue, self.commands.clone(), number);
         self.commands.push(Command::Open(number, request, queue));
         // `try_start` returns true if no task is running. The task calls `try_stop` before it exits, which returns
         // false if a command has arrived that it must still process.
         if self.commands.try_start() {
-            tokio::spawn(boxed(run(self.caller.clone(), self.commands.clone())));
+            self.commands.spawn(boxed(run(self.caller.clone(), self.commands.clone())));
         }
         self.caller.with_timeout(poll_fn(|cx| reader.poll_started(cx))).await?;
         Ok(Watcher::new(reader))

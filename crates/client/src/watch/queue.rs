@@ -34,8 +34,8 @@ pub(super) enum Command {
 /// The queue of commands to the hub.
 pub(super) type Commands = CommandQueue<Command>;
 
-/// The hub's end of the queue of responses.
-#[derive(Debug, Clone, Default)]
+/// The hub's end of the queue of responses. Dropping it ends the watch.
+#[derive(Debug, Default)]
 pub(super) struct ResponseQueue(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
@@ -61,13 +61,9 @@ pub(super) enum Push {
 }
 
 impl ResponseQueue {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state, and wakes the reader.
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let result = change(&mut state);
         let waker = state.waker.take();
         drop(state);
@@ -100,10 +96,22 @@ impl ResponseQueue {
     }
 }
 
+impl Drop for ResponseQueue {
+    fn drop(&mut self) {
+        // The hub drops a queue only after it has ended the watch, or after the reader was dropped. So a reader
+        // receives this error only if the hub itself was dropped.
+        self.end(Error::runtime_stopped());
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// The reader's end of the queue of responses. Dropping it closes the watch.
 #[derive(Debug)]
 pub(super) struct Reader {
-    queue: ResponseQueue,
+    state: Arc<Mutex<State>>,
     commands: Commands,
     /// Identifies the watch in commands.
     number: u64,
@@ -112,13 +120,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(queue: ResponseQueue, commands: Commands, number: u64) -> Reader {
-        Reader { queue, commands, number, has_ended: false }
+    pub(super) fn new(queue: &ResponseQueue, commands: Commands, number: u64) -> Reader {
+        Reader { state: Arc::clone(&queue.0), commands, number, has_ended: false }
     }
 
     /// Ready when the server has started the watch, or has rejected it.
     pub(super) fn poll_started(&self, cx: &Context<'_>) -> Poll<Result<()>> {
-        let mut state = self.queue.state();
+        let mut state = lock(&self.state);
         match &state.end {
             _ if state.started => Poll::Ready(Ok(())),
             Some(error) => Poll::Ready(Err(error.clone())),
@@ -132,7 +140,7 @@ impl Reader {
     /// Returns the next response, or after the last one, the error that has ended the watch. Resumes a paused watch
     /// when the queue becomes empty.
     pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<WatchResponse>> {
-        let mut state = self.queue.state();
+        let mut state = lock(&self.state);
         let Some(response) = state.responses.pop_front() else {
             if let Some(error) = &state.end {
                 self.has_ended = true;
@@ -178,7 +186,7 @@ mod tests {
     fn a_slow_reader_pauses_its_watch_and_misses_no_event() {
         let _limit = UNREAD_EVENTS_BYTES.set(10);
         let (queue, commands) = (ResponseQueue::default(), Commands::default());
-        let mut reader = Reader::new(queue.clone(), commands.clone(), 7);
+        let mut reader = Reader::new(&queue, commands.clone(), 7);
         let cx = Context::from_waker(Waker::noop());
         assert_eq!(queue.push(response(1), 10), Push::Queued);
         assert_eq!(queue.push(response(2), 1), Push::Full);
