@@ -75,6 +75,12 @@ impl<'a> Head<'a> {
         self.fields.value(Name::GRPC_ENCODING) == Some(gzip::NAME.as_bytes())
     }
 
+    /// Returns true if the name of a header field starts with [`crate::GATEWAY_PREFIX`]. This needs no search.
+    #[must_use]
+    pub fn has_gateway_field(&self) -> bool {
+        self.fields.has(Name::GATEWAY)
+    }
+
     /// Returns the first value of a header field whose name was registered in [`crate::Options::names`]. `index` is the
     /// position of the name in that list. Unlike `get`, this needs no search.
     #[must_use]

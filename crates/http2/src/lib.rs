@@ -73,6 +73,7 @@ pub use grpc::{Code, Status};
 pub use handler::{Handler, NoFastCalls, Route};
 pub use head::{Head, timeout_unit};
 pub use header_log::HEADER_FIELDS;
+pub use hpack::name::GATEWAY_PREFIX;
 pub use options::Options;
 pub use responder::{PauseGuard, Responder};
 pub use response_message::{Parts, ResponseMessage};

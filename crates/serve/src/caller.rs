@@ -6,15 +6,13 @@ use crate::budget::Connection;
 use futures_util::future::{BoxFuture, FutureExt as _, pending};
 use grpc::Status;
 use http::HeaderMap;
+use http2::GATEWAY_PREFIX;
 use server::{Credentials, Error, Identity, Server, WatchOptions};
 use std::sync::Arc;
 
 /// The metadata fields that can contain a token, in the order of the search (etcd
 /// `rpctypes/metadatafields.go`).
 pub(crate) const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
-
-/// Prefix of the header fields that JSON gateways add to the calls that they forward.
-const GATEWAY_PREFIX: &[u8] = b"grpcgateway-";
 
 /// The metadata field that a client sets to `true` if its call requires a leader.
 pub(crate) const LEADER_FIELD: &str = "hasleader";
@@ -45,13 +43,13 @@ impl Caller {
         caller
     }
 
-    /// Returns true if a JSON gateway with a client certificate has forwarded the call. `names` are the names of the
-    /// call's header fields. The certificate then identifies the gateway, and not the user of the call.
+    /// Returns true if a JSON gateway with a client certificate has forwarded the call. The certificate then identifies
+    /// the gateway, and not the user of the call.
     ///
-    /// Any field with [`GATEWAY_PREFIX`] counts. etcd checks only `grpcgateway-accept`, which is missing if the
-    /// gateway's client sends no `Accept` header.
-    pub(crate) fn is_behind_gateway<'a>(&self, mut names: impl Iterator<Item = &'a [u8]>) -> bool {
-        self.credentials.common_name.is_some() && names.any(|name| name.starts_with(GATEWAY_PREFIX))
+    /// `has_gateway_field` returns true if the call has any field with [`GATEWAY_PREFIX`]. etcd checks only
+    /// `grpcgateway-accept`, which is missing if the gateway's client sends no `Accept` header.
+    pub(crate) fn is_behind_gateway(&self, has_gateway_field: impl FnOnce() -> bool) -> bool {
+        self.credentials.common_name.is_some() && has_gateway_field()
     }
 
     /// Returns a copy of the caller whose client certificate does not identify a user.
@@ -64,10 +62,11 @@ impl Caller {
     /// Returns the caller of one call: the header fields supply its token and `needs_leader`.
     pub(crate) fn with_headers(&self, headers: &HeaderMap) -> Self {
         let token = TOKEN_FIELDS.iter().find_map(|name| headers.get(*name));
-        let names = headers.keys().map(|name| name.as_str().as_bytes());
+        let has_gateway_field =
+            || headers.keys().any(|name| name.as_str().as_bytes().starts_with(GATEWAY_PREFIX));
         let caller = match token {
             Some(token) => self.with_token(token.as_bytes()),
-            None if self.is_behind_gateway(names) => self.without_certificate(),
+            None if self.is_behind_gateway(has_gateway_field) => self.without_certificate(),
             None => self.clone(),
         };
         let needs_leader = headers.get(LEADER_FIELD).is_some_and(|field| field == "true");

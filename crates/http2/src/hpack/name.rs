@@ -3,6 +3,9 @@
 //! The dynamic table stores the identifier of each name. So a repeated name is compared and
 //! validated only once.
 
+/// Prefix of the header fields that JSON gateways (grpc-gateway) add to the calls that they forward.
+pub const GATEWAY_PREFIX: &[u8] = b"grpcgateway-";
+
 /// The identifier of a name. [`super::fields::Fields`] uses it as an array index, to find a field without a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Name(pub(super) u8);
@@ -24,6 +27,8 @@ impl Name {
     /// Invalid in HTTP/2: connection-specific fields, pseudo-header fields that a request cannot
     /// have, and names with invalid characters.
     pub(crate) const ILLEGAL: Self = Self(12);
+    /// A valid name that starts with [`GATEWAY_PREFIX`] and is not in [`crate::Options::names`].
+    pub(crate) const GATEWAY: Self = Self(13);
     /// The identifier of the first name in [`crate::Options::names`], the list of additional header fields that the
     /// application reads. The name at position `i` of that list has the identifier `FIRST_LISTED + i`.
     const FIRST_LISTED: Self = Self(16);
@@ -61,7 +66,10 @@ impl Name {
                     return Self::listed(index);
                 }
                 let is_valid = !text.is_empty() && text.iter().all(|byte| is_name_byte(*byte));
-                if is_valid { Self::OTHER } else { Self::ILLEGAL }
+                if !is_valid {
+                    return Self::ILLEGAL;
+                }
+                if text.starts_with(GATEWAY_PREFIX) { Self::GATEWAY } else { Self::OTHER }
             }
         }
     }

@@ -75,15 +75,15 @@ impl Calls {
         Self { resources, caller, last_caller: None, counts: ConnectionCounter::new(metrics) }
     }
 
-    /// Returns the caller of a unary call, or `None` if the connection's caller applies. The two differ only if
-    /// authentication is enabled, and the call has a token or was forwarded by a JSON gateway. A gateway's certificate
-    /// does not identify the user of the call.
+    /// Returns the caller of a unary call, or `None` if the connection's caller applies. The two differ only if the
+    /// call has a token or was forwarded by a JSON gateway. A gateway's certificate does not identify the user of the
+    /// call.
+    ///
+    /// The header fields are also read while authentication is disabled, because it can be enabled before the request
+    /// arrives.
     fn caller_of(&mut self, head: &Head<'_>) -> Option<Arc<Caller>> {
-        if !self.resources.server().is_auth_enabled() {
-            return None;
-        }
         let Some(token) = TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) else {
-            let is_behind_gateway = self.caller.is_behind_gateway(header_names(head));
+            let is_behind_gateway = self.caller.is_behind_gateway(|| head.has_gateway_field());
             return is_behind_gateway.then(|| Arc::new(self.caller.without_certificate()));
         };
         if let Some((last_token, caller)) = &self.last_caller
@@ -96,12 +96,12 @@ impl Calls {
         Some(caller)
     }
 
-    /// Returns the caller of a stream. Unlike `caller_of`, this also reads the token while authentication is disabled,
-    /// because it can be enabled while the stream is open.
+    /// Returns the caller of a stream. The header fields are also read while authentication is disabled, because it
+    /// can be enabled while the stream is open.
     fn caller_of_stream(&self, head: &Head<'_>, needs_leader: bool) -> Caller {
         let caller = match TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) {
             Some(token) => self.caller.with_token(token),
-            None if self.caller.is_behind_gateway(header_names(head)) => {
+            None if self.caller.is_behind_gateway(|| head.has_gateway_field()) => {
                 self.caller.without_certificate()
             }
             None => self.caller.clone(),
@@ -147,11 +147,6 @@ impl Calls {
             Err(status) => responder.finish(status),
         }
     }
-}
-
-/// Returns the names of all header fields of a call.
-fn header_names<'a>(head: &Head<'a>) -> impl Iterator<Item = &'a [u8]> {
-    head.iter().map(|(name, _)| name)
 }
 
 /// Always returns false. This is the argument `serializable` of `Calls::start` for puts, deletions and transactions.

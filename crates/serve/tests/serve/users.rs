@@ -12,12 +12,19 @@ use api::etcdserverpb::{
     AuthRoleAddRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
     PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use server::{AuthToken, Config, Jwt, JwtOptions, Server};
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
+use tower_service::Service as _;
 
 /// A proxy can send the calls of all its clients over one connection.
 #[tokio::test(flavor = "multi_thread")]
@@ -71,6 +78,52 @@ async fn the_certificate_of_a_gateway_does_not_identify_its_clients() {
         assert_eq!(renewed.as_ref().err().map(tonic::Status::message), expected);
     }
     server.stop().await;
+}
+
+/// Sends the headers of a range with the additional header field `field`, enables authentication, and then sends the
+/// request. Returns the error of the call.
+async fn range_while_enabling_auth(mut channel: Channel, field: &str) -> Option<String> {
+    let (report_headers, headers_sent) = oneshot::channel();
+    let (report_enabled, enabled) = oneshot::channel();
+    // The client polls the body after it has queued the headers, so they precede all later calls of the connection.
+    let body = StreamBody::new(stream::once(async move {
+        report_headers.send(()).expect("the test waits");
+        enabled.await.expect("authentication is enabled");
+        // A gRPC message with a range of the key `b`.
+        Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"\0\0\0\0\x03\x0a\x01b")))
+    }));
+    let request = http::Request::post("/etcdserverpb.KV/Range")
+        .version(http::Version::HTTP_2)
+        .header("content-type", "application/grpc")
+        .header(field, "invalid")
+        .body(tonic::body::Body::new(body))
+        .expect("a valid request");
+    poll_fn(|context| channel.poll_ready(context)).await.expect("an open connection");
+    let response = channel.call(request);
+    headers_sent.await.expect("the call starts");
+    users(&channel).await;
+    report_enabled.send(()).expect("the call waits");
+    let response = response.await.expect("a response");
+    tonic::Status::from_header_map(response.headers()).map(|status| status.message().to_owned())
+}
+
+/// The certificate of the connection belongs to root, so a call succeeds if its header fields are ignored.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_header_fields_of_a_call_apply_if_authentication_is_enabled_before_its_request() {
+    for (field, expected) in [
+        ("token", Some("etcdserver: invalid auth token")),
+        ("grpcgateway-user-agent", Some("etcdserver: user name is empty")),
+        ("other", None),
+    ] {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let data_dir = folder.path().join("data");
+        let config =
+            Config { data_dir, client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let server = Server::start(config).await.expect("the member starts");
+        let channel = serve_clients_with_certificate(&server, Some("root")).await;
+        assert_eq!(range_while_enabling_auth(channel, field).await.as_deref(), expected, "{field}");
+        server.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
