@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 limits::limit! {
     /// HTTP/2 window of a call through the gRPC proxy: the bytes that either side may send before the other has read
@@ -133,9 +133,10 @@ impl Members {
     }
 
     /// Returns the next member whose connection accepts calls. If there is none, waits while the proxy connects or
-    /// reconnects to a member, and returns `None` after all attempts have failed.
+    /// reconnects to a member, and returns `None` after all attempts have failed. Attempts can overlap without end, so
+    /// it also gives up after the time for one retry delay, one connect and one handshake.
     pub(super) async fn ready(&self) -> Option<Ready> {
-        let mut changed = self.changed.subscribe();
+        let (mut changed, mut deadline) = (self.changed.subscribe(), None);
         loop {
             let (mut is_connecting, mut closing) = (false, None);
             for member in self.round_robin() {
@@ -152,6 +153,11 @@ impl Members {
                     State::Disconnected | State::Failed(_) => {}
                 }
             }
+            let limit = PROXY_CONNECT_RETRY_DELAY.get() + 2 * PROXY_CONNECT_TIMEOUT.get();
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + limit);
+            if Instant::now() >= deadline || (closing.is_none() && !is_connecting) {
+                return None;
+            }
             if let Some((member, opened)) = closing {
                 // The connection accepts no calls: it is lost, or the member has sent GOAWAY. After a GOAWAY, the
                 // connection can remain open for hours, until its last call ends, so discard it and connect again. But
@@ -161,8 +167,8 @@ impl Members {
                     _ = changed.changed() => {}
                     () = sleep_until(*opened + PROXY_CONNECT_RETRY_DELAY.get()) => member.discard(&opened),
                 }
-            } else if !is_connecting || changed.changed().await.is_err() {
-                return None;
+            } else {
+                let _ = timeout_at(deadline, changed.changed()).await;
             }
         }
     }
@@ -528,6 +534,27 @@ mod tests {
         let start = Instant::now();
         assert!(members.ready().await.is_none());
         assert_eq!(start.elapsed(), Duration::from_millis(70));
+    }
+
+    /// No member responds. Whenever an attempt to connect fails, the retry delay of the other member has passed.
+    #[tokio::test(start_paused = true)]
+    async fn a_call_fails_although_the_attempts_to_connect_overlap() {
+        let _timeout = PROXY_CONNECT_TIMEOUT.set(Duration::from_millis(500));
+        let _delay = PROXY_CONNECT_RETRY_DELAY.set(Duration::from_millis(100));
+        let mut members = members_with_a_silent_one(&["http://a.test:1"]);
+        members.dialer = Dialer::in_process(|| {
+            let (near, mut far) = tokio::io::duplex(1 << 16);
+            tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
+            near
+        });
+        let urls = ["http://a.test:1", "http://b.test:1"];
+        let start = Instant::now();
+        let (ready, ()) = tokio::join!(timeout(Duration::from_secs(60), members.ready()), async {
+            sleep(Duration::from_millis(250)).await;
+            members.set(urls.map(|url| Address::parse(url).expect("the URL is valid")).into());
+        });
+        assert!(ready.expect("the wait ends").is_none());
+        assert_eq!(start.elapsed(), Duration::from_millis(1100));
     }
 
     #[tokio::test(start_paused = true)]
