@@ -104,13 +104,13 @@ pub(crate) struct InProcessWatch(WatchSession);
 
 impl Events for InProcessWatch {
     async fn next(&mut self) -> Result<Option<WatchResponse>> {
-        while let Ok(response) = self.0.next().await {
+        loop {
+            let response = self.0.next().await.map_err(client_error)?;
             // Like a client library, skip the confirmation of the watch and progress notifications.
             if let Some(result) = events_or_error(response) {
                 return result.map(Some);
             }
         }
-        Ok(None)
     }
 }
 
@@ -167,6 +167,22 @@ mod tests {
         assert_eq!(rejected, api::Error::NoLeader.text());
         let line = r#""LeaseGrant","request":{"ttl":60},"result":"rejected","error":"etcdserver: no leader"}"#;
         assert_eq!(log.lines(), [line]);
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn the_watch_of_a_lock_reports_the_loss_of_the_leader() {
+        let heartbeat_interval = Duration::from_millis(10);
+        let config =
+            Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
+        let member = Member::start_with(config).await;
+        let caller = Caller { needs_leader: true, ..Caller::default() };
+        let store = InProcessStore { resources: member.resources().clone(), caller };
+        let mut watch = store.watch("l/1".into(), Bytes::new(), 0).await.expect("a new watch");
+        let _port = member.add_silent_voter().await;
+        let ended = tokio::time::timeout(Duration::from_secs(20), Events::next(&mut watch)).await;
+        let error = ended.expect("the leader steps down").expect_err("the watch fails");
+        assert_eq!(error.to_string(), api::Error::NoLeader.text());
         member.server.stop().await;
     }
 }
