@@ -2,6 +2,7 @@
 //! generators.
 
 use super::routes::ROUTES;
+use crate::methods::Method;
 use api::schema::{Field, Kind, MESSAGES, METHODS, Message};
 use serde_json::{Map, Value, json};
 
@@ -35,17 +36,23 @@ fn route(path: &str, name: &str) -> Option<(String, Value)> {
     let method = METHODS.iter().find(|method| method.name == name)?;
     let (service, method_name) = name.rsplit_once('/')?;
     let service = service.rsplit('.').next().unwrap_or(service);
-    let content =
-        |index: usize| json!({"application/json": {"schema": reference(MESSAGES[index].name)}});
+    let content = |schema: Value| json!({"application/json": {"schema": schema}});
+    let request = reference(MESSAGES[method.request].name);
+    let (mut success, mut error) = (reference(MESSAGES[method.response].name), reference("error"));
+    if !Method::by_name(name)?.is_unary() {
+        // Each line of a stream has a message or an error. An error before the start of the call is not wrapped.
+        success = json!({"type": "object", "properties": {"result": success, "error": error}});
+        error = json!({"anyOf": [{"type": "object", "properties": {"error": error}}, error]});
+    }
     let post = json!({
         // The id must be unique. It is derived from the path, because some methods have two paths.
         "operationId": path.replace(['/', '-'], "_"),
         "summary": method_name,
         "tags": [service],
-        "requestBody": {"required": true, "content": content(method.request)},
+        "requestBody": {"required": true, "content": content(request)},
         "responses": {
-            "200": {"description": "success", "content": content(method.response)},
-            "default": {"description": "error", "content": {"application/json": {"schema": reference("error")}}},
+            "200": {"description": "success", "content": content(success)},
+            "default": {"description": "error", "content": content(error)},
         },
     });
     Some((format!("/v3/{path}"), json!({"post": post})))
@@ -113,6 +120,28 @@ mod tests {
                 .for_each(|value| check(value, schemas));
         }
         check(&description, &description["components"]["schemas"]);
+    }
+
+    #[test]
+    fn only_the_responses_of_streams_are_wrapped() {
+        let description: Value =
+            serde_json::from_str(&description()).expect("the description is valid JSON");
+        let response = |path: &str, status: &str| {
+            let responses = &description["paths"][path]["post"]["responses"];
+            responses[status]["content"]["application/json"]["schema"].clone()
+        };
+        let error = reference("error");
+        assert_eq!(response("/v3/kv/put", "200"), reference("etcdserverpb.PutResponse"));
+        assert_eq!(response("/v3/kv/put", "default"), error);
+        for (path, message) in [
+            ("/v3/watch", "etcdserverpb.WatchResponse"),
+            ("/v3/maintenance/snapshot", "etcdserverpb.SnapshotResponse"),
+        ] {
+            let line = json!({"result": reference(message), "error": error});
+            assert_eq!(response(path, "200")["properties"], line, "{path}");
+            let wrapped = json!({"type": "object", "properties": {"error": error}});
+            assert_eq!(response(path, "default"), json!({"anyOf": [wrapped, error]}), "{path}");
+        }
     }
 
     #[test]
