@@ -8,11 +8,11 @@
 use std::time::{Duration, Instant};
 
 limits::limit! {
-    /// The driver of a member without peers polls for requests only while its mean wait for them is below this time.
-    /// This is about the processor time that it takes to sleep and to wake up.
-    const BUSY_POLL_MEAN_WAIT_MAX: Duration = Duration::from_micros(30), random_min Duration::ZERO;
-    /// Maximum time for which the driver of a busy member without peers polls for a request before it sleeps.
-    const BUSY_POLL_TIME_MAX: Duration = Duration::from_micros(150), random_min Duration::ZERO;
+    /// The driver of a member without peers polls for requests only while its mean wait for them is below this number of
+    /// microseconds. This is about the processor time that it takes to sleep and to wake up.
+    const BUSY_POLL_MEAN_WAIT_MICROS_MAX: u64 = 30, random_min 0;
+    /// Maximum number of microseconds for which the driver of a busy member without peers polls before it sleeps.
+    const BUSY_POLL_MICROS_MAX: u64 = 150, random_min 0;
 }
 
 /// The latest wait contributes one part in this many to the mean.
@@ -41,10 +41,10 @@ impl BusyPoll {
 
     /// Returns true as soon as `has_work` does. Returns false if the caller should sleep instead.
     pub(crate) fn poll(&self, mut has_work: impl FnMut() -> bool) -> bool {
-        if self.mean_wait >= BUSY_POLL_MEAN_WAIT_MAX.get() {
+        if self.mean_wait >= Duration::from_micros(BUSY_POLL_MEAN_WAIT_MICROS_MAX.get()) {
             return has_work();
         }
-        let until = Instant::now() + BUSY_POLL_TIME_MAX.get();
+        let until = Instant::now() + Duration::from_micros(BUSY_POLL_MICROS_MAX.get());
         while !has_work() {
             if Instant::now() >= until {
                 return false;
@@ -60,7 +60,7 @@ impl BusyPoll {
 mod tests {
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(3600);
+    const HOUR_MICROS: u64 = 3_600_000_000;
 
     /// Returns the state after `count` waits of `micros` microseconds.
     fn after_waits(mut busy_poll: BusyPoll, count: usize, micros: u64) -> BusyPoll {
@@ -76,28 +76,27 @@ mod tests {
 
     #[test]
     fn the_driver_polls_only_while_its_waits_are_short() {
-        let _time = BUSY_POLL_TIME_MAX.set(LONG);
-        let _mean = BUSY_POLL_MEAN_WAIT_MAX.set(Duration::from_micros(40));
+        let _time = BUSY_POLL_MICROS_MAX.set(HOUR_MICROS);
+        let _mean = BUSY_POLL_MEAN_WAIT_MICROS_MAX.set(40);
         assert!(!polls(&BusyPoll::new()));
         assert!(BusyPoll::new().poll(|| true));
         assert!(!polls(&after_waits(BusyPoll::new(), 200, 40)));
         let busy = after_waits(BusyPoll::new(), 200, 39);
         assert!(polls(&busy));
         // One pause ends the polling. Its length does not determine how soon the polling starts again.
-        let paused = after_waits(busy, 1, 3_600_000_000);
+        let paused = after_waits(busy, 1, HOUR_MICROS);
         assert!(!polls(&paused));
         assert!(polls(&after_waits(paused, 11, 0)));
     }
 
     #[test]
     fn the_time_of_polling_is_limited() {
-        let limit = Duration::from_millis(2);
-        let _time = BUSY_POLL_TIME_MAX.set(limit);
-        let _mean = BUSY_POLL_MEAN_WAIT_MAX.set(LONG);
+        let _time = BUSY_POLL_MICROS_MAX.set(2000);
+        let _mean = BUSY_POLL_MEAN_WAIT_MICROS_MAX.set(HOUR_MICROS);
         let started = Instant::now();
         assert!(!BusyPoll::new().poll(|| false));
-        assert!(started.elapsed() >= limit);
-        let _time = BUSY_POLL_TIME_MAX.set(Duration::ZERO);
+        assert!(started.elapsed() >= Duration::from_millis(2));
+        let _time = BUSY_POLL_MICROS_MAX.set(0);
         assert!(!polls(&BusyPoll::new()));
     }
 }
