@@ -10,6 +10,22 @@ pub(crate) fn parse_endpoint(text: &str, is_secure: bool) -> Result<Address, Exi
     parsed.map_err(|error| Exit::error(format!("--endpoints: {error}")))
 }
 
+/// Parses each endpoint of a list with `parse`.
+pub(crate) fn parse_each<T>(
+    endpoints: &[String],
+    parse: impl Fn(&str) -> Result<T, Exit>,
+) -> Result<Vec<T>, Exit> {
+    let has_user = |text: &String| text.contains('@') && !text.trim().starts_with("unix");
+    match endpoints.iter().map(|text| parse(text)).collect() {
+        // A comma may have split a password, and the error for a single endpoint would show a part of it.
+        Err(_) if endpoints.iter().any(has_user) => {
+            let list = net::redact_credentials(&endpoints.join(","));
+            Err(Exit::error(format!("--endpoints: {list:?}: must not contain a user name")))
+        }
+        result => result,
+    }
+}
+
 /// Returns a list without its empty items, which result from surplus commas.
 pub(crate) fn without_empty(endpoints: &[String]) -> Vec<String> {
     endpoints.iter().filter(|endpoint| !endpoint.trim().is_empty()).cloned().collect()
@@ -27,7 +43,11 @@ pub(crate) fn listen_url(flag: &str, url: &str) -> Result<Address, Exit> {
         "http" | "https" if has_only_port => {
             Ok(Address { endpoint: Endpoint::Tcp(authority.to_owned()), secure: scheme == "https" })
         }
-        "http" | "https" => parse(flag, &format!("{scheme}://{authority}")),
+        "http" | "https" => match parse(flag, &format!("{scheme}://{authority}")) {
+            // The authority may end within a password. Only the error for the whole URL hides that password.
+            Err(_) if rest.contains('@') => parse(flag, &format!("{scheme}://{rest}")),
+            result => result,
+        },
         _ => parse(flag, url),
     }
 }
@@ -58,6 +78,20 @@ mod tests {
         assert!(parse_endpoint("a", false).is_err() && parse_endpoint("http://a", false).is_err());
         let list = ["a:1", "", " "].map(str::to_owned);
         assert_eq!(without_empty(&list), ["a:1"]);
+    }
+
+    #[test]
+    fn errors_hide_passwords_with_delimiters() {
+        let error = |list: &str| {
+            let list: Vec<String> = list.split(',').map(str::to_owned).collect();
+            parse_each(&list, |text| parse_endpoint(text, false)).expect_err("a URL is invalid")
+        };
+        let hidden = r#""http://...@h:1": must not contain a user name"#;
+        assert_eq!(error("http://ann:se,cret@h:1"), Exit::error(format!("--endpoints: {hidden}")));
+        // In the path of a socket, `@` does not end a password.
+        assert_eq!(error("unix:///a@b,h"), error("h"));
+        let listen = listen_url("metrics-addr", "http://ann:se/cret@h:1");
+        assert_eq!(listen, Err(Exit::error(format!("--metrics-addr: {hidden}"))));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Source: etcd `server/etcdmain/gateway.go`, `server/proxy/tcpproxy`. Unlike etcd's gateway, this one has
 //! a connect timeout, and if all members have failed, it tries all of them again.
 
-use crate::address::{parse_endpoint, without_empty};
+use crate::address::{parse_each, parse_endpoint, without_empty};
 use crate::stop::run_until_stopped;
 use ctl::{Call, Exit};
 use net::{Address, Dialer, Endpoint, Listener, Security, Service, SocketOptions, Stream, boxed};
@@ -35,7 +35,7 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
     let retry = call.duration("retry-delay").max(GATEWAY_RETRY_DELAY.get());
     ctl::block_on(async {
         let members = if domain.is_empty() {
-            endpoints.iter().map(|text| Member::of_endpoint(text)).collect::<Result<_, _>>()?
+            parse_each(&endpoints, Member::of_endpoint)?
         } else {
             let found = Service::look_up_client_endpoints(
                 domain,

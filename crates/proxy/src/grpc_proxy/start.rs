@@ -7,7 +7,7 @@ use super::members::{KeepAlive, Members};
 use super::proxy::{Port, Proxy};
 use super::registry::{Registry, RegistryKeys};
 use super::tls;
-use crate::address::{listen_url, parse_endpoint, without_empty};
+use crate::address::{listen_url, parse_each, parse_endpoint, without_empty};
 use crate::stop::run_until_stopped;
 use client::{Client, Config, Leasing, Ordered, Tls};
 use ctl::{Call, Exit};
@@ -150,7 +150,7 @@ async fn member_addresses(cli: &Call, is_secure: bool) -> Result<Vec<Address>, E
             ctl::discover(domain, suffix, allow_insecure).await?
         }
     };
-    endpoints.iter().map(|text| parse_endpoint(text, is_secure)).collect()
+    parse_each(&endpoints, |text| parse_endpoint(text, is_secure))
 }
 
 /// Returns the views through which the proxy's clients access keys. A *view* is a wrapper around a `Client`. Each view
