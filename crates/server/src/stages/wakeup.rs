@@ -7,12 +7,18 @@
 
 use crate::sync::{Parker, Receiver, Sender, Unparker, unbounded};
 use crossbeam_channel::{RecvTimeoutError, SendError, TryRecvError, TrySendError};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The sender of a channel whose receiver sleeps with the [`Parker`] that was passed to [`WakingSender::new`]. A
 /// wake-up that arrives before the thread sleeps is remembered, so none is lost.
 #[derive(Debug)]
-pub(crate) struct WakingSender<T> {
+pub(crate) struct WakingSender<T>(Arc<Inner<T>>);
+
+/// The part that all clones of a [`WakingSender`] share. Many requests clone and drop a handle of the member with its
+/// senders, so only dropping the last clone may wake the thread.
+#[derive(Debug)]
+struct Inner<T> {
     /// `None` only in `drop`.
     sender: Option<Sender<T>>,
     /// [`WakingSender::try_send`] rejects an item if the channel already has this many items; `send` ignores the limit.
@@ -23,7 +29,11 @@ pub(crate) struct WakingSender<T> {
 
 impl<T> WakingSender<T> {
     pub(crate) fn new(sender: Sender<T>, parker: &Parker) -> Self {
-        Self { sender: Some(sender), items_max: usize::MAX, wake: parker.unparker().clone() }
+        Self::with_limit(sender, usize::MAX, parker)
+    }
+
+    fn with_limit(sender: Sender<T>, items_max: usize, parker: &Parker) -> Self {
+        Self(Arc::new(Inner { sender: Some(sender), items_max, wake: parker.unparker().clone() }))
     }
 
     /// Creates a channel for requests that contain a sender for their reply. When the receiver is dropped, the queued
@@ -33,42 +43,39 @@ impl<T> WakingSender<T> {
     #[allow(clippy::disallowed_methods, reason = "`try_send` has a limit")]
     pub(crate) fn for_requests(items_max: usize, parker: &Parker) -> (Self, Receiver<T>) {
         let (sender, receiver) = unbounded();
-        let mut sender = Self::new(sender, parker);
-        sender.items_max = items_max;
-        (sender, receiver)
+        (Self::with_limit(sender, items_max, parker), receiver)
     }
 
     fn sender(&self) -> &Sender<T> {
-        self.sender.as_ref().expect("only `drop` takes it")
+        self.0.sender.as_ref().expect("only `drop` takes it")
     }
 
     /// Sends an item. If the channel is bounded and full, this waits for space.
     pub(crate) fn send(&self, item: T) -> Result<(), SendError<T>> {
         self.sender().send(item)?;
-        self.wake.unpark();
+        self.0.wake.unpark();
         Ok(())
     }
 
     /// Sends an item, or returns it if the channel is full or has `items_max` items.
     pub(crate) fn try_send(&self, item: T) -> Result<(), TrySendError<T>> {
-        if self.sender().len() >= self.items_max {
+        if self.sender().len() >= self.0.items_max {
             return Err(TrySendError::Full(item));
         }
         self.sender().try_send(item)?;
-        self.wake.unpark();
+        self.0.wake.unpark();
         Ok(())
     }
 }
 
 impl<T> Clone for WakingSender<T> {
     fn clone(&self) -> Self {
-        let (sender, wake) = (self.sender.clone(), self.wake.clone());
-        Self { sender, items_max: self.items_max, wake }
+        Self(Arc::clone(&self.0))
     }
 }
 
-impl<T> Drop for WakingSender<T> {
-    /// Closes the channel if this is the last sender, and only then wakes the thread, so that it can exit.
+impl<T> Drop for Inner<T> {
+    /// Closes the channel, and only then wakes the thread, so that it can exit.
     fn drop(&mut self) {
         drop(self.sender.take());
         self.wake.unpark();
@@ -128,6 +135,18 @@ mod tests {
         (1..=1000).for_each(|item| sender.clone().send(item).unwrap());
         drop(sender);
         assert_eq!(thread.join().unwrap(), 500_500);
+    }
+
+    #[test]
+    fn dropping_a_clone_does_not_wake_the_receiver() {
+        let (sender, _receiver) = bounded::<u8>(1);
+        let parker = Parker::new();
+        let sender = WakingSender::new(sender, &parker);
+        drop(sender.clone());
+        // A stored wake-up would end the sleep at once.
+        let deadline = Instant::now() + Duration::from_millis(5);
+        parker.park_deadline(deadline);
+        assert!(Instant::now() >= deadline);
     }
 
     #[test]
