@@ -2,7 +2,7 @@
 
 use crate::transport::PingSettings;
 use crate::{Error, Result};
-use net::{Address, Dialer, TlsOptions};
+use net::{Address, AddressError, Dialer, TlsOptions};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -162,25 +162,25 @@ pub(crate) fn parse_all<E: AsRef<str>>(
     secure: bool,
 ) -> Result<Vec<Address>> {
     let items: Vec<String> = endpoints.into_iter().map(|item| item.as_ref().to_owned()).collect();
-    let list = items.join(",");
-    let endpoints = || list.split(',').map(str::trim).filter(|one| !one.is_empty());
-    match endpoints().map(|endpoint| parse(endpoint, secure)).collect::<Result<Vec<_>>>() {
-        // A comma may have split a password, and the error for a single endpoint would show a part of it.
-        Err(_) if endpoints().any(|one| one.contains('@') && !one.starts_with("unix")) => {
-            let list = net::redact_credentials(&list);
-            Err(Error::Invalid(format!("endpoint {list:?}: must not contain a user name")))
-        }
+    let endpoints = items.iter().flat_map(|item| item.split(',')).map(str::trim);
+    let addresses =
+        endpoints.filter(|one| !one.is_empty()).map(|one| Address::parse_endpoint(one, secure));
+    match addresses.collect::<Result<Vec<_>, _>>() {
         Ok(addresses) if addresses.is_empty() => {
             Err(Error::Invalid("no endpoints: specify at least one".to_owned()))
         }
-        addresses => addresses,
+        Ok(addresses) => Ok(addresses),
+        Err(error) => Err(invalid(&AddressError::for_user_name_in(&items).unwrap_or(error))),
     }
 }
 
 /// Parses an endpoint. `secure` is true if an endpoint without a scheme uses TLS.
 pub(crate) fn parse(endpoint: &str, secure: bool) -> Result<Address> {
-    let address = Address::parse_endpoint(endpoint, secure);
-    address.map_err(|error| Error::Invalid(format!("endpoint {error}")))
+    Address::parse_endpoint(endpoint, secure).map_err(|error| invalid(&error))
+}
+
+fn invalid(error: &AddressError) -> Error {
+    Error::Invalid(format!("endpoint {error}"))
 }
 
 /// TLS certificates, as paths of files. The client reads the files for every connection, so that renewed certificates

@@ -48,6 +48,20 @@ pub struct AddressError {
     pub expected: &'static str,
 }
 
+impl AddressError {
+    /// Returns the error for a list of endpoints that has a user name, or `None` if it has none. Report it in place of
+    /// the error for a single endpoint: a comma may have split a password, and that error would show a part of it.
+    #[must_use]
+    pub fn for_user_name_in(endpoints: &[String]) -> Option<Self> {
+        let list = endpoints.join(",");
+        let has_user = |one: &str| one.contains('@') && !one.trim().starts_with("unix");
+        let error = || Self { url: redact_credentials(&list), expected: NO_USER_NAME };
+        list.split(',').any(has_user).then(error)
+    }
+}
+
+const NO_USER_NAME: &str = "must not contain a user name";
+
 impl Address {
     /// Parses a URL. The host name is not resolved, so an unknown host only fails when connecting or listening.
     ///
@@ -74,7 +88,7 @@ impl Address {
         }
         let authority = after_slashes.ok_or_else(|| error(scheme_rule))?;
         if authority.contains('@') {
-            return Err(error("must not contain a user name"));
+            return Err(error(NO_USER_NAME));
         }
         if authority.contains(['/', '?', '#']) {
             return Err(error("must not contain a path"));
@@ -237,6 +251,17 @@ mod tests {
         ] {
             assert_eq!(Address::parse(url).expect_err(url).url, expected);
         }
+    }
+
+    #[test]
+    fn a_user_name_is_found_in_a_list_whose_password_was_split() {
+        let find = |list: &[&str]| {
+            let list: Vec<String> = list.iter().map(|&one| one.to_owned()).collect();
+            AddressError::for_user_name_in(&list).map(|error| error.url)
+        };
+        assert_eq!(find(&["http://ann:se", "cret@h:1"]).as_deref(), Some("http://...@h:1"));
+        assert_eq!(find(&["unix://a,ann:secret@h:1"]).as_deref(), Some("unix://...@h:1"));
+        assert_eq!(find(&["h:1", " unix:///run/a@b"]), None);
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! Parses endpoints and listen addresses as users write them.
 
 use ctl::Exit;
-use net::{Address, Endpoint};
+use net::{Address, AddressError, Endpoint};
 
 /// Parses an endpoint as etcd's clients do: `host:port`, the URL of a unix socket, or an HTTP URL whose path is
 /// ignored. `is_secure` is true if an endpoint without a scheme uses TLS.
 pub(crate) fn parse_endpoint(text: &str, is_secure: bool) -> Result<Address, Exit> {
-    let parsed = Address::parse_endpoint(text, is_secure);
-    parsed.map_err(|error| Exit::error(format!("--endpoints: {error}")))
+    Address::parse_endpoint(text, is_secure).map_err(|error| invalid(&error))
 }
 
 /// Parses each endpoint of a list with `parse`.
@@ -15,15 +14,13 @@ pub(crate) fn parse_each<T>(
     endpoints: &[String],
     parse: impl Fn(&str) -> Result<T, Exit>,
 ) -> Result<Vec<T>, Exit> {
-    let has_user = |text: &String| text.contains('@') && !text.trim().starts_with("unix");
-    match endpoints.iter().map(|text| parse(text)).collect() {
-        // A comma may have split a password, and the error for a single endpoint would show a part of it.
-        Err(_) if endpoints.iter().any(has_user) => {
-            let list = net::redact_credentials(&endpoints.join(","));
-            Err(Exit::error(format!("--endpoints: {list:?}: must not contain a user name")))
-        }
-        result => result,
-    }
+    let parsed: Result<_, _> = endpoints.iter().map(|text| parse(text)).collect();
+    parsed
+        .map_err(|error| AddressError::for_user_name_in(endpoints).as_ref().map_or(error, invalid))
+}
+
+fn invalid(error: &AddressError) -> Exit {
+    Exit::error(format!("--endpoints: {error}"))
 }
 
 /// Returns a list without its empty items, which result from surplus commas.
