@@ -410,7 +410,7 @@ impl Member {
             match std::mem::replace(&mut self.snapshot_progress, SnapshotProgress::Idle) {
                 SnapshotProgress::Idle => {
                     let (reply, state) = oneshot::channel();
-                    let sent = self.shared().apply.try_send(ApplyRequest::Snapshot { reply });
+                    let sent = self.shared().apply.send(ApplyRequest::Snapshot { reply });
                     sent.map_err(Fatal::ended("apply"))?;
                     SnapshotProgress::Requested(state)
                 }
@@ -477,11 +477,9 @@ impl Member {
             .partition(|message| message.r#type() == MessageType::MsgSnap);
         for message in snapshots {
             let (reply, image) = oneshot::channel();
-            if self.shared().apply.try_send(ApplyRequest::Image { reply }).is_ok() {
-                self.pending_images.push((message, image));
-            } else {
-                self.snapshot_sent(message.to(), raft::SnapshotStatus::Failure);
-            }
+            let sent = self.shared().apply.send(ApplyRequest::Image { reply });
+            assert!(sent.is_ok(), "the member owns the receiver");
+            self.pending_images.push((message, image));
         }
         messages
     }
@@ -594,6 +592,3 @@ impl Member {
 pub fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, Snapshot::index)
 }
-
-#[cfg(test)]
-mod tests;

@@ -231,8 +231,9 @@ pub(crate) fn replace_snapshot(message: &mut Message, state: SnapshotState) {
 
 async fn request_image(shared: &Shared) -> Result<(SnapshotState, ImageStream), String> {
     let (reply, image) = oneshot::channel();
-    let requested = shared.apply.try_send(ApplyRequest::Image { reply });
-    requested.map_err(|_| "the member is busy".to_owned())?;
+    // `send` ignores the limit of the queue, so clients cannot keep a follower from catching up. If the stage has exited,
+    // the request is dropped with its sender.
+    drop(shared.apply.send(ApplyRequest::Image { reply }));
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
     let stream = ImageStream::of(image, Arc::clone(&shared.metrics)).await;
     let image = stream.map_err(|error| error.to_string())?;
@@ -297,16 +298,23 @@ mod tests {
 
     #[tokio::test]
     async fn raft_receives_a_report_if_no_snapshot_can_be_made() {
-        let _limit = APPLY_REQUESTS_MAX.set(1);
-        let single = SingleMember::start(Config::default());
-        let shared = single.member.shared();
-        let (reply, _leases) = oneshot::channel();
-        assert!(shared.apply.try_send(ApplyRequest::Leases { reply }).is_ok());
+        let mut single = SingleMember::start_with_unreadable_store();
+        let shared = Arc::clone(single.member.shared());
         assert!(!single.member.has_work(Stage::Driver));
-        let transport = network::transport(&Handle::current(), shared, Dialer::plain());
+        let transport = network::transport(&Handle::current(), &shared, Dialer::plain());
         let message = Message { to: Some(2), ..Message::default() };
-        send(Arc::clone(shared), transport, message).await;
+        tokio::join!(send(shared, transport, message), async { single.run(Stage::ApplyRequests) });
         assert!(single.member.has_work(Stage::Driver));
+    }
+
+    #[tokio::test]
+    async fn a_follower_gets_an_image_while_the_queue_rejects_clients() {
+        let _limit = APPLY_REQUESTS_MAX.set(0);
+        let mut single = SingleMember::start(Config::default());
+        let shared = Arc::clone(single.member.shared());
+        let (image, _) =
+            tokio::join!(request_image(&shared), async { single.run(Stage::ApplyRequests) });
+        assert_eq!(image.map(|(state, _)| state.index), Ok(shared.applied_index()));
     }
 
     #[tokio::test]

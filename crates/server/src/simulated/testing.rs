@@ -9,7 +9,6 @@ use crate::boot::bootstrap::boot;
 use crate::peers::Peers;
 use crate::shared::Clock;
 use crate::stages::inputs::StoreRequest;
-use crate::stages::snapshot::SnapshotWriter;
 use crate::stages::stage::{Stage as _, lock};
 use crate::stages::store::StoreStage;
 use crate::stages::wakeup::WakingSender;
@@ -191,10 +190,6 @@ impl SingleMember {
 
     pub(crate) fn store_requests(&self) -> &WakingSender<StoreRequest> {
         &self.member.parts.task_channels.store
-    }
-
-    pub(crate) fn snapshot_writer(&self) -> &SnapshotWriter {
-        &self.member.parts.snapshot_writer
     }
 }
 

@@ -12,11 +12,13 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests that wait for the apply stage, such as lease lookups and requests for a snapshot or a
-    /// backup. Committed entries have a separate queue. Further requests are rejected.
-    pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, random_min 1;
+    /// Maximum number of requests that wait for the apply stage, such as lease lookups and backups. Committed entries
+    /// have a separate queue. Further requests of clients are rejected. The member's own requests for snapshots are
+    /// always accepted, but count: one for its log, and one for each follower. With a limit that is not above the
+    /// number of members, even a single client would be rejected.
+    pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, random_min 8;
     /// Maximum number of requests that wait for the store's thread: to sync, defragment or replace the store. Further
-    /// requests fail.
+    /// requests to defragment fail.
     pub(crate) const STORE_REQUESTS_MAX: usize = 64, random_min 2;
 }
 

@@ -38,10 +38,10 @@ impl Inbox {
     /// Sends an input, or returns it if the queue is full. Each thread that sends at the same time can exceed the limit
     /// by one.
     ///
-    /// The result of a snapshot transfer is always accepted: it is reported only once, and until then raft sends no
-    /// entries to the follower.
+    /// Two inputs are always accepted, because they are sent only once for each snapshot: the result of a transfer,
+    /// without which raft sends no entries to the follower, and the request to remove entries from memory.
     pub(crate) fn try_send(&self, input: Input) -> Result<(), TrySendError<Input>> {
-        let must_arrive = matches!(input, Input::SnapshotSent { .. });
+        let must_arrive = matches!(input, Input::SnapshotSent { .. } | Input::Compact { .. });
         if self.inputs.len() >= self.inputs_max && !must_arrive {
             return Err(TrySendError::Full(input));
         }
@@ -169,6 +169,7 @@ mod tests {
         assert!(inbox.try_send(Input::Unreachable(2)).is_err());
         let status = raft::SnapshotStatus::Failure;
         assert!(inbox.try_send(Input::SnapshotSent { to: 2, status }).is_ok());
-        assert_eq!(inputs.len(), 2);
+        assert!(inbox.try_send(Input::Compact { snapshot: Box::default(), keep: 0 }).is_ok());
+        assert_eq!(inputs.len(), 3);
     }
 }

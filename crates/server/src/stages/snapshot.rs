@@ -104,10 +104,8 @@ impl SnapshotWriter {
         last.index.store(index, Ordering::Relaxed);
         last.applied_bytes.store(saved.applied_bytes, Ordering::Relaxed);
         let compact = Input::Compact { snapshot: Box::new(saved.snapshot), keep };
-        if self.shared.inbox.try_send(compact).is_err() {
-            // The driver's queue is full, so raft does not compact its entries in memory until the next snapshot.
-            tracing::warn!("skipped compacting the raft log: the queue is full");
-        }
+        // A full queue accepts this input, so the only possible error is that the driver has exited.
+        let _ = self.shared.inbox.try_send(compact);
         tracing::info!(snapshot_index = index, "saved snapshot to disk");
     }
 
@@ -176,16 +174,16 @@ impl SnapshotTask {
         }
     }
 
-    /// Makes a snapshot, and then removes the entries and files that it replaces. Returns the error of `Fatal::ended`
-    /// if a stage has exited, and also if its queue is full.
+    /// Makes a snapshot, and then removes the entries and files that it replaces. Its requests ignore the limits of
+    /// the queues, because the log must also be shortened while clients keep these full.
     async fn make(&self) -> Result<(), Fatal> {
         let (reply, state) = oneshot::channel();
-        let sent = self.snapshot_writer.shared.apply.try_send(ApplyRequest::Snapshot { reply });
+        let sent = self.snapshot_writer.shared.apply.send(ApplyRequest::Snapshot { reply });
         sent.map_err(Fatal::ended("apply"))?;
         let state: SnapshotState = state.await.map_err(Fatal::ended("apply"))?;
         let saved = loop {
             let (reply, synced) = oneshot::channel();
-            let sent = self.store.try_send(StoreRequest::Sync(reply));
+            let sent = self.store.send(StoreRequest::Sync(reply));
             sent.map_err(Fatal::ended("store"))?;
             let synced = synced.await.map_err(Fatal::ended("store"))?;
             let (snapshot_writer, state) = (self.snapshot_writer.clone(), state.clone());
@@ -217,6 +215,7 @@ mod tests {
     use super::*;
     use crate::assemble::Parts;
     use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
+    use crate::stages::channels::{APPLY_REQUESTS_MAX, STORE_REQUESTS_MAX};
     use crate::{Config, Server};
     use testkit::Logs;
     use tracing::Level;
@@ -255,19 +254,24 @@ mod tests {
         assert!(!is_due(shared, 100) && !is_due(shared, u64::MAX));
     }
 
-    #[test]
-    fn a_warning_is_logged_if_the_driver_queue_is_too_full_for_a_log_compaction() {
-        let single = SingleMember::start(Config::default());
-        let snapshot_writer = single.snapshot_writer();
-        while single.member.shared().inbox.try_send(Input::Tick).is_ok() {}
-        let logs = Logs::record("quorate_server");
-        snapshot_writer.finish(SavedSnapshot {
-            snapshot: Snapshot::default(),
-            record: raftpb::wal::Snapshot::default(),
-            lock_to: 0,
-            applied_bytes: 0,
-        });
-        assert_eq!(logs.take(Level::WARN), ["skipped compacting the raft log: the queue is full"]);
+    #[tokio::test]
+    async fn a_snapshot_is_made_while_the_queues_reject_clients() {
+        let _limits = (APPLY_REQUESTS_MAX.set(0), STORE_REQUESTS_MAX.set(0));
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = dir.path().to_owned();
+        let config = Config { data_dir, snapshot_count: 5, ..Config::default() };
+        let server = Server::start(config).await.expect("the directory is new");
+        assert!(server.ready().await);
+        assert_eq!(server.leases().await, Err(api::Error::TooManyRequests.into()));
+        for _ in 0..10 {
+            server.propose(put("key", "value")).await.expect("puts use neither queue");
+        }
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while server.shared.last_snapshot.index.load(Ordering::Relaxed) < 5 {
+            assert!(Instant::now() < deadline, "the member makes no snapshot");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        server.stop().await;
     }
 
     #[tokio::test]

@@ -143,7 +143,7 @@ impl Server {
     /// uses a lease can require permissions for all these keys, so permission checks call this function.
     ///
     /// # Errors
-    /// [`api::Error::Stopped`].
+    /// [`api::Error::Stopped`], or `TooManyRequests` if the queue of the apply stage is full.
     pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
         let (reply, keys) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Lease { id, keys: true, reply })?;
