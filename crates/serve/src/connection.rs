@@ -38,6 +38,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::task::JoinSet;
 use usage::Usage;
 
 // `random_min` is the lowest value that tests with random limits use (crate `limits`).
@@ -265,13 +266,21 @@ impl Api {
                 tracing::debug!(%error, "a client's connection ended");
             }
         }));
+        // The connection gets its own task, which is aborted when the set is dropped. In the present task, each request
+        // would also poll the signals that close the connection, and take their locks.
+        let mut task = JoinSet::new();
+        task.spawn(serving);
         let stop_timeout = async {
             let _ = stop_signal.wait_for(|stopping| *stopping).await;
             tokio::time::sleep(CLIENT_STOP_TIMEOUT.get()).await;
         };
         tokio::select! {
-            () = serving => {}
-            () = stop_timeout => {}
+            ended = task.join_next() => {
+                if let Some(Err(error)) = ended && error.is_panic() {
+                    std::panic::resume_unwind(error.into_panic());
+                }
+            }
+            () = stop_timeout => task.shutdown().await,
         }
     }
 }
