@@ -17,6 +17,8 @@ use std::time::Instant;
 pub struct Program {
     /// The folder of its package, in which it runs.
     folder: PathBuf,
+    /// The name of its package, such as `quorate-wal`. Tests print it in the command that repeats them.
+    package_name: String,
     /// Its root source file.
     source: PathBuf,
     pub path: PathBuf,
@@ -28,9 +30,10 @@ impl Program {
         self.folder.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// Makes a command run in the folder of the package, as `cargo test` does.
+    /// Makes a command run in the folder of the package and with its variables, as `cargo test` does.
     pub fn set_folder(&self, command: &mut Command) {
         command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
+        command.env("CARGO_PKG_NAME", &self.package_name);
     }
 }
 
@@ -77,9 +80,17 @@ fn program(message: &Value) -> Option<Program> {
     (message["profile"]["test"] == true).then_some(())?;
     Some(Program {
         folder: Path::new(message["manifest_path"].as_str()?).parent()?.to_owned(),
+        package_name: package_name(message["package_id"].as_str()?)?.to_owned(),
         source: message["target"]["src_path"].as_str()?.into(),
         path: message["executable"].as_str()?.into(),
     })
+}
+
+/// Returns the name in a package id of cargo: `<URL>#<name>@<version>`, or `<URL>#<version>` if the URL ends with the
+/// name.
+fn package_name(id: &str) -> Option<&str> {
+    let (url, fragment) = id.rsplit_once('#')?;
+    fragment.split_once('@').map_or(url.rsplit('/').next(), |(name, _)| Some(name))
 }
 
 /// Runs all programs, and prints the output of each after its end. `prepare` can change the commands.
@@ -167,7 +178,7 @@ impl std::fmt::Display for Program {
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, failure_summary, program, run};
+    use super::{Program, failure_summary, package_name, program, run};
     use serde_json::json;
     use std::path::Path;
 
@@ -176,6 +187,7 @@ mod tests {
         let message = |test: bool, executable| {
             json!({
                 "manifest_path": "/here/crates/raft/Cargo.toml",
+                "package_id": "path+file:///here/crates/raft#quorate-raft@0.1.0",
                 "target": {"src_path": "/here/crates/raft/src/lib.rs"},
                 "profile": {"test": test},
                 "executable": executable,
@@ -183,6 +195,8 @@ mod tests {
         };
         let built = program(&message(true, Some("/here/raft-1"))).unwrap();
         assert_eq!(built.folder, Path::new("/here/crates/raft"));
+        assert_eq!(built.package_name, "quorate-raft");
+        assert_eq!(package_name("path+file:///here/xtask#0.1.0"), Some("xtask"));
         assert_eq!(program(&message(false, Some("/here/server"))), None);
         assert_eq!(program(&message(true, None)), None);
     }
@@ -201,6 +215,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let program = |name: &str| Program {
             folder: folder.path().to_owned(),
+            package_name: String::new(),
             source: name.into(),
             path: format!("/usr/bin/{name}").into(),
         };
