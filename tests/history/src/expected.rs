@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::transport::Channel;
+use tonic::{Response, Status};
 
 /// The key and range end of requests for all keys.
 const ALL: &[u8] = b"\0";
@@ -204,9 +205,9 @@ impl Expected {
         let members: BTreeMap<u64, pb::Member> =
             members.into_iter().map(|member| (member.id, member)).collect();
         assert_eq!(members, self.members);
-        let alarms = with_token(token, pb::AlarmRequest::default());
-        let alarms = MaintenanceClient::new(channel.clone()).alarm(alarms).await;
-        assert_eq!(alarms.expect("the member lists alarms").into_inner().alarms, []);
+        let request = || with_token(token, pb::AlarmRequest::default());
+        let alarms = async || MaintenanceClient::new(channel.clone()).alarm(request()).await;
+        assert_eq!(read_through_log(alarms).await.expect("the member lists alarms").alarms, []);
     }
 
     /// Checks the users and roles; the passwords only while authentication is enabled.
@@ -214,18 +215,17 @@ impl Expected {
     /// # Panics
     /// As [`Expected::verify`].
     pub async fn verify_users(&self, channel: &Channel, token: &str) {
-        let mut auth = AuthClient::new(channel.clone());
-        let status = auth.auth_status(with_token(token, pb::AuthStatusRequest {})).await;
-        let enabled = status
-            .expect("the member reports whether authentication is enabled")
-            .into_inner()
-            .enabled;
-        let list = auth.user_list(with_token(token, pb::AuthUserListRequest {})).await;
+        let auth = || AuthClient::new(channel.clone());
+        let status = async || auth().auth_status(with_token(token, pb::AuthStatusRequest {})).await;
+        let status = read_through_log(status).await;
+        let enabled = status.expect("the member reports whether authentication is enabled").enabled;
+        let list = async || auth().user_list(with_token(token, pb::AuthUserListRequest {})).await;
         let mut users = BTreeMap::new();
-        for name in list.expect("the member lists users").into_inner().users {
+        for name in read_through_log(list).await.expect("the member lists users").users {
             let get = pb::AuthUserGetRequest { name: name.clone() };
-            let user = auth.user_get(with_token(token, get)).await.expect("the user exists");
-            let roles = user.into_inner().roles.into_iter().collect();
+            let get = async || auth().user_get(with_token(token, get.clone())).await;
+            let user = read_through_log(get).await.expect("the user exists");
+            let roles = user.roles.into_iter().collect();
             let password = self.users.users.get(&name).map(|user| user.password.clone());
             let password = password.unwrap_or_default();
             if enabled {
@@ -234,17 +234,30 @@ impl Expected {
             }
             users.insert(name, User { password, roles });
         }
-        let list = auth.role_list(with_token(token, pb::AuthRoleListRequest {})).await;
+        let list = async || auth().role_list(with_token(token, pb::AuthRoleListRequest {})).await;
         let mut roles = BTreeMap::new();
-        for role in list.expect("the member lists roles").into_inner().roles {
+        for role in read_through_log(list).await.expect("the member lists roles").roles {
             let get = pb::AuthRoleGetRequest { role: role.clone() };
-            let response = auth.role_get(with_token(token, get)).await.expect("the role exists");
-            let permissions = response.into_inner().perm.into_iter();
+            let get = async || auth().role_get(with_token(token, get.clone())).await;
+            let response = read_through_log(get).await.expect("the role exists");
+            let permissions = response.perm.into_iter();
             let by_range = |Permission { perm_type, key, range_end }| ((key, range_end), perm_type);
             roles.insert(role, permissions.map(by_range).collect());
         }
         assert_eq!(Users { enabled, users, roles }, self.users);
     }
+}
+
+/// Sends a read that the member proposes for the log, and repeats it once if the proposal was lost. As in etcd, a
+/// follower loses a proposal if its queue for the leader is full, and random limits make this queue short.
+async fn read_through_log<T>(
+    send: impl AsyncFn() -> Result<Response<T>, Status>,
+) -> Result<T, Status> {
+    let response = match send().await {
+        Err(error) if error.message() == api::Error::Timeout.text() => send().await,
+        response => response,
+    };
+    response.map(Response::into_inner)
 }
 
 /// Returns keys without their values, for messages.
