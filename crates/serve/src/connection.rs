@@ -26,6 +26,7 @@ use crate::http::responses::not_found;
 use crate::metrics::RequestMetrics;
 use crate::unread_body::UnreadBody;
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use grpc::{PREFACE, read_preface};
 use http::{Version, header};
 use hyper::body::Incoming;
@@ -54,8 +55,9 @@ limits::limit! {
 /// The API that a port serves. Clones are cheap.
 #[derive(Clone)]
 pub struct Api {
-    grpc: Option<GrpcService>,
-    http: Option<Http>,
+    // Each connection and each request has clones of the API, so these large fields are shared.
+    grpc: Option<Arc<GrpcService>>,
+    http: Option<Arc<Http>>,
     audit: Option<Arc<AuditLog>>,
     /// The options for HTTP/2 connections.
     options: Arc<http2::Options>,
@@ -101,8 +103,8 @@ impl Api {
             ..options.clone()
         };
         Self {
-            grpc,
-            http,
+            grpc: grpc.map(Arc::new),
+            http: http.map(Arc::new),
             audit: None,
             options: Arc::new(options),
             options_without_ping_limit: Arc::new(options_without_ping_limit),
@@ -130,20 +132,20 @@ impl Api {
     fn usage(&self) -> Option<&Usage> {
         match (&self.grpc, &self.http) {
             (Some(grpc), _) => Some(&grpc.resources.usage),
-            (None, http) => http.as_ref().map(Http::usage),
+            (None, http) => http.as_deref().map(Http::usage),
         }
     }
 
     /// Returns the gRPC service, which the JSON gateway calls.
     #[must_use]
     pub fn grpc_service(&self) -> Option<GrpcService> {
-        self.grpc.clone()
+        self.grpc.as_deref().cloned()
     }
 
     /// Returns this API with `http` added.
     #[must_use]
     pub fn with_http(&self, http: Http) -> Self {
-        Self { http: Some(http), ..self.clone() }
+        Self { http: Some(Arc::new(http)), ..self.clone() }
     }
 
     /// See [`Api::grpc_service`].
@@ -222,7 +224,8 @@ impl Api {
             if first_bytes[..] == *PREFACE && (self.grpc.is_some() || secure) {
                 self.serve_http2(stream, first_bytes, router, stopping).await;
             } else if self.http.is_some() {
-                serve_http1(stream, first_bytes, router, stopping).await;
+                // Boxed, so that HTTP/2 connections do not reserve memory for this larger future.
+                boxed(serve_http1(stream, first_bytes, router, stopping)).await;
             }
         };
         tokio::select! {
@@ -259,13 +262,11 @@ impl Api {
             Calls::new(grpc.resources.clone(), router.caller.clone(), metrics)
         });
         let service = move |request: http::Request<http2::Body>| router.clone().route(request);
-        let serving = http2::serve(stream, first_bytes, options, calls, service, shutdown);
+        // An `async` block that captured this future and awaited it would need memory for it twice.
+        let serving = http2::serve(stream, first_bytes, options, calls, service, shutdown)
+            .unwrap_or_else(|error| tracing::debug!(%error, "a client's connection ended"));
         // `InlineTask` lets the raft driver's thread send responses itself, which saves waking a worker thread.
-        let serving = InlineTask::new(boxed(async {
-            if let Err(error) = serving.await {
-                tracing::debug!(%error, "a client's connection ended");
-            }
-        }));
+        let serving = InlineTask::new(boxed(serving));
         // The connection gets its own task, which is aborted when the set is dropped. In the present task, each request
         // would also poll the signals that close the connection, and take their locks.
         let mut task = JoinSet::new();
@@ -297,11 +298,11 @@ async fn serve_http1(
         let expects_continue = request.headers().contains_key(header::EXPECT);
         let invalid_host = go::http_invalid_host(&request).map(|response| response.map(whole));
         let (request, unread_body) = UnreadBody::track(request);
-        let response = router.clone().route(request);
+        let router = router.clone();
         async move {
             let mut response = match invalid_host {
                 Some(response) => response,
-                None => response.await,
+                None => router.route(request).await,
             };
             // `receive` reads and discards the part of the request's body that the handler has not read. If the client
             // still waits for "100 Continue", it adds `Connection: close` to the response instead.

@@ -23,6 +23,10 @@ const CONCURRENT_OPENS: usize = 100;
 /// The maximum memory of a server with these connections, in MiB.
 const MEMORY_MAX_MIB: u64 = 512;
 
+/// The maximum memory that these connections add to Quorate's, in MiB. Each needs about 12 KiB. Larger futures in
+/// `crates/serve/src/connection.rs` are the most likely cause of an increase.
+const ADDED_MEMORY_MAX_MIB: u64 = 150;
+
 /// The preface of an HTTP/2 connection, and an empty SETTINGS frame.
 const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
@@ -95,6 +99,9 @@ fn ten_thousand_idle_connections_need_little_memory() {
         let took = started.elapsed().as_secs_f64();
         let latencies = probe.end().await;
         assert!(peak < MEMORY_MAX_MIB, "{peak} MiB");
+        if server.program().is_quorate() {
+            assert!(peak < before + ADDED_MEMORY_MAX_MIB, "from {before} to {peak} MiB");
+        }
         drop(open);
         let etcd = Server::start(&etcd, Options::without_sync());
         let (open, etcd_peak) = open_idle_connections(&etcd, connections).await;
