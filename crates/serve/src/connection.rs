@@ -445,7 +445,7 @@ mod tests {
         let metrics = Arc::new(Metrics::new(false));
         let http = Http::new(member.server.clone(), metrics, Access::default());
         let (grpc, http) = (member.grpc.clone(), http.with_gateway(member.grpc.clone()));
-        Api { grpc: Some(grpc), http: Some(http), ..api() }
+        Api { grpc: Some(Arc::new(grpc)), http: Some(Arc::new(http)), ..api() }
     }
 
     /// Returns a gRPC call of `Range` for the key "a", over HTTP/2.
@@ -552,7 +552,7 @@ mod tests {
     async fn an_api_consists_of_grpc_and_http() {
         let member = Member::start().await;
         let (both, neither) = (api_of(&member), api());
-        let http = both.http.clone().expect("it has HTTP");
+        let http = both.http.as_deref().cloned().expect("it has HTTP");
         let grpc = Api { http: None, ..both.clone() };
         assert_eq!((both.traffic(), grpc.traffic()), ("grpc+http", "grpc"));
         assert_eq!(grpc.with(http.clone()).traffic(), "grpc+http");
