@@ -147,7 +147,12 @@ impl peer::Raft for RaftHandler {
 
     /// Stops the local member, because a peer has reported that this member was removed from the cluster.
     fn removed(&self) {
-        if let Some(shared) = self.shared.upgrade() {
+        let Some(shared) = self.shared.upgrade() else { return };
+        // The peer can apply a removal before the member that has proposed it. That member then stops after a delay, so
+        // that its client receives the result.
+        if shared.waiters.has_change() {
+            shared.leave();
+        } else {
             shared.stop_removed();
         }
     }
@@ -164,6 +169,8 @@ impl peer::Raft for RaftHandler {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::requests::members::removal;
+    use crate::requests::waiters::Waiter;
     use crate::simulated::testing::SingleMember;
     use crate::simulated::{Change, Stage};
     use peer::Raft as _;
@@ -256,6 +263,25 @@ mod tests {
             error.expect_err("the member was dropped").to_string(),
             "the member is stopping"
         );
+    }
+
+    #[test]
+    fn a_removed_member_stops_at_once_unless_a_membership_change_waits() {
+        let mut single = SingleMember::start(Config::default());
+        single.settle();
+        let shared = Arc::clone(single.member.shared());
+        let handler = RaftHandler { shared: Arc::downgrade(&shared) };
+        let (sender, result) = std::sync::mpsc::sync_channel(1);
+        let waiter: Waiter = Box::new(move |outcome| _ = sender.send(outcome.answer));
+        shared.submit_conf_change(removal(7), waiter);
+        handler.removed();
+        assert!(single.member.is_leaving() && !single.member.is_stopping());
+        single.settle();
+        // The member has applied the change, and found that it has no member 7.
+        let answer = result.try_recv().expect("the change has a result");
+        assert!(matches!(answer, Err(crate::Error::Api(api::Error::MemberNotFound))), "{answer:?}");
+        handler.removed();
+        assert!(single.member.is_stopping());
     }
 
     #[test]
