@@ -4,7 +4,7 @@
 //! Invariants:
 //! - adding a line never waits for the disk;
 //! - while the file cannot be written, the memory is limited. Lines above the limit are dropped and counted. A `lost`
-//!   line with that count precedes the next line that is added;
+//!   line with that count takes their place, even if no further line is added;
 //! - with `--audit-log-on-error=reject`, the member rejects new changes (requests that write) while lines cannot be
 //!   written. Lines of changes are then added even above the limit, because only the few changes that are already in
 //!   progress can add them.
@@ -44,7 +44,8 @@ struct State {
     lines: Vec<u8>,
     /// Formats the fields with which each line starts: the time and the member.
     line_start: LineStart,
-    /// The number of lines that were lost since the last line was added. The next `lost` line reports them.
+    /// The number of lines that were lost since the last line was added. The next `lost` line reports them. It is 0
+    /// if `lines` is empty.
     lost_unreported: u64,
     /// The error of the last write; `None` if it succeeded.
     error: Option<String>,
@@ -63,6 +64,22 @@ impl State {
         self.lines.extend_from_slice(b"}\n");
     }
 
+    /// Adds a `lost` line if lines were lost since the last one that was added.
+    fn report_lost_lines(&mut self) {
+        if self.lost_unreported > 0 {
+            let lost = i64::try_from(std::mem::take(&mut self.lost_unreported)).unwrap_or(i64::MAX);
+            self.add_line(|fields| {
+                fields.text("event", "lost").number("lines", lost);
+            });
+        }
+    }
+
+    /// Moves all lines to the empty `batch`, whose memory is used for the next lines.
+    fn move_lines(&mut self, batch: &mut Vec<u8>) {
+        self.report_lost_lines();
+        std::mem::swap(batch, &mut self.lines);
+    }
+
     /// Returns the time for which the writer still collects lines, after it has waited for `waited`. `None` if it must
     /// write them now.
     fn remaining_time(&self, waited: Duration) -> Option<Duration> {
@@ -79,7 +96,7 @@ impl State {
 /// Otherwise, it drops all new lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// The start or stop of the member, or a client's change that has or may have taken effect. Never dropped if
+    /// The start of the member, or a client's change that has or may have taken effect. Never dropped if
     /// `rejects_on_error` is set.
     High,
     /// Any other line.
@@ -101,17 +118,9 @@ impl Buffer {
     /// Adds a line. `fill` adds its fields after the time and the member.
     pub(super) fn add(&self, importance: Importance, fill: impl FnOnce(&mut Fields<'_>)) {
         let state = &mut *self.lock();
-        if !state.is_closed {
-            self.add_to(state, importance, fill);
+        if state.is_closed {
+            return;
         }
-    }
-
-    fn add_to(
-        &self,
-        state: &mut State,
-        importance: Importance,
-        fill: impl FnOnce(&mut Fields<'_>),
-    ) {
         let (old_len, max) = (state.lines.len(), AUDIT_BUFFER_BYTES_MAX.get());
         if old_len >= max {
             self.is_rejecting.store(self.rejects_on_error, Ordering::Relaxed);
@@ -121,13 +130,7 @@ impl Buffer {
                 return;
             }
         }
-        if state.lost_unreported > 0 {
-            let lost =
-                i64::try_from(std::mem::take(&mut state.lost_unreported)).unwrap_or(i64::MAX);
-            state.add_line(|fields| {
-                fields.text("event", "lost").number("lines", lost);
-            });
-        }
+        state.report_lost_lines();
         state.add_line(fill);
         // Wake the writer for the first line, which starts the write period, and when the buffer becomes half full.
         if old_len == 0 || (old_len < max / 2 && state.lines.len() >= max / 2) {
@@ -170,7 +173,7 @@ impl Buffer {
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         if batch.is_empty() {
-            std::mem::swap(batch, &mut state.lines);
+            state.move_lines(batch);
             self.update_rejection(&state);
         }
         !batch.is_empty()
@@ -178,7 +181,9 @@ impl Buffer {
 
     /// Removes and returns the waiting lines, without waiting for the write period.
     pub(super) fn take_now(&self) -> Vec<u8> {
-        std::mem::take(&mut self.lock().lines)
+        let mut batch = Vec::new();
+        self.lock().move_lines(&mut batch);
+        batch
     }
 
     /// Records the result of a write: `error` is `None` if it succeeded. Returns true if the previous write had the
@@ -197,13 +202,13 @@ impl Buffer {
         self.is_rejecting.store(is_rejecting, Ordering::Relaxed);
     }
 
-    /// Adds the `stop` line. Lines that are added later are ignored. Without `rejects_on_error`, a full buffer drops
-    /// the `stop` line too.
+    /// Adds the `stop` line, even to a full buffer. Lines that are added later are ignored.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         if !state.is_closed {
+            state.report_lost_lines();
             // Without this line, the next start reports that lines may be missing.
-            self.add_to(&mut state, Importance::High, |fields| {
+            state.add_line(|fields| {
                 fields.text("event", "stop");
             });
             state.is_closed = true;
@@ -234,9 +239,13 @@ mod tests {
         });
     }
 
-    /// Empties the buffer, and returns the field `n` of each line. A line that reports k lost lines appears as -k.
+    /// Empties the buffer, and returns the numbers of its lines.
     fn numbers(buffer: &Buffer) -> Vec<i64> {
-        let lines = buffer.take_now();
+        numbers_in(&buffer.take_now())
+    }
+
+    /// Returns the field `n` of each line. A line that reports k lost lines appears as -k.
+    fn numbers_in(lines: &[u8]) -> Vec<i64> {
         let parse = |line: &[u8]| -> Value {
             serde_json::from_slice(line).expect("the line is valid JSON")
         };
@@ -246,15 +255,27 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_lost_lines_is_logged_before_the_next_line() {
+    fn the_number_of_lost_lines_is_logged_once_without_a_further_line() {
+        let _limit = AUDIT_BUFFER_BYTES_MAX.set(4096);
+        let (buffer, mut batch) = (Buffer::new("m", false), Vec::new());
+        (1..=6).for_each(|number| add(&buffer, Importance::High, number));
+        assert!(buffer.take(&mut batch));
+        assert_eq!((numbers_in(&batch), buffer.lost()), (vec![1, 2, 3, 4, -2], 2));
+        add(&buffer, Importance::Low, 7);
+        add(&buffer, Importance::Low, 8);
+        assert_eq!((numbers(&buffer), buffer.lost()), (vec![7, 8], 2));
+        assert_eq!(buffer.check(), Ok(()));
+    }
+
+    #[test]
+    fn a_full_buffer_ends_with_the_number_of_lost_lines_and_the_stop_line() {
         let _limit = AUDIT_BUFFER_BYTES_MAX.set(4096);
         let buffer = Buffer::new("m", false);
         (1..=6).for_each(|number| add(&buffer, Importance::High, number));
-        assert_eq!((numbers(&buffer), buffer.lost()), (vec![1, 2, 3, 4], 2));
-        add(&buffer, Importance::Low, 7);
-        add(&buffer, Importance::Low, 8);
-        assert_eq!((numbers(&buffer), buffer.lost()), (vec![-2, 7, 8], 2));
-        assert_eq!(buffer.check(), Ok(()));
+        buffer.close();
+        let lines = buffer.take_now();
+        assert_eq!((numbers_in(&lines), buffer.lost()), (vec![1, 2, 3, 4, -2], 2));
+        assert!(lines.ends_with(b",\"event\":\"stop\"}\n"));
     }
 
     #[test]
@@ -297,7 +318,7 @@ mod tests {
             rejected.message,
             "quorate: the audit log cannot be written: the disk is too slow"
         );
-        assert_eq!(numbers(&buffer), [1, 2, 3, 4, 5]);
+        assert_eq!(numbers(&buffer), [1, 2, 3, 4, 5, -1]);
         assert!(buffer.record_result(Some(&"no space".to_owned())));
         let rejected = buffer.check().expect_err("the disk is full");
         assert!(rejected.message.ends_with(": no space"), "{rejected}");

@@ -214,10 +214,12 @@ async fn requests_continue_while_the_disk_is_full_and_lost_lines_are_counted() {
         put(&server, &key.to_string()).await.expect("changes do not depend on the audit log");
     }
     fs::remove_file(&file).expect("it exists");
-    wait_for(&server, |line| line["event"] == "start").await;
+    // This line ends the full buffer. Before it is written, a further line could still be lost.
+    wait_for(&server, |line| line["event"] == "lost").await;
     put(&server, "last").await.expect("free space");
     wait_for(&server, |line| line["keys"][0]["key"] == "last").await;
     let lines = lines(&server);
+    assert_eq!(lines[0]["event"], "start");
     let lost = lines.iter().filter_map(|line| line["lines"].as_u64()).sum::<u64>();
     let found = lines.iter().filter_map(change).count() as u64;
     assert_eq!(found + lost, 101, "{lost} lines are lost");
