@@ -79,7 +79,7 @@ pub struct Config {
     pub recheck_watches: bool,
     /// Number of revisions that a compaction processes in one step.
     pub compaction_batch: usize,
-    /// Pause between the steps of a compaction.
+    /// Interval at which a compaction runs its next steps.
     pub compaction_pause: Duration,
     /// The history to keep when the leader compacts automatically; `None` for no automatic compaction.
     pub auto_compaction: Option<AutoCompaction>,

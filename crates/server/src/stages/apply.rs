@@ -110,8 +110,9 @@ pub(crate) fn run<O: EventHandler + Send>(
         }
         let compacting = lock(stage).compacting;
         if compacting && next_step <= Instant::now() {
-            lock(stage).continue_compaction()?;
+            // The interval includes the steps. Even if they take longer, waiting entries are applied before the next ones.
             next_step = Instant::now() + pause;
+            lock(stage).continue_compaction()?;
         } else if is_idle && compacting {
             parker.park_deadline(next_step);
         } else if is_idle {
