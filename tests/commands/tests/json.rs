@@ -84,6 +84,17 @@ fn replace_varying(value: &mut serde_json::Value, member_id: &serde_json::Value)
     }
 }
 
+fn revoke_all_leases(server: &Server) {
+    let url = format!("http://{}/v3/lease/leases", server.client_address());
+    let mut response = agent().post(url).send("{}").expect("the server responds");
+    let list: serde_json::Value = response.body_mut().read_json().expect("the response is JSON");
+    for lease in list["leases"].as_array().into_iter().flatten() {
+        let (status, _, text) = post(server, "/v3/lease/revoke", &lease.to_string(), "");
+        // The lease may just have expired.
+        assert!([200, 404].contains(&status), "{status}: {text}");
+    }
+}
+
 /// Invalid requests, which are sent to every route.
 const INVALID_BODIES: [&str; 7] =
     ["{", "[]", "x", "{\"key\":7}", "{\"name\":7}", "{\"ID\":\"x\"}", "{\"ID\":1.5,}"];
@@ -113,6 +124,7 @@ kv/compaction {"revision":"2"}
 kv/range {"key":"Zm9v","revision":"2"}
 lease/grant {"TTL":"100","ID":"7"}
 lease/grant {"TTL":"100","ID":"7"}
+lease/grant {"TTL":"100"}
 lease/timetolive {"ID":"7","keys":true}
 kv/lease/timetolive {"ID":"8"}
 lease/leases {}
@@ -203,6 +215,9 @@ fn responses_equal_etcds() {
             }
         }
     }
+    // Unknown fields are ignored, so some of these bodies have created leases with the minimum TTL. They would expire
+    // during the next requests, at different times in the two servers.
+    servers.iter().for_each(revoke_all_leases);
     for line in LINES.lines().filter(|line| !line.is_empty()) {
         let (path, body) = line.split_once(' ').expect("the line has a path and a body");
         let path = format!("/v3/{path}");
