@@ -66,6 +66,7 @@ async fn http1_clients_can_close_their_side_before_the_response() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let config = Config { data_dir: folder.path().join("data"), ..Config::default() };
     let server = Server::start(config).await.expect("the member starts");
+    assert!(server.ready().await);
     let metrics = Arc::new(Metrics::new(false));
     let api = Api::http(Http::new(server.clone(), metrics, Access::default()), LIMITS);
     let (_stop, stopping) = watch::channel(false);

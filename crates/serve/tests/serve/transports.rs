@@ -167,7 +167,9 @@ async fn other_calls(channel: &Channel, responses: &mut ResponseLog) {
 pub async fn member(folder: &Path, recheck_watches: bool) -> Server {
     let data_dir = folder.join("data");
     let config = Config { data_dir, recheck_watches, bcrypt_cost: 4, ..Config::default() };
-    Server::start(config).await.expect("it starts")
+    let server = Server::start(config).await.expect("it starts");
+    assert!(server.ready().await);
+    server
 }
 
 async fn listen() -> (TcpListener, Channel) {

@@ -58,6 +58,7 @@ async fn the_certificate_of_a_gateway_does_not_identify_its_clients() {
     let data_dir = folder.path().join("data");
     let config = Config { data_dir, client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
     let server = Server::start(config).await.expect("the member starts");
+    assert!(server.ready().await);
     let channel = serve_clients_with_certificate(&server, Some("root")).await;
     users(&channel).await;
     for (is_gateway, expected) in [(false, None), (true, Some("etcdserver: user name is empty"))] {
@@ -120,6 +121,7 @@ async fn the_header_fields_of_a_call_apply_if_authentication_is_enabled_before_i
         let config =
             Config { data_dir, client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let server = Server::start(config).await.expect("the member starts");
+        assert!(server.ready().await);
         let channel = serve_clients_with_certificate(&server, Some("root")).await;
         assert_eq!(range_while_enabling_auth(channel, field).await.as_deref(), expected, "{field}");
         server.stop().await;
@@ -193,6 +195,7 @@ async fn a_rejected_watch_has_the_same_reasons_as_in_etcd() {
         ..Config::default()
     };
     let server = Server::start(config).await.expect("the member starts");
+    assert!(server.ready().await);
     let channels = [serve_with_own_server(&server).await, serve_with_tonic(&server).await];
     users(&channels[0]).await;
     let login = async || {
