@@ -3,7 +3,8 @@
 //!
 //! Code that runs only when a limit is reached is rarely tested if the limit is 4096 requests or five minutes. So tests
 //! lower the limits: a simulation uses its seed to choose a random value for each limit. Choosing such a value is
-//! called *drawing* the limit. A drawn value is never below the `random_min` in the limit's declaration.
+//! called *drawing* the limit. A drawn value is never below the `random_min` in the limit's declaration. If a timeout
+//! causes an error, its `random_min` must be long enough for a busy machine.
 //!
 //! In release builds, a limit is a constant. With debug assertions, [`Limit::get`] returns the first of these values
 //! that exists:

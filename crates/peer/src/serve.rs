@@ -36,7 +36,7 @@ limits::limit! {
     /// Time after which a connection to the peer port is closed if it is idle, or if the header of a request is
     /// incomplete. It is well above the few seconds after which members reuse a connection. etcd waits five
     /// minutes, which lets slow senders occupy connections for that long.
-    const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), random_min Duration::from_millis(100);
+    const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), random_min Duration::from_secs(1);
 }
 
 /// Maximum wait for the peer to read the rest of the last response, after an idle connection was selected for closing.

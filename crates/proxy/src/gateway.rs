@@ -16,7 +16,7 @@ use tokio::net::lookup_host;
 limits::limit! {
     /// Connect timeout of the gateway for a member. With a longer one, clients would give up before the gateway tries
     /// the next member.
-    const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
+    const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Pause of the gateway after the system fails to accept a connection, as with too many open files. It is also the
     /// minimum, not the default, of `--retry-delay`: the time between attempts to reach failed members.

@@ -25,7 +25,7 @@ limits::limit! {
 
     /// Time limit of the gRPC proxy for connecting to a member, and again for the HTTP/2 handshake. If the limit were
     /// higher, clients would give up before the proxy reports an error.
-    const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
+    const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Time after a failed attempt to connect to a member during which the gRPC proxy skips this member. Without this
     /// delay, each call would start another attempt and wait for it while no member is connected. It is also the

@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 limits::limit! {
     /// Time that a member which joins a cluster waits for the reply of each other member.
-    const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(100);
+    const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
     /// Time that a member of a new cluster waits for the reply of each other initial member. It is short, because most
     /// of them have not started either. A joining member waits equally long for further replies after one has matched.
     const NEW_CLUSTER_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);

@@ -26,7 +26,7 @@ use std::time::Duration;
 limits::limit! {
     /// Timeout of a forwarded call. The console then shows the member as unreachable. A user of the console would not
     /// wait longer.
-    pub(super) const REMOTE_CALL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
+    pub(super) const REMOTE_CALL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 }
 
 /// The HTTP header with the decimal id of the member that shall execute the call.
