@@ -461,12 +461,22 @@ pub(crate) fn cpu_in(stat: &str) -> Duration {
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
+/// The number of lines that a failed test prints from the log of each server.
+const FAILURE_LOG_LINES: usize = 20;
+
 impl Drop for Server {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
             // Ignore errors: the process may have exited already.
             drop(child.kill());
             drop(child.wait());
+            if std::thread::panicking() {
+                // The failure of a test is often only explained by the log of a server, for example one that has exited.
+                let log = self.log();
+                let lines: Vec<&str> = log.lines().collect();
+                let end = lines[lines.len().saturating_sub(FAILURE_LOG_LINES)..].join("\n");
+                eprintln!("the log of {} ({}) ends with:\n{end}", self.name(), self.program.name);
+            }
         }
     }
 }
