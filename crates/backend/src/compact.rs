@@ -228,14 +228,17 @@ impl Compactor {
         match self.work(liveness, bytes) {
             Ok(step) => Ok(step),
             Err(Failure::NewFile(error)) => {
-                tracing::warn!(%error, "cannot write the compacted file; retrying the compaction later");
+                tracing::warn!(
+                    error = go::error_text(&error),
+                    "cannot write the compacted file; retrying the compaction later"
+                );
                 // If the file cannot be removed, the next attempt truncates it, or the next start removes it.
                 let _ = self.fs.remove(&error.path);
                 self.steps_to_skip = COMPACTION_REST_STEPS.get();
                 Ok(Step::Waiting)
             }
             Err(Failure::Final(error)) => {
-                tracing::error!(%error, "compaction stops");
+                tracing::error!(error = go::error_text(&error), "compaction stops");
                 self.failure = Some(error.clone());
                 Err(error)
             }

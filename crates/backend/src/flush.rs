@@ -268,7 +268,7 @@ impl Flusher {
         }
         let result = work(self);
         if let Err(error) = &result {
-            tracing::error!(%error, "store is unusable from now on");
+            tracing::error!(error = go::error_text(&error), "store is unusable from now on");
             self.failure = Some(error.clone());
         }
         result

@@ -274,7 +274,8 @@ fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
         }
         Ok(false) => tracing::info!(%path, offset, "truncating an incomplete write"),
         Err(error) if error.is_no_space() => {
-            tracing::warn!(%path, offset, %error, "the disk is full: truncating an incomplete write without a copy");
+            let error = go::error_text(&error);
+            tracing::warn!(%path, offset, error, "the disk is full: truncating an incomplete write without a copy");
         }
         Err(error) => return Err(error.into()),
     }

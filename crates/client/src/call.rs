@@ -189,7 +189,10 @@ impl Caller {
             if !should_retry || attempts >= CALL_ATTEMPTS_MAX.get() {
                 return Err(error);
             }
-            tracing::debug!(method = method.path, endpoint = %connection.endpoint(), %error, "retrying a call");
+            tracing::debug!(
+                method = method.path, endpoint = %connection.endpoint(), error = go::error_text(&error),
+                "retrying a call"
+            );
             *last_error = Some(error.to_string().into());
             // Try the next endpoint at once until more than half of the endpoints have failed. After that, pause,
             // because the members may have to elect a leader first.

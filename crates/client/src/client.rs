@@ -188,7 +188,10 @@ async fn follow_members(client: Weak<Inner>, interval: Duration) {
         tokio::time::sleep(interval).await;
         let Some(client) = client.upgrade().map(Client) else { return };
         if let Err(error) = client.sync().await {
-            tracing::debug!(%error, "cannot read the member list; keeping the current endpoints");
+            tracing::debug!(
+                error = go::error_text(&error),
+                "cannot read the member list; keeping the current endpoints"
+            );
         }
     }
 }

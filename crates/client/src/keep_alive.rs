@@ -284,7 +284,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
             }
         };
         if let Some(error) = stream_error {
-            tracing::debug!(%error, "the lease keep-alive stream ended");
+            tracing::debug!(error = go::error_text(&error), "the lease keep-alive stream ended");
             // A learner rejects renewals, but it may be promoted before the lease expires.
             let is_retryable = caller.is_stream_retryable(&error)
                 || matches!(error, Error::Refused(api::Error::NotSupportedForLearner));

@@ -104,7 +104,7 @@ impl KeyPairFiles {
                 tracing::warn!(
                     cert_file = %self.cert.display(),
                     key_file = %self.key.display(),
-                    error = &error as &dyn std::error::Error,
+                    error = go::error_text(&error),
                     "failed to create {side} certificate"
                 );
                 None

@@ -132,7 +132,10 @@ impl Listener {
             ListeningSocket::Tcp(listener) => {
                 let (stream, remote_address) = listener.accept().await?;
                 if let Err(error) = set_tcp_options(&stream) {
-                    tracing::debug!(%error, "cannot set options of a connection");
+                    tracing::debug!(
+                        error = go::error_text(&error),
+                        "cannot set options of a connection"
+                    );
                 }
                 let (socket, remote_address) =
                     (Socket::Tcp(stream), Some(canonical(remote_address)));
@@ -318,18 +321,31 @@ fn log(rejected: &Rejected, remote_address: Option<SocketAddr>, port_kind: PortK
     let remote_addr = remote_address.map_or_else(|| "@".to_owned(), |address| address.to_string());
     // Port scans and health checks connect and close the connection at once. They would fill the log.
     if error.kind() == io::ErrorKind::UnexpectedEof {
-        tracing::debug!(remote_addr, server_name, %error, "rejected connection");
+        tracing::debug!(
+            remote_addr,
+            server_name,
+            error = go::error_text(error),
+            "rejected connection"
+        );
         return;
     }
     let ip_addresses = certificate.as_ref().map(|leaf| format!("{:?}", leaf.ip_addresses));
     let dns_names = certificate.as_ref().map(|leaf| format!("{:?}", leaf.dns_names));
     match port_kind {
         PortKind::Client => tracing::warn!(
-            remote_addr, server_name, ip_addresses, dns_names, %error,
+            remote_addr,
+            server_name,
+            ip_addresses,
+            dns_names,
+            error = go::error_text(error),
             "rejected connection on client endpoint"
         ),
         PortKind::Peer => tracing::warn!(
-            remote_addr, server_name, ip_addresses, dns_names, %error,
+            remote_addr,
+            server_name,
+            ip_addresses,
+            dns_names,
+            error = go::error_text(error),
             "rejected connection on peer endpoint"
         ),
     }

@@ -17,7 +17,10 @@ fn notify_ready_at(socket: Option<OsString>) {
     tracing::info!("notifying init daemon");
     match notify(socket, b"READY=1") {
         Ok(()) => tracing::info!("successfully notified init daemon"),
-        Err(error) => tracing::error!(%error, "failed to notify systemd for readiness"),
+        Err(error) => tracing::error!(
+            error = go::error_text(&error),
+            "failed to notify systemd for readiness"
+        ),
     }
 }
 

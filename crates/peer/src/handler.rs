@@ -169,8 +169,9 @@ impl Transport {
         if let Some(transfer) = transfer {
             transfer.finish(saved.is_ok());
         }
-        if let Err(why) = saved {
-            warn!(index, %why, "failed to save a received snapshot");
+        if let Err(error) = saved {
+            let why = go::error_text(&error);
+            warn!(index, why, "failed to save a received snapshot");
             let text = format!("failed to save KV snapshot ({why})");
             return http_error(StatusCode::INTERNAL_SERVER_ERROR, &text);
         }
@@ -235,7 +236,7 @@ impl Transport {
         match self.shared.raft.process(message).await {
             Ok(()) => no_content(),
             Err(why) => {
-                warn!(%why, "failed to process a raft message");
+                warn!(why = go::error_text(&why), "failed to process a raft message");
                 http_error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
             }
         }

@@ -105,12 +105,12 @@ impl PeerState {
 
     /// Marks the peer as inactive, because a request or a stream to `url` has failed. If that is the current URL,
     /// switches to the next one.
-    pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &dyn std::fmt::Display) {
+    pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &str) {
         lock(&self.urls).unreachable(url);
         if lock(&self.active_since).take().is_some() {
             self.interrupted.store(true, Ordering::Relaxed);
             let peer = format_args!("{:x}", self.id);
-            warn!(peer, %url, %error, "peer became inactive");
+            warn!(peer, %url, error, "peer became inactive");
             self.report_traffic(Traffic::Lost);
         }
     }
@@ -170,7 +170,7 @@ mod tests {
         let logs = Logs::record("quorate_peer");
         let url = PeerUrl::parse("http://peer:1").expect("the URL is valid");
         let member = member_for(Arc::default(), vec![url.clone()]);
-        member.set_inactive(&url, &"refused");
+        member.set_inactive(&url, "refused");
         assert!(!member.was_interrupted(), "the peer was never active");
         assert!(logs.take(Level::WARN).is_empty());
         for _ in 0..2 {
@@ -180,10 +180,10 @@ mod tests {
             assert!(since.is_some() && *lock(&member.active_since) == since);
             assert!(member.active_since().is_some());
             for _ in 0..3 {
-                member.set_inactive(&url, &"refused");
+                member.set_inactive(&url, "refused");
                 assert!(member.active_since().is_none() && member.was_interrupted());
             }
-            let warning = "peer became inactive peer=2 url=http://peer:1 error=refused";
+            let warning = "peer became inactive peer=2 url=http://peer:1 error=\"refused\"";
             assert_eq!(logs.take(Level::WARN), [warning]);
         }
     }

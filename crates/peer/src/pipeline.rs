@@ -86,7 +86,7 @@ async fn post_and_report(peer: Arc<PeerState>, message: Message) {
             }
         }
         Err(error) => {
-            peer.set_inactive(&url, &error);
+            peer.set_inactive(&url, &go::error_text(&error));
             peer.report_lost_messages(1, is_snapshot);
             if matches!(error, PostError::Removed) {
                 peer.raft.removed();

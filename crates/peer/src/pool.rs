@@ -97,7 +97,7 @@ impl Pool {
     ) -> Result<Response<Bytes>, String> {
         let (head, body) = response.into_parts();
         let body = Limited::new(body, bytes_max).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
+        let body = body.map_err(|error| error_text(&*error))?.to_bytes();
         if connection.sender.ready().await.is_ok() {
             let mut idle = lock(&self.idle);
             if idle.len() < IDLE_PEER_CONNECTIONS_MAX.get() {

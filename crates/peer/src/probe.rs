@@ -54,7 +54,7 @@ async fn send_probe(peer: &PeerState, url: &PeerUrl) -> Result<(), String> {
         return Err(format!("answered {}", response.status()));
     }
     let health: serde_json::Value =
-        serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
+        serde_json::from_slice(response.body()).map_err(|error| go::error_text(&error))?;
     // A healthy peer responds with `"OK": true`.
     if health["OK"] == true { Ok(()) } else { Err("the peer is not healthy".to_owned()) }
 }

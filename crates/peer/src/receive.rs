@@ -76,7 +76,7 @@ pub(crate) fn raft_queues(
 async fn process(raft: Arc<dyn Raft>, mut queue: mpsc::Receiver<Message>) {
     while let Some(message) = queue.recv().await {
         if let Err(error) = raft.process(message).await {
-            debug!(%error, "raft refused a message");
+            debug!(error = go::error_text(&error), "raft refused a message");
         }
     }
 }

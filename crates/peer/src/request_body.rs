@@ -28,9 +28,9 @@ limits::limit! {
 }
 
 /// The body of a request.
-pub(crate) trait PostedBody: Body<Data = Bytes, Error: std::fmt::Display> + Unpin {}
+pub(crate) trait PostedBody: Body<Data = Bytes, Error: std::error::Error> + Unpin {}
 
-impl<B: Body<Data = Bytes, Error: std::fmt::Display> + Unpin> PostedBody for B {}
+impl<B: Body<Data = Bytes, Error: std::error::Error> + Unpin> PostedBody for B {}
 
 /// Reads a complete body. Fails if the body is too long, or if no data arrives for `idle_timeout`. A large body holds
 /// one of `permits` while it is read.
@@ -71,7 +71,7 @@ pub(crate) async fn read_snapshot_message(
         match codec::message::decode(&mut received) {
             Ok(Some(message)) => return Ok((message, received.freeze())),
             Ok(None) => {}
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(go::error_text(&error)),
         }
         match next_part(body, idle_timeout).await? {
             Some(data) => {
@@ -120,7 +120,7 @@ async fn next_part(
         return match timeout(idle_timeout, body.frame()).await {
             Err(_) => Err(format!("no data received for {idle_timeout:?}")),
             Ok(None) => Ok(None),
-            Ok(Some(Err(error))) => Err(error.to_string()),
+            Ok(Some(Err(error))) => Err(go::error_text(&error)),
             Ok(Some(Ok(frame))) => match frame.into_data() {
                 Ok(data) => Ok(Some(data)),
                 // Skip trailers.

@@ -256,7 +256,7 @@ async fn serve_connection(
         }
     };
     if let Err(error) = result {
-        debug!(%error, "a peer's connection ended");
+        debug!(error = go::error_text(&error), "a peer's connection ended");
     }
 }
 

@@ -66,8 +66,9 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
                 SnapshotOutcome::Finished
             }
             Err(error) => {
-                warn!(peer = peer_id, index, %error, "failed to send database snapshot");
-                peer.set_inactive(&url, &error);
+                let text = go::error_text(&error);
+                warn!(peer = peer_id, index, error = text, "failed to send database snapshot");
+                peer.set_inactive(&url, &text);
                 if matches!(error, PostError::Removed) {
                     // The peer has replied that the local member was removed from the cluster.
                     peer.raft.removed();

@@ -43,7 +43,7 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
                 call.switch("insecure-discovery"),
             )
             .await;
-            let found = found.map_err(|error| Exit::error(error.to_string()))?;
+            let found = found.map_err(|error| Exit::from_error(&error))?;
             found.iter().map(|(_, service)| Member::of_service(service)).collect::<Vec<_>>()
         };
         if members.is_empty() {
@@ -101,7 +101,7 @@ impl Member {
         match &connected {
             Ok(_) if had_failed => tracing::info!(address, "activated"),
             Err(error) if !had_failed => {
-                tracing::warn!(address, %error, "deactivated endpoint");
+                tracing::warn!(address, error = go::error_text(&error), "deactivated endpoint");
             }
             _ => {}
         }
@@ -163,7 +163,7 @@ impl Gateway {
                     }));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
+                    tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
                     tokio::time::sleep(GATEWAY_RETRY_DELAY.get()).await;
                 }
             }
@@ -173,7 +173,7 @@ impl Gateway {
     async fn serve(&self, mut client: Stream) {
         let Some(mut member) = self.connect().await else { return };
         if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut member).await {
-            tracing::debug!(%error, "a connection ended");
+            tracing::debug!(error = go::error_text(&error), "a connection ended");
         }
     }
 

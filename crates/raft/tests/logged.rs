@@ -270,7 +270,7 @@ fn a_joint_configuration_is_left_after_a_leadership_transfer() {
     node.step(message(MessageType::MsgAppResp, 2, 3)).expect("an acknowledgement");
     // Proposals are rejected during the transfer.
     node.transfer_leader(3);
-    let line = "cannot leave the joint configuration yet id=1 error=raft proposal dropped";
+    let line = "cannot leave the joint configuration yet id=1 error=\"raft proposal dropped\"";
     expect_line(Level::DEBUG, line, || run(&mut node));
     assert!(node.status().config.is_joint());
     node.transfer_leader(1);

@@ -264,7 +264,9 @@ impl Api {
         let service = move |request: http::Request<http2::Body>| router.clone().route(request);
         // An `async` block that captured this future and awaited it would need memory for it twice.
         let serving = http2::serve(stream, first_bytes, options, calls, service, shutdown)
-            .unwrap_or_else(|error| tracing::debug!(%error, "a client's connection ended"));
+            .unwrap_or_else(|error| {
+                tracing::debug!(error = go::error_text(&error), "a client's connection ended")
+            });
         // `InlineTask` lets the raft driver's thread send responses itself, which saves waking a worker thread.
         let serving = InlineTask::new(boxed(serving));
         // The connection gets its own task, which is aborted when the set is dropped. In the present task, each request
@@ -330,7 +332,7 @@ async fn serve_http1(
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a client's connection ended");
+        tracing::debug!(error = go::error_text(&error), "a client's connection ended");
     }
 }
 

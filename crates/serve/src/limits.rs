@@ -29,7 +29,7 @@ pub fn raise_open_files() {
         false => setrlimit(files, hard, hard),
     });
     if let Err(error) = raised {
-        tracing::warn!(%error, "cannot raise the limit of open files");
+        tracing::warn!(error = go::error_text(&error), "cannot raise the limit of open files");
     }
 }
 

@@ -157,7 +157,7 @@ async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>) {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer's connection");
+                tracing::warn!(error = go::error_text(&error), "cannot accept a peer's connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

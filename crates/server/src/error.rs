@@ -1,7 +1,6 @@
 //! [`Error`], the error of a request, and [`Fatal`], an error that stops a member or prevents its
 //! start.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 /// The error of a request.
@@ -167,8 +166,8 @@ impl Fatal {
     }
 
     /// Converts an error to [`Fatal::Lost`], with the error's text as the reason.
-    pub(crate) fn lost<E: Display>(path: &Path) -> impl FnOnce(E) -> Self {
-        move |reason| Self::Lost { path: path.to_owned(), reason: reason.to_string() }
+    pub(crate) fn lost<E: std::error::Error>(path: &Path) -> impl FnOnce(E) -> Self {
+        move |error| Self::Lost { path: path.to_owned(), reason: go::error_text(&error) }
     }
 
     /// Converts a channel error or a `JoinError`, which shows that the thread or task `stage` has exited.

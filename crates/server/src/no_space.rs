@@ -18,7 +18,7 @@ pub(crate) async fn raise_alarm(server: Server) {
         if !is_active(shared)
             && let Err(error) = server.activate_alarm(AlarmType::Nospace, shared.id).await
         {
-            tracing::warn!(%error, "failed to raise the NOSPACE alarm");
+            tracing::warn!(error = go::error_text(&error), "failed to raise the NOSPACE alarm");
         }
         shared.rejected_for_space.respond_to_all();
     }
@@ -113,7 +113,7 @@ mod tests {
         server.after_nospace_alarm(move || sender.send(()).expect("the test waits"));
         assert_eq!(responded.await, Ok(()));
         let warnings = logs.take(Level::WARN);
-        let failed = "failed to raise the NOSPACE alarm error=etcdserver: request is too large";
+        let failed = "failed to raise the NOSPACE alarm error=\"etcdserver: request is too large\"";
         assert!(warnings.iter().any(|line| line == failed), "{warnings:?}");
         assert!(server.alarms().is_empty());
         server.stop().await;

@@ -49,7 +49,7 @@ impl Server {
     async fn start_inner(config: Config) -> Result<Server, Fatal> {
         let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
             field: "peer-cert-file",
-            reason: error.to_string(),
+            reason: go::error_text(&error),
         })?;
         let dialer = dialer.with_local_address(config.local_address);
         let metrics = Arc::<Metrics>::default();

@@ -179,14 +179,14 @@ fn log_failed_compaction(retention: AutoCompaction, revision: i64, pause: Durati
             revision,
             compact_period = format_duration(period),
             retry_interval,
-            %error,
+            error = go::error_text(&error),
             "failed auto periodic compaction"
         ),
         AutoCompaction::Revision(kept) => tracing::warn!(
             revision,
             revision_compaction_retention = kept,
             retry_interval,
-            %error,
+            error = go::error_text(&error),
             "failed auto revision compaction"
         ),
     }
@@ -273,7 +273,10 @@ async fn checkpoint(server: &Server) {
         }
         if let Err(error) = result_of(result).await {
             // Without the checkpoints, the next leader gives these leases their full time again.
-            tracing::warn!(%error, "failed to checkpoint the remaining TTL of leases");
+            tracing::warn!(
+                error = go::error_text(&error),
+                "failed to checkpoint the remaining TTL of leases"
+            );
             checkpoints_failed(&server.shared, leases, &error);
         }
     }
@@ -361,7 +364,7 @@ async fn revoke(server: &Server, due: Vec<i64>) {
     }
     if let Some((id, error)) = first_error {
         let lease_id = format!("{id:016x}");
-        tracing::warn!(lease_id, failed, %error, "failed to revoke lease");
+        tracing::warn!(lease_id, failed, error = go::error_text(&error), "failed to revoke lease");
     }
 }
 

@@ -236,7 +236,7 @@ fn wait_for_lock(
     let timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
     let why = match receiver.recv_timeout(timeout.unwrap_or(Duration::MAX)) {
         Ok(Ok(file)) => return Ok(file),
-        Ok(Err(error)) => error.to_string(),
+        Ok(Err(error)) => go::error_text(&error),
         Err(_) => "a server uses it: stop the server, or use a snapshot".to_owned(),
     };
     Err(Exit::error(format!("timeout: {}: {why}", path.display())))

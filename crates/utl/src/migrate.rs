@@ -100,7 +100,7 @@ fn parse_target(word: &str) -> Result<Version, String> {
         let number = go::parse_uint(part, 10);
         number.map_err(|why| {
             // Compat: etcdutl parses a signed number, and its error contains the function's name.
-            let why = why.to_string().replace("ParseUint", "ParseInt");
+            let why = go::error_text(&why).replace("ParseUint", "ParseInt");
             format!("failed to parse target version: {why}")
         })
     };

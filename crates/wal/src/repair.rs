@@ -54,7 +54,11 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
         file.set_len(len)?;
     }
     file.sync_all()?;
-    tracing::warn!(error = %torn, len, "truncated an incomplete write at the end of the log");
+    tracing::warn!(
+        error = go::error_text(&torn),
+        len,
+        "truncated an incomplete write at the end of the log"
+    );
     Ok(Repair::Cut { path, len })
 }
 
@@ -73,7 +77,10 @@ pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -
             tracing::info!(path = %broken.display(), "saved a copy of the log segment before truncating it")
         }
         Err(error) if error.is_no_space() => {
-            tracing::warn!(%error, "the disk is full: truncating the log segment without a copy");
+            tracing::warn!(
+                error = go::error_text(&error),
+                "the disk is full: truncating the log segment without a copy"
+            );
         }
         Err(error) => return Err(error.into()),
     }

@@ -281,7 +281,7 @@ impl<'a> Scan<'a> {
                 }
                 prost::Message::decode(data)
                     .map(Record::Snapshot)
-                    .map_err(|e| self.corrupt_record("a snapshot", e.to_string()))
+                    .map_err(|e| self.corrupt_record("a snapshot", go::error_text(&e)))
             }
             Kind::Crc => unreachable!("`decode_record` handles crc records"),
         }

@@ -8,7 +8,7 @@ use crate::scan::Source;
 use crate::{Error, Result};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use vfs::{File, Fs};
+use vfs::{File, Fs, OpenMode};
 
 /// The name of a segment. Names sort in the order of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,4 +108,12 @@ fn check_gaps(dir: &Path, names: Vec<Name>) -> Result<Vec<Name>> {
         }
     }
     Ok(names)
+}
+
+/// Creates an empty file, and locks it.
+pub(crate) fn create_locked_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
+    // Truncate the file: if a crash interrupted a cut, it exists and can contain the first records of a segment.
+    let file = fs.open(path, OpenMode::Truncate)?;
+    lock(&*file, path)?;
+    Ok(file)
 }

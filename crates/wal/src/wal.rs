@@ -25,7 +25,7 @@ use crate::record::{self, Encoder};
 use crate::repair::keep_copy;
 use crate::replay::Replay;
 use crate::scan::Scan;
-use crate::segment::{self, Name, Segment};
+use crate::segment::{self, Name, Segment, create_locked_file};
 use crate::{Contents, Error, Result};
 use bytes::Bytes;
 use raftpb::wal::Snapshot;
@@ -361,7 +361,8 @@ impl Wal {
         if let Some(prepared) = self.prepared.take()
             && let Err(error) = self.fs.remove(&prepared.path)
         {
-            tracing::warn!(%error, "failed to remove the preallocated log segment");
+            let error = go::error_text(&error);
+            tracing::warn!(error, "failed to remove the preallocated log segment");
         }
         Ok(())
     }
@@ -409,7 +410,7 @@ impl Wal {
         self.check_failure()?;
         let outcome = work(self);
         if let Err(error) = &outcome {
-            tracing::error!(%error, "log is unusable from now on");
+            tracing::error!(error = go::error_text(&error), "log is unusable from now on");
             self.failure = Some(error.clone());
         }
         outcome
@@ -499,7 +500,8 @@ impl Wal {
     fn postpone_preparation(&mut self, error: &Error) {
         self.prepare_retry_offset =
             self.offset + self.options.segment_bytes / SEGMENT_RETRY_PARTS.get();
-        tracing::warn!(%error, "cannot prepare the next log segment; trying again later");
+        let error = go::error_text(&error);
+        tracing::warn!(error, "cannot prepare the next log segment; trying again later");
     }
 
     /// Starts the next segment. Before the new file gets its name, the old segment is truncated to its records and
@@ -540,13 +542,6 @@ enum Reservation {
     Optional,
 }
 
-fn create_locked_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
-    // Truncate the file: if a crash interrupted a cut, it exists and can contain the first records of a segment.
-    let file = fs.open(path, OpenMode::Truncate)?;
-    segment::lock(&*file, path)?;
-    Ok(file)
-}
-
 /// Rounds the length of a file down to a multiple of eight, which is the alignment of records. Otherwise, 1 to 7 bytes
 /// could remain after the last record, and a reader would report them as a torn length field.
 fn align_to_record(len: u64) -> u64 {
@@ -557,7 +552,8 @@ fn align_to_record(len: u64) -> u64 {
 /// ends at `offset` and grows with each write.
 fn reserve(file: &dyn File, offset: u64, len: u64) -> Result<()> {
     if let Err(error) = file.allocate(align_to_record(len)) {
-        tracing::warn!(%error, "cannot reserve space for the log; its file grows with each write");
+        let error = go::error_text(&error);
+        tracing::warn!(error, "cannot reserve space for the log; its file grows with each write");
         file.set_len(offset)?;
     }
     Ok(())

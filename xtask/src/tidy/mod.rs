@@ -12,6 +12,7 @@ use std::path::Path;
 mod cycles;
 mod dependencies;
 mod documents;
+mod errors;
 mod flags;
 mod manifests;
 mod sources;
@@ -68,6 +69,7 @@ fn violations() -> Result<Vec<Violation>> {
     for file in &files {
         if file.path.ends_with(".rs") {
             found.extend(sources::check(file));
+            found.extend(errors::check(file));
         }
         if file.path.ends_with("Cargo.toml") && file.path != "Cargo.toml" {
             found.extend(manifests::check(file));

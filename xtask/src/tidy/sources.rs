@@ -98,7 +98,7 @@ fn impure(file: &File) -> Vec<Violation> {
 }
 
 /// Returns the part of a line before a comment. After a colon, `//` belongs to a URL.
-fn code(line: &str) -> &str {
+pub(super) fn code(line: &str) -> &str {
     let comment = line.match_indices("//").find(|(start, _)| !line[..*start].ends_with(':'));
     comment.map_or(line, |(start, _)| &line[..start])
 }

@@ -32,7 +32,10 @@ macro_rules! retry {
         loop {
             match $call.await {
                 Err(error) if error.is_temporary() => {
-                    tracing::debug!(%error, "retrying a lock or election request");
+                    tracing::debug!(
+                        error = go::error_text(&error),
+                        "retrying a lock or election request"
+                    );
                     sleep(jittered(REPEAT_PAUSE.get())).await;
                 }
                 result => break result,

@@ -147,7 +147,10 @@ impl Session {
         let store = self.store();
         tokio::select! {
             result = queue::leave(&store, entry) => if let Err(error) = result {
-                tracing::debug!(%error, "cannot delete the key of a lock or an election before the session ends");
+                tracing::debug!(
+                    error = go::error_text(&error),
+                    "cannot delete the key of a lock or an election before the session ends"
+                );
             },
             _ = self.lost() => {}
         }

@@ -202,7 +202,7 @@ impl Leasing {
         let watch = async {
             loop {
                 let Err(error) = self.watch_owner_key(&key, keep_alive.lease()).await;
-                tracing::debug!(%error, "cannot watch an owner key");
+                tracing::debug!(error = go::error_text(&error), "cannot watch an owner key");
                 if !error.is_temporary() && !error.is_compacted() {
                     self.state().uncertain_keys.remove(&key);
                     return;
@@ -277,7 +277,7 @@ impl Leasing {
                 Ok(_) => return,
                 Err(error) => error,
             };
-            tracing::debug!(%error, "cannot delete an owner key");
+            tracing::debug!(error = go::error_text(&error), "cannot delete an owner key");
             // Other clients wait until the owner key is deleted or its lease has expired.
             let keep_alive = self.state().keep_alive.clone();
             let has_lease = keep_alive.lease() == lease && keep_alive.is_alive();

@@ -94,7 +94,10 @@ impl Connection {
             let unresponsive = http2::unresponsive(pings, timeout, || interval, is_active);
             tokio::select! {
                 ended = connection => if let Err(error) = ended {
-                    tracing::debug!(endpoint = %shared_by_task.endpoint, %error, "a connection ended");
+                    tracing::debug!(
+                        endpoint = %shared_by_task.endpoint, error = go::error_text(&error),
+                        "a connection ended"
+                    );
                 },
                 () = unresponsive => {
                     tracing::debug!(endpoint = %shared_by_task.endpoint, "a member stopped responding");

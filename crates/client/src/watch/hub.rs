@@ -135,7 +135,7 @@ async fn run(caller: Caller, commands: Commands) {
         };
         drop(call);
         watches.reset_stream();
-        tracing::debug!(%error, "the watch stream ended");
+        tracing::debug!(error = go::error_text(&error), "the watch stream ended");
         // If the token was rejected, `prepare_auth_retry` discards it, so that the next stream logs in again. It
         // returns true after an authentication error that a new stream can resolve.
         if !caller.prepare_auth_retry(&error) && !caller.is_stream_retryable(&error) {

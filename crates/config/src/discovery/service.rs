@@ -111,7 +111,10 @@ impl Service {
                 Ok(None) => return Err("discovery: cluster is full".to_owned()),
                 Err(JoinError::InvalidSize(text)) => return Err(text),
                 Err(JoinError::Request(error)) => {
-                    tracing::warn!(%error, "a request to the discovery service failed; retrying");
+                    tracing::warn!(
+                        error = go::error_text(&error),
+                        "a request to the discovery service failed; retrying"
+                    );
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(DISCOVERY_RETRY_DELAY_MAX.get());
                 }

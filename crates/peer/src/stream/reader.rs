@@ -43,7 +43,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
                 continue;
             }
             Err(_) => {
-                peer.set_inactive(&url, &"the request timed out");
+                peer.set_inactive(&url, "the request timed out");
                 continue;
             }
         };
@@ -123,7 +123,7 @@ async fn read(
         let frame = match timeout(idle_timeout, connection.response.body_mut().frame()).await {
             Err(_) => return format!("no data received for {idle_timeout:?}"),
             Ok(None) => return "closed by the peer".to_owned(),
-            Ok(Some(Err(error))) => return error.to_string(),
+            Ok(Some(Err(error))) => return error_text(&error),
             Ok(Some(Ok(frame))) => frame,
         };
         let Some(data) = frame.data_ref() else { continue };
@@ -135,7 +135,7 @@ async fn read(
                 Ok(Some(message)) if is_link_heartbeat(&message) => {}
                 Ok(Some(message)) => raft_queues.push(message),
                 Ok(None) => break,
-                Err(error) => return error.to_string(),
+                Err(error) => return error_text(&error),
             }
         }
     }

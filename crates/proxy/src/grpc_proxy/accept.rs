@@ -28,7 +28,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
                 sleep(PROXY_ACCEPT_RETRY_DELAY.get()).await;
                 continue;
             }
@@ -39,7 +39,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
             if let Ok(stream) = incoming.open().await
                 && let Err(error) = serve(stream, proxy, port).await
             {
-                tracing::debug!(%error, "a client's connection ended");
+                tracing::debug!(error = go::error_text(&error), "a client's connection ended");
             }
         });
     }

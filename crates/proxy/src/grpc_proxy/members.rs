@@ -247,7 +247,10 @@ impl Member {
                 }
             }
             Err(error) => {
-                tracing::warn!(address = %self.address, %error, "cannot connect to a member");
+                tracing::warn!(
+                    address = %self.address, error = go::error_text(&error),
+                    "cannot connect to a member"
+                );
                 *self.state() = State::Failed(Instant::now());
             }
         }

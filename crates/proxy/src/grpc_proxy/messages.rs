@@ -45,7 +45,8 @@ impl Messages {
             let max = PROXY_MESSAGE_BYTES.get();
             if let Some(message) = self.reader.next_message(&mut self.data, is_compressed, max)? {
                 let decoded = M::decode(message).map(Some);
-                return decoded.map_err(|error| Status::new(Code::Internal, error.to_string()));
+                return decoded
+                    .map_err(|error| Status::new(Code::Internal, go::error_text(&error)));
             }
             let Some(data) = self.body.data().await else {
                 return match self.reader.is_incomplete() {
@@ -53,7 +54,8 @@ impl Messages {
                     false => Ok(None),
                 };
             };
-            self.data = data.map_err(|error| Status::new(Code::Cancelled, error.to_string()))?;
+            self.data =
+                data.map_err(|error| Status::new(Code::Cancelled, go::error_text(&error)))?;
             // This cannot fail, because it releases only the bytes that were just received.
             drop(self.body.flow_control().release_capacity(self.data.len()));
         }

@@ -65,11 +65,11 @@ impl Proxy {
                 match timeout(PROXY_HEALTH_TIMEOUT.get(), self.page_of_member("/health")).await {
                     Ok(Ok(page)) if page.status() == StatusCode::OK => None,
                     Ok(Ok(_)) => Some("the member is not healthy".to_owned()),
-                    Ok(Err(error)) => Some(error.to_string()),
+                    Ok(Err(error)) => Some(go::error_text(&error)),
                     Err(_) => Some(TIMED_OUT.to_owned()),
                 }
             }
-            Ok(Err(error)) => Some(error.to_string()),
+            Ok(Err(error)) => Some(go::error_text(&error)),
             Err(_) => Some(TIMED_OUT.to_owned()),
         };
         let Some(error) = error else {

@@ -97,9 +97,14 @@ impl Registry {
                 Ok(keep_alive) => {
                     tracing::info!(address = self.address, ?keys, "registered the proxy");
                     let error = keep_alive.lost().await;
-                    tracing::warn!(%error, "lost the proxy's lease; registering again");
+                    tracing::warn!(
+                        error = go::error_text(&error),
+                        "lost the proxy's lease; registering again"
+                    );
                 }
-                Err(error) => tracing::warn!(%error, "cannot register the proxy"),
+                Err(error) => {
+                    tracing::warn!(error = go::error_text(&error), "cannot register the proxy")
+                }
             }
             sleep(REGISTRY_RETRY_DELAY.get()).await;
         }
@@ -110,7 +115,7 @@ impl Registry {
         let service = keys.service(&client);
         loop {
             let Err(error) = self.watch_until_error(&service).await;
-            tracing::warn!(%error, "cannot watch the other proxies");
+            tracing::warn!(error = go::error_text(&error), "cannot watch the other proxies");
             sleep(REGISTRY_RETRY_DELAY.get()).await;
         }
     }

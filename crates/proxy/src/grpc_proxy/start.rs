@@ -99,7 +99,7 @@ async fn run(cli: &mut Call) -> Result<(), Exit> {
 }
 
 fn failed(error: net::Error) -> Exit {
-    Exit::error(error.to_string())
+    Exit::from_error(&error)
 }
 
 async fn listen(endpoint: &Endpoint, security: Security) -> Result<Listener, Exit> {
@@ -166,7 +166,7 @@ async fn key_views(cli: &Call, client: Client, call_client: Client) -> Result<Ke
             // A write through the leasing view continues after the caller has disconnected. So the view uses `client`,
             // which has a time limit, and not `call_client`, which has none.
             let leasing = Leasing::new(&client, format!("{namespace}{prefix}"), LEASING_SECONDS);
-            Some(leasing.await.map_err(|error| Exit::error(error.to_string()))?)
+            Some(leasing.await.map_err(|error| Exit::from_error(&error))?)
         }
     };
     let is_ordered = cli.switch("experimental-serializable-ordering");
@@ -207,7 +207,7 @@ fn connect(mut config: Config, options: &TlsOptions) -> Result<Client, Exit> {
         config =
             config.tls(if options.insecure_skip_verify { tls.insecure_skip_verify() } else { tls });
     }
-    config.connect().map_err(|error| Exit::error(error.to_string()))
+    config.connect().map_err(|error| Exit::from_error(&error))
 }
 
 /// Periodically requests the cluster's member list, and makes its URLs the endpoints of `proxy.members`,
@@ -224,7 +224,10 @@ async fn follow_members(
         let client = &proxy.keys.client;
         // `sync` replaces the endpoints of `client` with the URLs in the member list.
         if let Err(error) = client.sync().await {
-            tracing::warn!(%error, "cannot request the member list; the endpoints are not changed");
+            tracing::warn!(
+                error = go::error_text(&error),
+                "cannot request the member list; the endpoints are not changed"
+            );
             continue;
         }
         let endpoints = client.endpoints();

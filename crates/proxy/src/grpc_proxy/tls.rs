@@ -32,7 +32,7 @@ pub(super) fn uses_tls(member_options: &TlsOptions) -> bool {
 /// Parses the TLS flags for connections from clients. With `--auto-tls` and without `--cert-file`, uses a self-signed
 /// certificate in the data directory. Without any certificate, clients connect without TLS.
 pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
-    let failed = |error: net::Error| Exit::error(error.to_string());
+    let failed = |error: net::Error| Exit::from_error(&error);
     let mut options = TlsOptions {
         cert_file: file(call.text("cert-file")),
         key_file: file(call.text("key-file")),

@@ -363,7 +363,7 @@ fn available<T>(result: Result<T, StorageError>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
         Err(StorageError::Compacted | StorageError::Unavailable) => None,
-        Err(error) => panic!("raft cannot continue without its log: {error}"),
+        Err(error) => panic!("raft cannot continue without its log: {}", go::error_text(&error)),
     }
 }
 

@@ -186,7 +186,7 @@ impl<S: Storage> Raft<S> {
             Ok(config_and_progress) => config_and_progress,
             Err(error) => {
                 warn!(
-                    id = %Hex(self.id), members = %hex_list(&conf_state.voters), %error,
+                    id = %Hex(self.id), members = %hex_list(&conf_state.voters), error = go::error_text(&error),
                     "ignored a snapshot: no valid membership"
                 );
                 return false;

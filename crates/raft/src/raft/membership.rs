@@ -111,7 +111,10 @@ impl<S: Storage> Raft<S> {
             Ok(()) => info!(id = %Hex(self.id), "leaving the joint configuration"),
             // The leader retries when it has applied further entries.
             Err(error) => {
-                debug!(id = %Hex(self.id), %error, "cannot leave the joint configuration yet")
+                debug!(
+                    id = %Hex(self.id), error = go::error_text(&error),
+                    "cannot leave the joint configuration yet"
+                )
             }
         }
     }

@@ -153,7 +153,9 @@ impl<S: Storage> Raft<S> {
                 debug!(id = %Hex(self.id), to = %Hex(id), "the snapshot is not ready yet");
                 return false;
             }
-            Err(error) => panic!("raft cannot continue without its log: {error}"),
+            Err(error) => {
+                panic!("raft cannot continue without its log: {}", go::error_text(&error))
+            }
         };
         assert!(!snapshot.is_empty(), "entries were compacted, but no snapshot replaces them");
         debug!(id = %Hex(self.id), to = %Hex(id), index = snapshot.index(), "sending a snapshot");

@@ -59,5 +59,5 @@ pub(crate) fn to_status(error: &Error) -> Status {
         Error::Store(error) => error.code(),
         _ => Code::Unknown,
     };
-    Status::new(i32::from(code).into(), error.to_string())
+    Status::new(i32::from(code).into(), go::error_text(&error))
 }

@@ -154,7 +154,7 @@ pub(crate) async fn downgrade(
         // Compat: it is no error if there is nothing to cancel, or if the cancellation fails.
         Ok(DowngradeAction::Cancel) => {
             if let Err(error) = server.cancel_downgrade().await {
-                tracing::error!(%error, "failed to cancel downgrade");
+                tracing::error!(error = go::error_text(&error), "failed to cancel downgrade");
             }
             Ok(())
         }
@@ -182,7 +182,8 @@ impl SnapshotSender {
     async fn next(&mut self) -> Result<Option<SnapshotResponse>, Status> {
         let blob = match (self.image.next().await, &mut self.hash) {
             (Some(part), Some(hash)) => {
-                let part = part.map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
+                let part =
+                    part.map_err(|error| Status::new(Code::Unknown, go::error_text(&error)))?;
                 hash.update(&part);
                 self.remaining_bytes = self.remaining_bytes.saturating_sub(part.len() as u64);
                 part

@@ -22,8 +22,8 @@ pub(crate) fn read_status(error: &mvcc::Error) -> Status {
         mvcc::Error::Compacted => api::Error::Compacted.into(),
         mvcc::Error::FutureRev => api::Error::FutureRev.into(),
         error => {
-            tracing::error!(error = error as &dyn std::error::Error, "a read failed");
-            Status::new(Code::DataLoss, error.to_string())
+            tracing::error!(error = go::error_text(error), "a read failed");
+            Status::new(Code::DataLoss, go::error_text(error))
         }
     }
 }

@@ -212,9 +212,9 @@ async fn read(server: &Server, serializable: bool) -> Result<(), String> {
             let has_waited = !serializable;
             timer.read_index_reached(has_waited);
             let result = mvcc::Read::range(&server.view(), &query);
-            result.map(drop).map_err(|error| error.to_string())
+            result.map(drop).map_err(|error| go::error_text(&error))
         }
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(go::error_text(&error)),
     };
     // Records the duration in the metrics of ranges.
     slow_requests::range(server, timer.elapsed(), outcome.is_ok());

@@ -124,7 +124,9 @@ async fn export(collector: &Client, request: ExportRequest) {
             tracing::warn!(rejected, error, "the collector rejected some spans");
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "failed to send spans to the collector"),
+        Err(error) => {
+            tracing::warn!(error = go::error_text(&error), "failed to send spans to the collector")
+        }
     }
 }
 

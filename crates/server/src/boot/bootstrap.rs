@@ -457,7 +457,7 @@ fn read_log(
 ) -> Result<(Wal, wal::Contents, u64), Fatal> {
     match locked.read(dirs.wal_options, applied) {
         Err(error @ wal::Error::Torn { .. }) => {
-            warn!(%error, "repairing the end of the log");
+            warn!(error = go::error_text(&error), "repairing the end of the log");
             wal::repair(&*dirs.fs, &dirs.wal)?;
             let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
             Ok(locked.read(dirs.wal_options, applied)?)
@@ -490,10 +490,7 @@ fn restart_with_incomplete_store(
             // This error already names the flag that must change.
             return error;
         }
-        warn!(
-            error = &error as &dyn std::error::Error,
-            "failed to restore the missing entries from the log"
-        );
+        warn!(error = go::error_text(&error), "failed to restore the missing entries from the log");
         let kept_files = match &broken[..] {
             [] => String::new(),
             names => format!("; its unreadable data is kept in {}", names.join(", ")),

@@ -78,7 +78,7 @@ pub(crate) fn find_newer(
                 // Users may truncate or replace this copy. If it is needed, the caller reports the missing entries.
                 warn!(
                     path = %path.display(),
-                    error = &error as &dyn std::error::Error,
+                    error = go::error_text(&error),
                     "cannot read an imported database of etcd"
                 );
                 continue;
@@ -169,7 +169,7 @@ pub(crate) fn rename_imported(dirs: &Dirs, last_index: u64) {
         ),
         Err(error) => warn!(
             path = %path.display(),
-            error = &error as &dyn std::error::Error,
+            error = go::error_text(&error),
             "cannot rename the old database of etcd: move it away, so that no script saves it as a backup"
         ),
     }

@@ -27,7 +27,7 @@ impl InitialMembers {
             )));
         }
         let members = config.initial_cluster.members(&config.initial_cluster_token);
-        let members = members.map_err(|error| invalid(error.to_string()))?;
+        let members = members.map_err(|error| invalid(go::error_text(&error)))?;
         let own_index = members.iter().position(|member| member.name == config.name);
         let own_index = own_index.ok_or_else(|| {
             invalid(format!(

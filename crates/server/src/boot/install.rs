@@ -101,7 +101,7 @@ pub(crate) fn open_store(dirs: &Dirs) -> Result<Opened, Fatal> {
 /// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
 pub(crate) fn remove_databases(snapshotter: &Snapshotter, index: u64) {
     if let Err(error) = snapshotter.release_snap_dbs(index + 1) {
-        tracing::warn!(%error, "failed to remove a received database");
+        tracing::warn!(error = go::error_text(&error), "failed to remove a received database");
     }
 }
 

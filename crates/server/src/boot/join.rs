@@ -327,7 +327,7 @@ pub(super) async fn request_members(
     url: &str,
     timeout: Duration,
 ) -> Result<(u64, Vec<Member>), String> {
-    let peer = PeerUrl::parse(url).map_err(|error| error.to_string())?;
+    let peer = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
     let reply = peer::get(
         dialer,
         &peer,
@@ -336,9 +336,9 @@ pub(super) async fn request_members(
         MEMBERS_REPLY_BYTES_MAX.get(),
     )
     .await;
-    let reply = reply.map_err(|error| error.to_string())?;
+    let reply = reply.map_err(|error| go::error_text(&error))?;
     let cluster_id = reply.cluster_id.ok_or("the response has no cluster id")?;
-    let members = member::parse_members(&reply.body).map_err(|error| error.to_string())?;
+    let members = member::parse_members(&reply.body).map_err(|error| go::error_text(&error))?;
     if members.is_empty() {
         return Err("its member list is still empty".to_owned());
     }

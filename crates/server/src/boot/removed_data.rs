@@ -23,7 +23,7 @@ pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
     if let Err(error) = renamed.and_then(|()| rename_all(fs, config)) {
         tracing::error!(
             path = %error.path.display(),
-            error = &error as &dyn std::error::Error,
+            error = go::error_text(&error),
             hint = "the data is in <data-dir>/member, and in --wal-dir if that is set",
             "cannot set the data of the removed member aside; delete it to let the member join again"
         );

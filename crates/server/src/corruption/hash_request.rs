@@ -30,7 +30,7 @@ pub(super) async fn request_hash(server: &Server, member: &Member, revision: i64
     let (request, timeout) = (key_hash_request(revision), server.shared.config.request_timeout());
     let response = server.transport.request(member.id, &request);
     let reply = match tokio::time::timeout(timeout, response).await {
-        Ok(reply) => reply.map_err(|error| error.to_string()),
+        Ok(reply) => reply.map_err(|error| go::error_text(&error)),
         Err(_) => Err(format!("no response in {timeout:?}")),
     };
     to_peer_hash(server.id(), member, revision, reply)

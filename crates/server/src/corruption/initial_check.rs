@@ -56,7 +56,7 @@ impl InitialCheck {
         let others = self.request_hashes(own.hash_revision).await;
         if !may_serve_clients(self.id, own, &others) {
             let error = Fatal::Inconsistent { member: local_member_id };
-            tracing::error!(%error, "checkInitialHashKV failed");
+            tracing::error!(error = go::error_text(&error), "checkInitialHashKV failed");
             return Err(error);
         }
         tracing::info!(local_member_id, "initial corruption checking passed; no corruption");
@@ -83,10 +83,10 @@ impl InitialCheck {
     }
 
     async fn send_to(&self, url: &str, request: &PeerRequest) -> Result<PeerResponse, String> {
-        let url = PeerUrl::parse(url).map_err(|error| error.to_string())?;
+        let url = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
         let response =
             peer::request_once(&self.dialer, &url, self.cluster_id, request, self.timeout);
-        response.await.map_err(|error| error.to_string())
+        response.await.map_err(|error| go::error_text(&error))
     }
 }
 

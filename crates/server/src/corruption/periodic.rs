@@ -27,7 +27,7 @@ pub(crate) async fn monitor_current_keys(server: Server, period: Duration) {
         match check_current_keys(&server).await {
             Ok(Some(corrupt)) => raise_corrupt_alarm(&server, corrupt).await,
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "failed to check hash KV"),
+            Err(error) => tracing::warn!(error = go::error_text(&error), "failed to check hash KV"),
         }
     }
 }
@@ -45,7 +45,7 @@ async fn check_current_keys(server: &Server) -> Result<Option<u64>, Error> {
 /// Returns the hash of this member's keys at a revision, or at the current one if `revision` is 0.
 pub(super) async fn own_hash(server: &Server, revision: i64) -> Result<KeyHash, Error> {
     let hash = server.hash_by_revision(revision).await.ok_or(api::Error::Stopped)?;
-    hash.map_err(|error| Error::Other(error.to_string()))
+    hash.map_err(|error| Error::Other(go::error_text(&error)))
 }
 
 /// Every `period`, while this member leads, compares the hashes that the members computed during their compactions.
@@ -92,7 +92,7 @@ async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
 /// Activates the CORRUPT alarm for a member, or for the whole cluster if `member` is 0. All members then reject writes.
 async fn raise_corrupt_alarm(server: &Server, member: u64) {
     if let Err(error) = server.activate_alarm(AlarmType::Corrupt, member).await {
-        tracing::warn!(%error, "failed to raise the CORRUPT alarm");
+        tracing::warn!(error = go::error_text(&error), "failed to raise the CORRUPT alarm");
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
         server.shared.waiters.close(server.shared.now());
         let logs = Logs::record("quorate_server");
         raise_corrupt_alarm(&server, 7).await;
-        let stopped = "error=etcdserver: server stopped";
+        let stopped = "error=\"etcdserver: server stopped\"";
         assert_eq!(
             logs.take(Level::WARN),
             [format!("failed to raise the CORRUPT alarm {stopped}")]

@@ -57,7 +57,7 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
                 return Err(Fatal::Lost { path, reason: reason.to_owned() });
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "failed to compare keys"),
+            Err(error) => tracing::warn!(error = go::error_text(&error), "failed to compare keys"),
         }
         sleep(UNCHECKED_RETRY_PERIOD.get()).await;
     }

@@ -83,7 +83,7 @@ impl NewMember<'_> {
             && let Err(error) = remove()
         {
             tracing::warn!(
-                error = &error as &dyn std::error::Error,
+                error = go::error_text(&error),
                 "failed to remove the partly written data directory"
             );
         }
@@ -239,7 +239,10 @@ pub fn replace_database(
         // Ignore an error of the removal: the file may not exist, and no program uses it.
         drop(fs.remove(&new));
     } else if reports_links && let Err(error) = old.and_then(|old| invalidate(&old)) {
-        tracing::warn!(%error, "a server that started during this command may use the old database");
+        tracing::warn!(
+            error = go::error_text(&error),
+            "a server that started during this command may use the old database"
+        );
     }
     written
 }

@@ -90,7 +90,7 @@ pub fn export(
     let lowered_from = cluster_version.filter(|version| *version > release);
     if lowered_from.is_some() {
         let lowered = machine.set_cluster_version(release);
-        lowered.map_err(|error| Fatal::Entry { index, reason: error.to_string() })?;
+        lowered.map_err(|error| Fatal::Entry { index, reason: go::error_text(&error) })?;
     }
     let cluster = machine.cluster();
     let metadata = SnapshotMetadata {

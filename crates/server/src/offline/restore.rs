@@ -161,7 +161,7 @@ fn check_file(
     }
     if !has_hash(path)? {
         if let Err(error) = open_database(&OsFs, path) {
-            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            let cause = std::error::Error::source(&error).map(go::error_text);
             return invalid(format!(
                 "{} is not a complete snapshot: use another copy ({})",
                 path.display(),
@@ -382,10 +382,7 @@ mod tests {
             bump_revision: 0,
         };
         options(&mut options_of_restore);
-        restore(&options_of_restore, &mut |_| ()).map_err(|error| {
-            let cause = std::error::Error::source(&error).map(ToString::to_string);
-            format!("{error}: {}", cause.unwrap_or_default())
-        })
+        restore(&options_of_restore, &mut |_| ()).map_err(|error| go::error_text(&error))
     }
 
     #[test]

@@ -96,7 +96,11 @@ pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Respo
         Ok(members) => http_response(StatusCode::OK, JSON, member::members_json(members.iter())),
         Err(failure) => {
             let member_id = member::format_id(learner_id);
-            tracing::warn!(member_id, error = %failure, "failed to promote a member");
+            tracing::warn!(
+                member_id,
+                error = go::error_text(&failure),
+                "failed to promote a member"
+            );
             match failure {
                 Error::Api(api::Error::MemberNotFound) => {
                     http_error(StatusCode::NOT_FOUND, "membership: ID not found")
@@ -137,7 +141,7 @@ pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Respon
             let leader = leader.map(member::format_id).unwrap_or_default();
             http_error(StatusCode::MISDIRECTED_REQUEST, &leader)
         }
-        Err(failure) => http_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()),
+        Err(failure) => http_error(StatusCode::SERVICE_UNAVAILABLE, &go::error_text(&failure)),
     }
 }
 
@@ -166,7 +170,7 @@ fn error_response(failure: &Error, default: StatusCode) -> Response<ResponseBody
         Error::Api(api::Error::TimeoutWaitAppliedIndex) => {
             http_error(StatusCode::REQUEST_TIMEOUT, APPLIED_INDEX_TIMEOUT)
         }
-        failure => http_error(default, &failure.to_string()),
+        failure => http_error(default, &go::error_text(&failure)),
     }
 }
 

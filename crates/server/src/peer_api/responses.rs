@@ -136,7 +136,7 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     };
     match hashed {
         Ok(hash) => json(HashKvResponse { hash, revision: current_revision }.to_json()),
-        Err(failure) => http_error(StatusCode::BAD_REQUEST, &failure.to_string()),
+        Err(failure) => http_error(StatusCode::BAD_REQUEST, &go::error_text(&failure)),
     }
 }
 
@@ -163,7 +163,7 @@ async fn hash_history(
     };
     match server.hash_history(from, to).await {
         Some(Ok(hash)) => json(HistoryResponse { hash: hash.hash, to: hash.to }.to_json()),
-        Some(Err(failure)) => http_error(StatusCode::BAD_REQUEST, &failure.to_string()),
+        Some(Err(failure)) => http_error(StatusCode::BAD_REQUEST, &go::error_text(&failure)),
         None => http_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to compute the hash"),
     }
 }

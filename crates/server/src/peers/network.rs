@@ -79,7 +79,9 @@ fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     for url in urls {
         match PeerUrl::parse(url) {
             Ok(url) => parsed.push(url),
-            Err(error) => tracing::warn!(%url, %error, "ignored an invalid peer URL"),
+            Err(error) => {
+                tracing::warn!(%url, error = go::error_text(&error), "ignored an invalid peer URL")
+            }
         }
     }
     parsed
@@ -139,7 +141,7 @@ pub(crate) async fn serve_peers(
     let serving = runtime.spawn(boxed(async move { transport.serve(port, fallback).await }));
     // Ignore a `JoinError`: when the member stops, the raft thread cancels this task.
     if let Ok(Err(error)) = serving.await {
-        tracing::error!(%error, "failed to serve the peer port");
+        tracing::error!(error = go::error_text(&error), "failed to serve the peer port");
     }
 }
 
@@ -159,7 +161,10 @@ impl peer::Accept for PeerPort {
             match accepted {
                 Ok(incoming) => return Ok(Some(incoming)),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a peer's connection");
+                    tracing::warn!(
+                        error = go::error_text(&error),
+                        "cannot accept a peer's connection"
+                    );
                     // The usual cause is a lack of file descriptors. Other connections may release some.
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }

@@ -192,7 +192,11 @@ impl Server {
                         );
                     }
                     Ok(Err(error)) => {
-                        tracing::debug!(leader_id, %error, "cannot send a request to the leader")
+                        tracing::debug!(
+                            leader_id,
+                            error = go::error_text(&error),
+                            "cannot send a request to the leader"
+                        )
                     }
                     Err(_) => tracing::debug!(leader_id, "the leader does not reply"),
                 }

@@ -175,7 +175,7 @@ impl Server {
         self.send_to_apply(ApplyRequest::Image { reply })?;
         let (image, _) = image.await.map_err(|_| api::Error::Stopped)?;
         let stream = ImageStream::of(image, Arc::clone(&self.shared.metrics)).await;
-        let stream = stream.map_err(|error| Error::Other(error.to_string()))?;
+        let stream = stream.map_err(|error| Error::Other(go::error_text(&error)))?;
         Ok(stream.with_stall_timeout(BACKUP_STALL_TIMEOUT.get()))
     }
 
@@ -195,7 +195,7 @@ impl Server {
             hash
         });
         let hash = hashing.await.map_err(|_| api::Error::Stopped)?;
-        hash.map_err(|error| Error::Other(error.to_string()))
+        hash.map_err(|error| Error::Other(go::error_text(&error)))
     }
 }
 
@@ -210,7 +210,7 @@ pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message:
             transport.send_snapshot(message, Box::pin(body));
         }
         Err(error) => {
-            tracing::warn!(to = peer::identity::format_id(to), %error, "cannot send a snapshot");
+            tracing::warn!(to = peer::identity::format_id(to), error, "cannot send a snapshot");
             // `Inbox::try_send` exempts `SnapshotSent` from the limit of the queue. So the only possible error is that
             // the driver has exited.
             let status = SnapshotStatus::Failure;
@@ -236,7 +236,7 @@ async fn request_image(shared: &Shared) -> Result<(SnapshotState, ImageStream), 
     drop(shared.apply.send(ApplyRequest::Image { reply }));
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
     let stream = ImageStream::of(image, Arc::clone(&shared.metrics)).await;
-    let image = stream.map_err(|error| error.to_string())?;
+    let image = stream.map_err(|error| go::error_text(&error))?;
     Ok((state, image))
 }
 

@@ -129,7 +129,7 @@ impl Server {
             Ok(_) => self.shared.metrics.promotions.inc(),
             // Another member leads. It counts the promotion when it receives the forwarded request.
             Err(Error::Api(api::Error::NotLeader)) => {}
-            Err(error) => self.shared.metrics.promotion_failed(error.to_string()),
+            Err(error) => self.shared.metrics.promotion_failed(go::error_text(&error)),
         }
         promoted
     }

@@ -65,7 +65,7 @@ async fn request_version(
     match tokio::time::timeout(timeout, server.transport.request(member.id, &request)).await {
         Ok(Ok(reply)) => parse_version(&reply.body)
             .ok_or_else(|| "the response contains no valid version".to_owned()),
-        Ok(Err(error)) => Err(error.to_string()),
+        Ok(Err(error)) => Err(go::error_text(&error)),
         Err(_) => Err(format!("no response within {timeout:?}")),
     }
 }

@@ -584,10 +584,8 @@ impl Driver {
     fn step_raft(&mut self, message: Message) {
         let (kind, from) = (message.r#type(), message.from());
         if let Err(error) = self.raw.step(message) {
-            tracing::debug!(
-                ?kind, from = format_args!("{from:x}"), %error,
-                "raft refused a message"
-            );
+            let from = format_args!("{from:x}");
+            tracing::debug!(?kind, from, error = go::error_text(&error), "raft refused a message");
         }
     }
 }

@@ -156,10 +156,7 @@ impl SnapshotTask {
             if let Err(error) = self.make().await {
                 // Despite its type `Fatal`, the error does not stop the member. Its only effect is that old entries or
                 // files stay until a later attempt succeeds.
-                tracing::error!(
-                    error = &error as &dyn std::error::Error,
-                    "failed to make a snapshot"
-                );
+                tracing::error!(error = go::error_text(&error), "failed to make a snapshot");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
@@ -169,7 +166,7 @@ impl SnapshotTask {
         let snapshot_writer = self.snapshot_writer.clone();
         if let Err(error) = run_blocking(move || snapshot_writer.purge()).await {
             // The remaining files only use disk space, and the next snapshot tries to remove them again.
-            let error = &error as &dyn std::error::Error;
+            let error = go::error_text(&error);
             tracing::error!(error, "failed to remove unused files");
         }
     }

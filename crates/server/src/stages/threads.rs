@@ -126,7 +126,7 @@ impl FailureReporter {
             self.shared.waiters.close(self.shared.now());
             tracing::error!(
                 stage,
-                error = &error as &dyn std::error::Error,
+                error = go::error_text(&error),
                 "the member stops because of a fatal error"
             );
             self.failure.send_replace(Some(Arc::new(error)));

@@ -39,7 +39,10 @@ pub(crate) async fn decide(server: Server) {
                     set_version(&server, decided, has_etcd_3_4).await;
                 }
                 Ok(None) => {}
-                Err(error) => tracing::error!(%error, "failed to monitor cluster version"),
+                Err(error) => tracing::error!(
+                    error = go::error_text(&error),
+                    "failed to monitor cluster version"
+                ),
             }
         }
         tokio::select! {
@@ -66,7 +69,9 @@ pub(crate) async fn end_downgrade(server: Server) {
         tracing::info!(cluster_version = %target, "the cluster has been downgraded");
         // As in etcd, a successful downgrade also ends with a cancellation, which only clears the target.
         let canceled = server.cancel_downgrade().await;
-        canceled.unwrap_or_else(|error| tracing::warn!(%error, "failed to cancel downgrade"));
+        canceled.unwrap_or_else(|error| {
+            tracing::warn!(error = go::error_text(&error), "failed to cancel downgrade")
+        });
     }
 }
 
@@ -97,7 +102,7 @@ async fn set_version(server: &Server, version: Version, has_etcd_3_4: bool) {
         false => server.propose(request).await.map(drop),
     };
     if let Err(error) = result {
-        tracing::warn!(%error, "failed to set the cluster version");
+        tracing::warn!(error = go::error_text(&error), "failed to set the cluster version");
     }
 }
 
@@ -311,7 +316,7 @@ mod tests {
             let two_checks = DOWNGRADE_CHECK_PERIOD.get() * 5 / 2;
             let ended = tokio::time::timeout(two_checks, end_downgrade(server.clone())).await;
             assert!(ended.is_err(), "the task runs until the member stops");
-            let failed = "failed to cancel downgrade error=etcdserver: server stopped";
+            let failed = "failed to cancel downgrade error=\"etcdserver: server stopped\"";
             assert_eq!(logs.take(Level::WARN), vec![failed; if leads { 2 } else { 0 }]);
         }
         tokio::time::resume();

@@ -45,7 +45,10 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
             Ok(must_publish_again) => break must_publish_again,
             Err(Error::Api(api::Error::Stopped)) => return,
             Err(error) => {
-                tracing::warn!(%error, "failed to publish local member to cluster through raft")
+                tracing::warn!(
+                    error = go::error_text(&error),
+                    "failed to publish local member to cluster through raft"
+                )
             }
         }
         // A restarted member rejects requests while it has many entries to apply. So each applied batch is a reason

@@ -33,8 +33,8 @@ fn automatic_compactions_are_logged_as_by_etcd() {
     assert_eq!(
         logs.take(Level::WARN),
         [
-            r#"failed auto periodic compaction revision=5 compact_period="1h0m0s" retry_interval="1s" error=etcdserver: request timed out"#,
-            r#"failed auto revision compaction revision=5 revision_compaction_retention=9 retry_interval="1s" error=etcdserver: request timed out"#,
+            r#"failed auto periodic compaction revision=5 compact_period="1h0m0s" retry_interval="1s" error="etcdserver: request timed out""#,
+            r#"failed auto revision compaction revision=5 revision_compaction_retention=9 retry_interval="1s" error="etcdserver: request timed out""#,
         ]
     );
 }
@@ -217,7 +217,7 @@ async fn remaining_times_that_cannot_be_recorded_are_logged() {
     let logs = Logs::record("quorate_server");
     checkpoint(&single.handle(&running)).await;
     let error = api::Error::TooManyRequests.text();
-    let line = format!("failed to checkpoint the remaining TTL of leases error={error}");
+    let line = format!("failed to checkpoint the remaining TTL of leases error=\"{error}\"");
     assert_eq!(logs.take(Level::WARN), [line]);
     running.stop().await;
 }

@@ -50,7 +50,8 @@ impl Server {
     /// Issues a token through the log, so that every member knows it.
     async fn issue_token(&self, name: &str) -> Result<String, Error> {
         // A simple token consists of this random prefix and the log index of the login.
-        let prefix = tokens::random_letters().map_err(|error| Error::Other(error.to_string()))?;
+        let prefix =
+            tokens::random_letters().map_err(|error| Error::Other(go::error_text(&error)))?;
         let login = InternalAuthenticateRequest {
             name: name.to_owned(),
             simple_token: prefix.clone(),
@@ -89,7 +90,11 @@ impl Server {
             (Ok(()), Some(hash)) => passwords.cache(name, &hash, password),
             (Ok(()), None) | (Err(api::Error::AuthNotEnabled), _) => {}
             (Err(error), _) => {
-                tracing::warn!(user = name, %error, "invalid authentication was requested");
+                tracing::warn!(
+                    user = name,
+                    error = go::error_text(&error),
+                    "invalid authentication was requested"
+                );
             }
         }
         Ok(checked?)

@@ -395,7 +395,11 @@ impl<O: WatchOutbox> Hub<O> {
             Err(error) => {
                 if !matches!(error, mvcc::Error::Compacted) {
                     // A damaged record cannot be sent, and neither can later events.
-                    tracing::error!(%error, watch_id, "canceled a watch because a record cannot be read");
+                    tracing::error!(
+                        error = go::error_text(&error),
+                        watch_id,
+                        "canceled a watch because a record cannot be read"
+                    );
                 }
                 // Compat: the watcher is not removed, so its id remains in use until the client also cancels it. The
                 // client then receives a second response. Until then, the watcher is not synced, so the stream's

@@ -45,7 +45,7 @@ impl Snapshotter {
         if matches!(self.fs.exists(&temporary), Ok(true))
             && let Err(error) = self.remove_database(&temporary)
         {
-            tracing::warn!(%error, "failed to remove a temporary database");
+            tracing::warn!(error = go::error_text(&error), "failed to remove a temporary database");
         }
         saved
     }
@@ -94,7 +94,7 @@ impl Snapshotter {
                 Ok(0) => break,
                 Ok(read) => read,
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(e) => return Err(Error::Receive { index, reason: e.to_string() }),
+                Err(e) => return Err(Error::Receive { index, reason: go::error_text(&e) }),
             };
             file.write_at(&buffer[..read], at)?;
             at += read as u64;

@@ -61,5 +61,5 @@ pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<raftpb::Snapshot> {
         return Err(corrupt(data.start, &expected, format!("crc {crc:08x}")));
     }
     raftpb::Snapshot::decode(Bytes::copy_from_slice(&file[data.clone()]))
-        .map_err(|e| corrupt(data.start, "a raft snapshot", e.to_string()))
+        .map_err(|e| corrupt(data.start, "a raft snapshot", go::error_text(&e)))
 }

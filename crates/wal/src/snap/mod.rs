@@ -111,7 +111,10 @@ impl Snapshotter {
         if written.is_err()
             && let Err(error) = self.fs.remove(&path)
         {
-            tracing::warn!(%error, "failed to remove a partly written snapshot");
+            tracing::warn!(
+                error = go::error_text(&error),
+                "failed to remove a partly written snapshot"
+            );
         }
         written
     }
@@ -192,7 +195,10 @@ impl Snapshotter {
                 Ok(snapshot) if matches(term, index) => return Ok(snapshot),
                 Ok(_) => {}
                 Err(error @ Error::Corrupt { .. }) => {
-                    tracing::warn!(%error, "renaming an unreadable snapshot file to .broken");
+                    tracing::warn!(
+                        error = go::error_text(&error),
+                        "renaming an unreadable snapshot file to .broken"
+                    );
                     let broken = self.dir.join(format!("{name}.broken"));
                     self.fs.rename(&path, &unused_name(&*self.fs, &broken)?)?;
                 }

@@ -54,7 +54,7 @@ impl World {
                 host.fs = host.fs.crash(seed);
                 self.trace.note(
                     self.now,
-                    format_args!("{n} is interrupted at its start: {}", format_error(&error)),
+                    format_args!("{n} is interrupted at its start: {}", go::error_text(&error)),
                 );
                 self.coverage.hit(Point::InterruptedWork);
                 self.schedule(30, Event::Start(n));
@@ -62,7 +62,7 @@ impl World {
             Err(error) => {
                 let files = vfs::Fs::read_dir(&host.fs, std::path::Path::new("/data/member/snap"));
                 let text =
-                    format!("{n}: {}, {:?}", format_error(&error), files.unwrap_or_default());
+                    format!("{n}: {}, {:?}", go::error_text(&error), files.unwrap_or_default());
                 self.check("a disk without faults is readable", Err(text));
             }
         }
@@ -207,11 +207,11 @@ impl World {
 
     /// Handles a member that stopped with an error.
     pub(crate) fn member_failed(&mut self, n: u64, error: &Fatal) {
-        self.trace.note(self.now, format_args!("{n} stops: {}", format_error(error)));
+        self.trace.note(self.now, format_args!("{n} stops: {}", go::error_text(error)));
         if self.hosts.get(&n).is_some_and(|host| host.will_fail) {
             return self.crash(n, CrashKind::Failure);
         }
-        let text = format!("{n}: {}", format_error(error));
+        let text = format!("{n}: {}", go::error_text(error));
         self.check("a member stops by itself only after a disk error", Err(text));
     }
 
@@ -261,15 +261,4 @@ impl World {
         self.results.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clear();
         self.schedule(downtime, Event::Start(n));
     }
-}
-
-/// Formats an error with its causes.
-pub(crate) fn format_error(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text += &format!(": {error}");
-        cause = error.source();
-    }
-    text
 }

@@ -78,8 +78,7 @@ async fn a_member_waits_for_the_others_and_repeats_failed_requests() {
     service.user.0 = "root:secret".to_owned();
     let (cluster, ()) = tokio::join!(join(&service), others);
     assert_eq!(cluster.as_deref(), Ok("a=http://a:1,a=http://a:2,b=http://b:1"));
-    let warning =
-        "a request to the discovery service failed; retrying error=etcdserver: permission denied";
+    let warning = "a request to the discovery service failed; retrying error=\"etcdserver: permission denied\"";
     assert_eq!(logs.take(Level::WARN), [warning; 3]);
 }
 

@@ -185,7 +185,7 @@ impl ClientWatch {
             created: !self.is_created,
             canceled: true,
             compact_revision,
-            cancel_reason: error.to_string(),
+            cancel_reason: go::error_text(&error),
             ..WatchResponse::default()
         })
     }

@@ -221,7 +221,10 @@ impl JsonReader {
                     self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
                 }
                 Some(Err(error)) => {
-                    tracing::debug!(%error, "the body of a JSON request ended early");
+                    tracing::debug!(
+                        error = go::error_text(&*error),
+                        "the body of a JSON request ended early"
+                    );
                     self.is_interrupted = true;
                     return Err(invalid("unexpected EOF".to_owned()));
                 }

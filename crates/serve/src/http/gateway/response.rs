@@ -57,7 +57,7 @@ fn write_json(method: &Method, reply: &Reply, out: &mut Vec<u8>) -> Result<(), S
     // The conversion of a large message takes long, and must not delay the other tasks of this thread.
     let is_large = len as u64 > SMALL_RESPONSE_BYTES.get();
     let written = if is_large { block_in_place(convert) } else { convert() };
-    written.map_err(|error| Status::new(Code::Internal, error.to_string()))
+    written.map_err(|error| Status::new(Code::Internal, go::error_text(&error)))
 }
 
 /// Returns the response of a unary call as JSON. The response keeps the call's share of the memory budget for large

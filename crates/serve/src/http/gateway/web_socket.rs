@@ -73,7 +73,10 @@ pub(super) fn accept_upgrade(
                 serve(&grpc, &caller, &path, head, socket).await;
             }
             Err(error) => {
-                tracing::debug!(%error, "a client did not complete its WebSocket upgrade")
+                tracing::debug!(
+                    error = go::error_text(&error),
+                    "a client did not complete its WebSocket upgrade"
+                )
             }
         }
     }));

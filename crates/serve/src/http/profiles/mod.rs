@@ -71,7 +71,7 @@ fn file(disposition: HeaderValue, profile: Vec<u8>) -> Response {
 async fn heap() -> Result<Vec<u8>, String> {
     // Resolving symbols takes long, so it must not block a thread of the runtime.
     let profile = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
-    profile.map_err(|error| error.to_string())?.map_err(|error| format!("{error:#}"))
+    profile.map_err(|error| go::error_text(&error))?.map_err(|error| format!("{error:#}"))
 }
 
 #[cfg(not(feature = "heap-profiles"))]
@@ -112,7 +112,7 @@ async fn profile(time: Duration) -> Result<Vec<u8>, String> {
     let recording = Recording::begin().ok_or("cpu profiling already in use")?;
     let builder =
         ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&SKIPPED_LIBRARIES);
-    let profiler = builder.build().map_err(|error| error.to_string())?;
+    let profiler = builder.build().map_err(|error| go::error_text(&error))?;
     // If the client disconnects, this future is dropped, and the profiler stops.
     tokio::time::sleep(time).await;
     let profile = tokio::task::spawn_blocking(move || {
@@ -120,12 +120,12 @@ async fn profile(time: Duration) -> Result<Vec<u8>, String> {
         drop((profiler, recording));
         Ok(messages::encode(&report?, time))
     });
-    profile.await.map_err(|error| error.to_string())?
+    profile.await.map_err(|error| go::error_text(&error))?
 }
 
 /// Resolves the symbols of a profile, which takes long.
 fn report(profiler: &ProfilerGuard<'_>) -> Result<Report, String> {
-    profiler.report().build().map_err(|error| error.to_string())
+    profiler.report().build().map_err(|error| go::error_text(&error))
 }
 
 #[cfg(test)]

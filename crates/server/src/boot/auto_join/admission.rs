@@ -99,11 +99,12 @@ fn own_identity(
     let own = members.iter().find(|member| search.is_own(member));
     let id = own.ok_or("the member list does not contain this member")?.id;
     let version = clusters.iter().find_map(|cluster| cluster.version);
-    JoinedCluster::new(id, clusters[0].id, version, members).map_err(|error| error.to_string())
+    JoinedCluster::new(id, clusters[0].id, version, members).map_err(|error| go::error_text(&error))
 }
 
 async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<Reply, String> {
-    let (peer, config) = (PeerUrl::parse(url).map_err(|error| error.to_string())?, search.config);
+    let (peer, config) =
+        (PeerUrl::parse(url).map_err(|error| go::error_text(&error))?, search.config);
     let own = Member {
         peer_urls: config.advertise_peer_urls.clone(),
         client_urls: config.advertise_client_urls.clone(),
@@ -120,12 +121,12 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
     };
     let reply =
         peer::request_once(search.dialer, &peer, cluster_id, &request, ADMISSION_TIMEOUT).await;
-    let reply = reply.map_err(|error| error.to_string())?;
+    let reply = reply.map_err(|error| go::error_text(&error))?;
     let text = String::from_utf8_lossy(&reply.body);
     match reply.status {
         200 => {
             let members = member::parse_members(&reply.body);
-            members.map(Reply::Members).map_err(|error| error.to_string())
+            members.map(Reply::Members).map_err(|error| go::error_text(&error))
         }
         404 => Ok(Reply::Unsupported),
         421 => Ok(Reply::NotLeader(member::parse_id(text.trim()))),

@@ -84,7 +84,7 @@ async fn send(
     kind: &str,
     body: &Value,
 ) -> Result<(), String> {
-    let url = PeerUrl::parse(url).map_err(|error| error.to_string())?;
+    let url = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
     let request = PeerRequest {
         method: Method::POST,
         path: format!("/v3/cluster/member/{kind}"),
@@ -94,7 +94,7 @@ async fn send(
     };
     let response =
         peer::request_once(search.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
-    let response = response.map_err(|error| error.to_string())?;
+    let response = response.map_err(|error| go::error_text(&error))?;
     if response.status == 200 {
         return Ok(());
     }

@@ -22,7 +22,9 @@ pub(crate) async fn promote_itself(server: Server) {
                 return;
             }
             Err(Error::Api(api::Error::Stopped)) => return,
-            Err(error) => tracing::info!(%error, "this member is still a learner"),
+            Err(error) => {
+                tracing::info!(error = go::error_text(&error), "this member is still a learner")
+            }
         }
         sleep(PAUSE).await;
     }

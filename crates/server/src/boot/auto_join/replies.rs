@@ -96,7 +96,7 @@ impl Search<'_> {
     }
 
     async fn request_state_at(&self, url: &str) -> Result<Reply, String> {
-        let peer = PeerUrl::parse(url).map_err(|error| error.to_string())?;
+        let peer = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
         let (path, timeout) = (Path::NewCluster.to_string(), AUTO_JOIN_REPLY_TIMEOUT.get());
         match peer::get(self.dialer, &peer, &path, timeout, ID_BYTES_MAX).await {
             Ok(reply) => {
@@ -109,7 +109,7 @@ impl Search<'_> {
                 let version = request_version(self.dialer, url, timeout).await;
                 Ok(Reply::Cluster(KnownCluster { url: url.to_owned(), id, members, version }))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(go::error_text(&error)),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, JoinResponse, Member, Stage};
 use crate::{Config, Fatal};
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
+use go::error_text;
 use mvcc::{RangeQuery, Read as _};
 use raftpb::{Snapshot, SnapshotMetadata};
 use std::path::{Path, PathBuf};
@@ -109,7 +110,7 @@ impl Directory {
     /// start.
     fn start_twice(&self, case: &str) -> Result<bool, String> {
         let starts = [1, 2].map(|_| {
-            let member = self.start().map_err(|error| report(&error))?;
+            let member = self.start().map_err(|error| error_text(&error))?;
             let has_all = (0..KEYS).all(|number| has(&member, &format!("key-{number}")));
             let has_any = (0..KEYS).any(|number| has(&member, &format!("key-{number}")));
             assert_eq!(has_all, has_any, "{case}: some keys are lost without an error");
@@ -152,17 +153,6 @@ impl Directory {
         });
         paths.filter(|path| !path.ends_with("lock")).collect()
     }
-}
-
-/// Returns the text of an error, followed by the texts of its causes.
-fn report(error: &Fatal) -> String {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }
 
 /// Runs the event-driven stages, which `Stage::WOKEN` lists, until none has work left.
@@ -374,7 +364,7 @@ fn a_database_with_several_members_needs_its_log_or_force_new_cluster() {
     directory.write(DATABASE, &with_another_member(&single));
     let before = directory.fs.read(Path::new(DATABASE)).unwrap();
     for _ in 0..2 {
-        let error = report(&directory.start().expect_err("the other member may be ahead"));
+        let error = error_text(&directory.start().expect_err("the other member may be ahead"));
         for text in ["--wal-dir", "--force-new-cluster", DATABASE] {
             assert!(error.contains(text), "{error}");
         }
@@ -428,7 +418,8 @@ fn an_old_log_is_rejected_after_the_member_has_written_without_it() {
     stop(member);
     directory.config.wal_dir = Some("/log".into());
     for _ in 0..2 {
-        let error = report(&directory.start().expect_err("the log and the store have diverged"));
+        let error =
+            error_text(&directory.start().expect_err("the log and the store have diverged"));
         assert!(error.contains("--wal-dir") && error.contains("/data/member/store"), "{error}");
     }
     directory.remove("store");
@@ -454,7 +445,7 @@ fn an_old_log_is_also_rejected_if_snapshots_are_newer_than_the_database() {
     put(&mut member, "new");
     stop(member);
     directory.config.wal_dir = Some("/log".into());
-    let error = report(&directory.start().expect_err("the log and the store have diverged"));
+    let error = error_text(&directory.start().expect_err("the log and the store have diverged"));
     assert!(error.contains("--wal-dir of the last start"), "{error}");
 }
 
@@ -492,7 +483,8 @@ fn the_error_for_a_misplaced_directory_explains_the_fix() {
         let fs = directory.fs.duplicate();
         let before = fs.read_dir(Path::new("/")).unwrap();
         let changed = Directory { fs: fs.clone(), config };
-        let error = report(&changed.start().expect_err("the member would start an empty cluster"));
+        let error =
+            error_text(&changed.start().expect_err("the member would start an empty cluster"));
         assert!(texts.iter().all(|text| error.contains(text)), "{error}");
         assert_eq!(fs.read_dir(Path::new("/")).unwrap(), before, "nothing is created");
     };
@@ -525,7 +517,7 @@ fn a_new_member_does_not_join_with_the_data_of_an_earlier_one() {
         (without_store, ".snap is from an earlier member"),
         (of_etcd, "/data/member/snap/db is from an earlier member"),
     ] {
-        let error = report(&directory.join().expect_err("the data is of an earlier member"));
+        let error = error_text(&directory.join().expect_err("the data is of an earlier member"));
         assert!(error.contains(text), "{error}");
     }
 }

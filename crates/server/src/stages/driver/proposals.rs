@@ -68,7 +68,7 @@ impl Driver {
             for WaitingRequest { id, content, .. } in self.waiting_conf_changes.drain(..) {
                 match self.raw.propose_conf_change(&content) {
                     Ok(()) => self.lost_proposals.proposal_accepted(id),
-                    Err(error) => out.replies.push((id, Err(Error::Other(error.to_string())))),
+                    Err(error) => out.replies.push((id, Err(Error::Other(go::error_text(&error))))),
                 }
             }
         }
@@ -125,7 +125,8 @@ impl Driver {
             Ok(()) => true,
             Err(error) => {
                 tracing::warn!(
-                    from = format_args!("{from:x}"), %error,
+                    from = format_args!("{from:x}"),
+                    error = go::error_text(&error),
                     "rejected a forwarded proposal: no member could apply it"
                 );
                 false
@@ -172,7 +173,11 @@ impl Driver {
                 self.waiting_forwards.push_back((deadline, message));
             }
             Err(error) => {
-                tracing::debug!(from = format_args!("{from:x}"), %error, "raft refused a proposal")
+                tracing::debug!(
+                    from = format_args!("{from:x}"),
+                    error = go::error_text(&error),
+                    "raft refused a proposal"
+                )
             }
         }
     }

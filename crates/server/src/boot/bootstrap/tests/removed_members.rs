@@ -28,7 +28,7 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
         for force_new_cluster in [false, true] {
             let config = Config { force_new_cluster, ..directory.config.clone() };
             let error =
-                report(&directory.open(&config, None).expect_err("the last member still runs"));
+                error_text(&directory.open(&config, None).expect_err("the last member still runs"));
             for text in ["--wal-dir", "--name", "\"b\""] {
                 assert!(error.contains(text), "{error}");
             }
@@ -67,7 +67,7 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
                 .copy()
                 .open(&config, None)
                 .expect_err("the data may belong to another member");
-            assert!(report(&error).contains("or with --force-new-cluster"), "{error}");
+            assert!(error_text(&error).contains("or with --force-new-cluster"), "{error}");
         }
         let member =
             directory.copy().start_with(&config, None).expect("the flags identify the last member");
