@@ -10,7 +10,7 @@
 use crate::local::{PEER_URLS, RAFT_TO, SERVER_FROM};
 use crate::raft::Traffic;
 use crate::receive::rejection_reason;
-use crate::request_body::{read_body, read_snapshot_message, snapshot_body};
+use crate::request_body::{read_body, read_snapshot_message, snapshot_body, with_drain};
 use crate::response::{
     PLAIN_TEXT, ResponseBody, body, http_error, http_response, method_not_allowed, no_content,
 };
@@ -165,11 +165,13 @@ impl Transport {
                 raft.note(from, Traffic::Received { bytes: part.len() as u64 });
             }
         });
-        let saved = self.shared.raft.save_snapshot(&message, Box::pin(body)).await;
+        let (body, drain) = with_drain(Box::pin(body), idle_timeout);
+        let saved = self.shared.raft.save_snapshot(&message, body).await;
         if let Some(transfer) = transfer {
             transfer.finish(saved.is_ok());
         }
         if let Err(error) = saved {
+            tokio::spawn(net::boxed(drain));
             let why = go::error_text(&error);
             warn!(index, why, "failed to save a received snapshot");
             let text = format!("failed to save KV snapshot ({why})");

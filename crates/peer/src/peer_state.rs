@@ -14,7 +14,7 @@ use crate::url::{PeerUrl, UrlPicker};
 use raftpb::{Message, MessageType};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tracing::{info, warn};
 
 /// The state of a peer, or of a remote (a member that is not known to be in the cluster). Locks are only held briefly,
@@ -36,6 +36,8 @@ pub(crate) struct PeerState {
     interrupted: AtomicBool,
     /// The number of messages to the peer that were dropped instead of being sent.
     dropped: AtomicU64,
+    /// The delay after the last transfer of a snapshot; zero unless that transfer failed.
+    pub(crate) snapshot_retry_delay: Mutex<Duration>,
 }
 
 impl PeerState {
@@ -56,6 +58,7 @@ impl PeerState {
             active_since: Mutex::new(None),
             interrupted: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
+            snapshot_retry_delay: Mutex::default(),
         }
     }
 

@@ -43,8 +43,8 @@ pub(crate) enum PostError {
     ClusterIdMismatch,
     #[error("this member was removed from the cluster")]
     Removed,
-    #[error("the peer returned status {0}")]
-    Status(StatusCode),
+    #[error("the peer returned status {status}{}{text}", if text.is_empty() { "" } else { ": " })]
+    Status { status: StatusCode, text: String },
     #[error("{0}")]
     Failed(String),
 }
@@ -121,7 +121,7 @@ where
         }
         (StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH) => Err(PostError::ClusterIdMismatch),
         (StatusCode::FORBIDDEN, _) => Err(PostError::Removed),
-        _ => Err(PostError::Status(status)),
+        (_, text) => Err(PostError::Status { status, text: text.to_owned() }),
     }
 }
 
@@ -163,6 +163,7 @@ mod tests {
             (412, "cluster ID mismatch\n", Some("the peer belongs to another cluster")),
             (412, "to field mismatch\n", Some("the peer returned status 412")),
             (403, "removed member\n", Some("this member was removed from the cluster")),
+            (500, "the disk is full\n", Some("500 Internal Server Error: the disk is full")),
             (200, "", Some("the peer returned status 200")),
         ] {
             let code = StatusCode::from_u16(status).expect("a valid status");

@@ -5,13 +5,15 @@
 //! are received at the same time.
 
 use crate::codec;
+use crate::lock::lock;
 use crate::raft::SnapshotBody;
 use bytes::{Bytes, BytesMut};
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use raftpb::Message;
 use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -109,6 +111,22 @@ pub(crate) fn snapshot_body(first: Bytes, body: Incoming, idle_timeout: Duration
             Err(why) => Some((Err(io::Error::other(why)), (Bytes::new(), None))),
         }
     }))
+}
+
+/// Returns `body`, and a future that discards its unread rest for at most `limit`. Closing a connection with unread data
+/// resets it, and the sender can then lose the response.
+pub(crate) fn with_drain(
+    body: SnapshotBody,
+    limit: Duration,
+) -> (SnapshotBody, impl Future<Output = ()> + Send) {
+    let body = Arc::new(Mutex::new(body.fuse()));
+    let [parts, rest] = [Arc::clone(&body), body]
+        .map(|body| stream::poll_fn(move |context| lock(&body).poll_next_unpin(context)));
+    let drain = async move {
+        // A sender normally closes the connection when it has read the response.
+        let _ = timeout(limit, rest.count()).await;
+    };
+    (Box::pin(parts), drain)
 }
 
 /// Returns the next bytes of a body, or `None` at its end. Fails if no data arrives for `idle_timeout`.

@@ -25,7 +25,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 limits::limit! {
@@ -38,6 +38,11 @@ limits::limit! {
     /// Lowest expected speed at which a peer syncs and checks a received snapshot. It is below the speed of a hard disk
     /// that seeks for each page, because a peer that always exceeds the timeout causes endless transfers.
     const SNAPSHOT_CHECK_BYTES_PER_SECOND: usize = 256 << 10, random_min 64 << 10;
+    /// Time between a failed transfer of a snapshot and the next one. It doubles with each further failure, because
+    /// each transfer reads the whole store.
+    const SNAPSHOT_RETRY_DELAY_MIN: Duration = Duration::from_millis(250), random_min Duration::from_millis(1);
+    /// Maximum time between a failed transfer of a snapshot and the next one. A repaired follower waits up to this long.
+    const SNAPSHOT_RETRY_DELAY_MAX: Duration = Duration::from_secs(4), random_min Duration::from_millis(1);
 }
 
 /// What the sender of a snapshot waits for.
@@ -79,10 +84,20 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
     };
     let succeeded = outcome == SnapshotOutcome::Finished;
     transfer.finish(succeeded);
-    if !succeeded {
+    if succeeded {
+        *lock(&peer.snapshot_retry_delay) = Duration::ZERO;
+    } else {
         peer.raft.report_unreachable(peer.id);
+        // Raft sends no other snapshot to this peer until it receives the result.
+        sleep(next_retry_delay(&peer)).await;
     }
     peer.raft.report_snapshot(peer.id, outcome);
+}
+
+fn next_retry_delay(peer: &PeerState) -> Duration {
+    let mut delay = lock(&peer.snapshot_retry_delay);
+    *delay = (*delay * 2).max(SNAPSHOT_RETRY_DELAY_MIN.get()).min(SNAPSHOT_RETRY_DELAY_MAX.get());
+    *delay
 }
 
 async fn post(
@@ -163,7 +178,6 @@ mod tests {
     };
     use std::sync::atomic::Ordering;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::time::sleep;
 
     #[tokio::test]
     async fn failed_snapshots_are_reported() {
@@ -177,6 +191,21 @@ mod tests {
             assert_eq!(raft.removals.load(Ordering::SeqCst), removals);
         }
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_retry_delay_grows_until_a_transfer_succeeds() {
+        let _min = SNAPSHOT_RETRY_DELAY_MIN.set(Duration::from_secs(1));
+        let _max = SNAPSHOT_RETRY_DELAY_MAX.set(Duration::from_secs(5));
+        let (member, url) = member_that_reads_all("HTTP/1.1 204 No Content\r\n\r\n");
+        let (member, mut seconds) = (Arc::new(member), Vec::new());
+        for succeeds in [false, false, false, false, false, true, false] {
+            member.update_urls(Vec::from_iter(succeeds.then(|| url.clone())));
+            let start = Instant::now();
+            send_snapshot(Arc::clone(&member), message(2, 0), Box::pin(stream::empty())).await;
+            seconds.push(start.elapsed().as_secs());
+        }
+        assert_eq!(seconds, [1, 2, 4, 5, 5, 0, 1]);
     }
 
     /// The stall timeout limits only single pauses within the body. Here, the peer pauses for almost the timeout after

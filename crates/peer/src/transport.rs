@@ -117,7 +117,8 @@ impl Transport {
 
     /// Sends a snapshot's message and the database in `body` in one request, and reports the result to raft. The task
     /// runs on the caller's runtime, because several gigabytes would delay messages on the transport's runtime. If the
-    /// receiver is not a peer, the failure is reported at once.
+    /// receiver is not a peer, the failure is reported at once. Other failures are reported after a delay that grows
+    /// to a few seconds, so that raft backs off.
     ///
     /// # Panics
     /// If called outside of a tokio runtime.
