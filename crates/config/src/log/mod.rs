@@ -69,7 +69,7 @@ impl Default for Settings {
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// Readable sentences on a terminal, JSON on all other outputs.
+    /// Readable sentences on a terminal, JSON on all other outputs. A program named `etcd` always writes JSON.
     Auto,
     /// One JSON object per line.
     Json,

@@ -128,10 +128,17 @@ fn style(sink: &Sink, format: Format, is_verbose: bool) -> Style {
         Sink::Journal(_) | Sink::File(_) | Sink::RotatingFile(_) => false,
     };
     match format {
-        Format::Auto if is_terminal => Style::Readable { is_verbose },
+        Format::Auto if is_terminal && !is_named_etcd() => Style::Readable { is_verbose },
         format if is_terminal => Style::Terminal(format),
         format => Style::Plain(format),
     }
+}
+
+/// Returns true if the program was started under the name `etcd`, as it always is in the container image.
+///
+/// Compat: programs that start etcd also read its log from terminals, for example with `docker run -t`.
+fn is_named_etcd() -> bool {
+    std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("etcd"))
 }
 
 /// Opens each distinct output once.

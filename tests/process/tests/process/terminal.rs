@@ -7,6 +7,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -25,6 +26,10 @@ struct Terminal {
 
 impl Terminal {
     fn start(folder: &Path, args: &[String], env: &[(&str, &str)]) -> Self {
+        Self::start_as("quorate", folder, args, env)
+    }
+
+    fn start_as(argv0: &str, folder: &Path, args: &[String], env: &[(&str, &str)]) -> Self {
         let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY)
             .expect("a pseudo-terminal can be opened");
         grantpt(&controller)
@@ -43,6 +48,7 @@ impl Terminal {
             || Stdio::from(terminal.try_clone().expect("the file handle can be duplicated"));
         let program = std::fs::canonicalize(subject().path).expect("the program exists");
         let mut command = Command::new(program);
+        command.arg0(argv0);
         command.args(args).current_dir(folder).env_clear().envs(env.iter().copied());
         command.envs(quorate_process::coverage_variable());
         let child = command.stdin(stdio()).stdout(stdio()).stderr(stdio()).spawn();
@@ -150,6 +156,25 @@ fn a_requested_log_format_is_also_used_on_a_terminal() {
     let mut terminal = Terminal::start(folder.path(), &flags, &[]);
     let text = terminal.wait_for(READY);
     assert!(text.contains(" starting an etcd server (") && !text.contains("{\""), "{text}");
+}
+
+#[test]
+fn under_the_name_etcd_a_terminal_receives_the_whole_log_as_json() {
+    // The entry point of the image uses the second name.
+    for argv0 in ["etcd", "/usr/local/bin/etcd"] {
+        let folder = TempDir::new().expect("a temporary directory can be created");
+        // The warning about this variable precedes the configuration of the log.
+        let env = [("ETCD_UNKNOWN", "x")];
+        let mut terminal = Terminal::start_as(argv0, folder.path(), &flags(&[]).0, &env);
+        terminal.wait_for(READY);
+        let text = terminal.stop();
+        let is_json = |line| serde_json::from_str::<serde_json::Value>(line).is_ok();
+        assert!(text.lines().all(is_json), "{text}");
+        assert!(
+            text.contains("ETCD_UNKNOWN") && text.contains("starting an etcd server"),
+            "{text}"
+        );
+    }
 }
 
 #[test]
