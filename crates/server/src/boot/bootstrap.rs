@@ -289,7 +289,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start.index() };
     fill_storage(&mut storage, &contents, &restored.machine, (start.index(), raft_applied));
     // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
-    etcd_directory::rename_imported(&disk.dirs, log_end);
+    etcd_directory::rename_imported(&disk.dirs, &restored.machine, log_end);
     let mut raw = RawNode::new(raft_config(config, id, raft_applied), storage)?;
     if !has_hard_state {
         repeat_first_start(config, &metadata, &mut raw);

@@ -8,15 +8,18 @@
 //! ```
 //! Until the store is complete, no other file changes, so that an interrupted start can be repeated, or etcd can start
 //! again. Then the database gets another name, because backup scripts copy `member/snap/db` and would save old data
-//! without an error.
+//! without an error. A file that was not imported, such as a backup that an operator has copied there, keeps its name.
 //!
 //! If a user renames the database back, etcd can start on the directory, as long as the log has all entries after the
 //! database's last one. If etcd then applies more entries, the store catches up from the log. The database is imported
 //! again only if the store is empty or the log no longer has these entries. `db.imported` can be imported again too.
 
+mod origin;
+
 use crate::Fatal;
 use crate::boot::dirs::Dirs;
 use crate::boot::install::{self, Database};
+use apply::StateMachine;
 use backend::{Bucket, Opened};
 use bytes::Bytes;
 use raftpb::Entry;
@@ -154,13 +157,13 @@ pub(crate) fn fill_new_store(dirs: &Dirs, database: &EtcdDatabase) -> Result<Ope
     Ok(new)
 }
 
-/// Renames etcd's database unless it has entries after `last_index`, the last entry that this member has. Earlier
-/// releases of Quorate left the file in place, so every start calls this.
+/// Renames etcd's database if it was imported, and warns about any other file with its name. `last_index` is the last
+/// entry of the log. Earlier releases of Quorate left the file in place, so every start calls this.
 ///
 /// A failure is only logged: the member itself does not need the file.
-pub(crate) fn rename_imported(dirs: &Dirs, last_index: u64) {
+pub(crate) fn rename_imported(dirs: &Dirs, machine: &StateMachine, last_index: u64) {
     let path = dirs.snap.join(DATABASE);
-    match try_rename(dirs, &path, last_index) {
+    match try_rename(dirs, &path, machine, last_index) {
         Ok(None) => {}
         Ok(Some(renamed)) => info!(
             path = %renamed.display(),
@@ -175,18 +178,23 @@ pub(crate) fn rename_imported(dirs: &Dirs, last_index: u64) {
     }
 }
 
-fn try_rename(dirs: &Dirs, path: &Path, last_index: u64) -> Result<Option<PathBuf>, Fatal> {
+fn try_rename(
+    dirs: &Dirs,
+    path: &Path,
+    machine: &StateMachine,
+    last_index: u64,
+) -> Result<Option<PathBuf>, Fatal> {
     if !dirs.fs.exists(path).map_err(Fatal::disk(path))? {
         return Ok(None);
     }
-    let index = EtcdDatabase::open(dirs, path.to_owned())?.index;
-    if index > last_index {
+    let database = EtcdDatabase::open(dirs, path.to_owned())?;
+    if database.index > last_index || !origin::was_imported(dirs, &database, machine)? {
+        let path = path.display();
         warn!(
-            path = %path.display(),
-            database_end = index,
-            last_index,
-            "the database of etcd has entries that this member lacks, and is not used. If its keys are \
-             missing here, restore it into a new data directory: `quorate restore --skip-hash-check`"
+            %path,
+            command = format!("quorate restore {path} --skip-hash-check --data-dir NEW_DIRECTORY"),
+            "a database file in the data directory is not used: to serve its keys, restore it into a new \
+             data directory. Otherwise move it away, so that no script saves it as a backup"
         );
         return Ok(None);
     }

@@ -22,6 +22,7 @@ use testkit::Logs;
 use tracing::Level;
 use vfs::{Fs, MemFs, OpenMode};
 
+mod copied_database;
 mod removed_members;
 
 const MEMBER: &str = "/data/member";
@@ -344,7 +345,7 @@ fn a_database_ahead_of_the_store_is_neither_imported_nor_renamed() {
     let logs = Logs::record("quorate_server");
     assert_eq!(directory.start_twice("beside a new member"), Ok(false));
     let warnings = logs.take(Level::WARN);
-    let text = "the database of etcd has entries that this member lacks, and is not used";
+    let text = "a database file in the data directory is not used";
     assert!(
         warnings.iter().all(|line| line.starts_with(text) && line.contains(DATABASE)),
         "{warnings:?}"
