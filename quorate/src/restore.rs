@@ -59,5 +59,8 @@ fn restore_and_report(call: &Call, data_dir: Option<&str>, wal_dir: Option<&str>
          --data-dir {0} and the same {flags}\n",
         data_dir.display()
     ));
+    if bump_revision == 0 {
+        print_to_stderr(&format!("Warning: {}\n", utl::NO_BUMP_WARNING));
+    }
     Ok(())
 }

@@ -22,6 +22,7 @@ mod status;
 mod table;
 mod verify;
 
+pub use restore::NO_BUMP_WARNING;
 pub use table::RESTORE_FLAGS;
 
 use ctl::Program;

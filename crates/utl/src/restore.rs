@@ -74,10 +74,18 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         let fields = [("added-peer-name", quoted(name)), ("added-peer-peer-urls", quoted(urls))];
         log(call, "info", "added member", &fields);
     }
+    if bump == 0 {
+        log(call, "warn", NO_BUMP_WARNING, &[]);
+    }
     let results = [("local-member-id", quoted(member_id)), ("revision", revision.to_string())];
     log(call, "info", "restored snapshot", &[&paths[..], &results].concat());
     Ok(())
 }
+
+/// The warning of a restore without `--bump-revision`, which `quorate restore` prints too.
+#[doc(hidden)]
+pub const NO_BUMP_WARNING: &str = "clients that resume a watch from before the restore can miss changes: restart \
+    them, or restore with --bump-revision 1000000000 --mark-compacted";
 
 /// Returns the name and the peer URLs of each member in a valid `--initial-cluster`.
 fn members(initial_cluster: &str) -> Vec<(String, String)> {

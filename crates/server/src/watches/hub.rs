@@ -29,6 +29,10 @@ use past::PastEvents;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+/// The distance between the member's revision and the start of a watch above which the member warns. Small distances
+/// are normal: a client can come from a member that has applied more entries.
+const FAR_AHEAD_REVISIONS: i64 = 1000;
+
 /// A request on a watch stream.
 #[derive(Debug)]
 pub(crate) enum Command {
@@ -56,6 +60,8 @@ pub(crate) struct Hub<O> {
     past: Option<PastEvents>,
     /// The number of watchers of all streams.
     watchers: usize,
+    /// The number of watches so far that started more than `FAR_AHEAD_REVISIONS` ahead.
+    far_ahead_watches: u64,
     /// The revision up to which the hub has processed changes. The store can be ahead of it.
     revision: i64,
     /// The compact revision: earlier revisions can no longer be read.
@@ -102,6 +108,7 @@ impl<O: WatchOutbox> Hub<O> {
             lagging: VecDeque::new(),
             past: None,
             watchers: 0,
+            far_ahead_watches: 0,
             revision,
             compacted,
         }
@@ -219,6 +226,23 @@ impl<O: WatchOutbox> Hub<O> {
             self.add_synced((id, watch_id), &options);
         } else {
             self.lagging.push_back((id, watch_id));
+        }
+        if start - revision > FAR_AHEAD_REVISIONS {
+            self.warn_far_ahead(start);
+        }
+    }
+
+    /// Logs a warning each time that the number of such watches doubles. This limits the rate without a clock.
+    fn warn_far_ahead(&mut self, start_revision: i64) {
+        self.far_ahead_watches += 1;
+        if self.far_ahead_watches.is_power_of_two() {
+            tracing::warn!(
+                start_revision,
+                revision = self.revision,
+                watches = self.far_ahead_watches,
+                "a watch starts far beyond the revision of this member, and misses all changes until then. \
+                 If a backup was restored without --bump-revision, restart the clients that watch"
+            );
         }
     }
 

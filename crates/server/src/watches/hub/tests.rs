@@ -351,3 +351,16 @@ fn a_client_that_reads_late_receives_the_responses_to_all_its_requests() {
         matches!(last, [WatchItem::Refused { .. }, WatchItem::Canceled { watch_id: 0, .. }]);
     assert!(is_complete && received.len() == 5002, "{last:?}");
 }
+
+#[test]
+fn watches_far_beyond_the_revision_cause_ever_fewer_warnings() {
+    let (mut watching, logs) = (Watching::start(), Logs::record("quorate_server"));
+    let from = |start_revision| WatchOptions { start_revision, ..WatchOptions::default() };
+    watching.create(from(1001));
+    assert_eq!(logs.take(Level::WARN), [""; 0]);
+    (0..100).for_each(|_| watching.create(from(1002)));
+    let warnings = logs.take(Level::WARN);
+    assert_eq!(warnings.len(), 7, "{warnings:?}");
+    assert!(warnings[0].contains("--bump-revision"), "{warnings:?}");
+    assert!(warnings[6].ends_with("start_revision=1002 revision=1 watches=64"), "{warnings:?}");
+}
