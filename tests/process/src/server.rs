@@ -264,9 +264,17 @@ impl Server {
         self.send(Signal::CONT);
     }
 
+    /// Returns the id of the process.
+    ///
+    /// # Panics
+    /// If it does not run.
+    #[must_use]
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(self.child.as_ref().expect("the server runs"))
+    }
+
     fn send(&self, signal: Signal) {
-        let pid = Pid::from_child(self.child.as_ref().expect("the server runs"));
-        kill_process(pid, signal).expect("a signal can be sent to a child process");
+        kill_process(self.pid(), signal).expect("a signal can be sent to a child process");
     }
 
     /// Waits until the process exits. After this, the server can be started again.

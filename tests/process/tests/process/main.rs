@@ -31,7 +31,10 @@ mod parts;
 mod recipes;
 mod rejoin;
 mod released;
+mod restore;
 mod settings;
 mod stopping;
 mod terminal;
 mod tls;
+#[cfg(target_os = "linux")]
+mod write_errors;

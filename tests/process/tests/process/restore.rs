@@ -1,0 +1,58 @@
+//! The operator is warned about a restore that does not have the intended effect.
+
+use quorate_process::{Options, Server, fill, subject};
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+/// Runs a command line in the server's folder, and returns its standard error.
+fn run(server: &Server, line: &str) -> String {
+    let (name, args) = line.split_once(' ').expect("the line has arguments");
+    let mut command = Command::new(subject().path);
+    command.arg0(name).args(args.split(' ')).current_dir(server.folder());
+    let output = command.output().expect("the program starts");
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{line}: {errors}");
+    errors
+}
+
+/// Returns a server whose folder has the file `backup`, or `None` if the subject is etcd.
+async fn server_with_backup() -> Option<Server> {
+    let server =
+        subject().is_quorate().then(|| Server::start(&subject(), Options::without_sync()))?;
+    fill(&server, 10, 10).await;
+    run(&server, &format!("etcdctl --endpoints={} snapshot save backup", server.client_address()));
+    Some(server)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_a_bump_warns_about_watches() {
+    let Some(server) = server_with_backup().await else { return };
+    for (dir, command) in [("a", "quorate restore"), ("b", "etcdutl snapshot restore")] {
+        let line = format!("{command} backup --data-dir={dir}");
+        let errors = run(&server, &line);
+        assert!(errors.contains("miss changes") && errors.contains("--bump-revision"), "{errors}");
+        let errors = run(&server, &format!("{line}-bumped --bump-revision=9 --mark-compacted"));
+        assert!(!errors.contains("miss changes"), "{errors}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_copied_into_the_data_directory_is_kept_and_the_log_has_the_command_to_restore_it()
+{
+    let Some(mut server) = server_with_backup().await else { return };
+    run(&server, "quorate restore backup --data-dir=restored");
+    fill(&server, 10, 20).await;
+    let target = server.data_dir().join("member/snap/db");
+    for (dir, source) in [("a", "backup"), ("b", "restored/member/snap/db")] {
+        server.terminate();
+        server.wait_for_exit();
+        fs::copy(server.folder().join(source), &target).unwrap();
+        server.restart();
+        let log = server.log();
+        assert!(target.exists() && !log.contains("db.imported"), "{source}: {log}");
+        let line = log.lines().find(|line| line.contains("directory is not used")).expect(&log);
+        let line: serde_json::Value = serde_json::from_str(line).unwrap();
+        run(&server, &line["command"].as_str().unwrap().replace("NEW_DIRECTORY", dir));
+    }
+}
