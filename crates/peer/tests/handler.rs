@@ -169,7 +169,8 @@ async fn snapshots_need_their_message_first() {
     let reason = "failed to decode raft message (rafthttp: error limit exceeded)\n";
     check(&request(&two, post, GOOD, &long).await, 400, reason);
     let garbage = [&2u64.to_be_bytes()[..], b"\xff\xff"].concat();
-    let reason = "failed to decode raft message (stream contains an invalid protobuf message)\n";
+    let reason = "failed to decode raft message (stream contains an invalid protobuf message: \
+        failed to decode Protobuf message: invalid varint)\n";
     check(&request(&two, post, GOOD, &garbage).await, 400, reason);
     let forged = framed(&message(MessageType::MsgSnap, 3, 2, 0));
     check(&request(&two, post, GOOD, &forged).await, 403, "removed member\n");
