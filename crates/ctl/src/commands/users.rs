@@ -4,6 +4,7 @@ use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, is_etcd_program};
 use crate::exit::Exit;
 use crate::output::{Confirmation, Preformatted, RolePermissions};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use client::{Client, Error, EtcdError};
 
 pub(crate) async fn enable(call: &mut Call) -> Result<(), Exit> {
@@ -104,7 +105,7 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
         let password = new_password(call, &argument)?;
         (argument, Some(password))
     };
-    password.as_deref().map_or(Ok(()), check_password)?;
+    let password = password.map(|password| password_to_set(call, password)).transpose()?;
     let client = call.connect().await?;
     let response = match password {
         Some(password) => client.user_add(&user, &password).await?,
@@ -114,12 +115,27 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
     call.show(&Confirmation { text: format!("User {user} created"), response, header })
 }
 
-/// Rejects a new password that is empty, for example because a variable of a script is not set, or that contains
-/// characters that the user cannot type.
-fn check_password(password: &str) -> Result<(), Exit> {
-    if password.is_empty() {
-        return Err(Exit::bad_args("empty password"));
+/// Checks a new password, and replaces an empty one with a random one.
+///
+/// Compat: scripts pass an empty password for users who log in with a certificate. etcdctl sets it, so that any client
+/// can log in as this user. `--no-password` is no substitute, because such a user can never get a password.
+fn password_to_set(call: &mut Call, password: String) -> Result<String, Exit> {
+    check_password(&password)?;
+    if !password.is_empty() {
+        return Ok(password);
     }
+    let mut random = [0; 24];
+    aws_lc_rs::rand::fill(&mut random)
+        .map_err(|_| Exit::error("cannot generate a random password: pass a password"))?;
+    call.io.print_error(
+        "Warning: the password is empty, so a random one is used. The user can log in only with a certificate \
+         until `user passwd` sets a password.",
+    );
+    Ok(BASE64_STANDARD.encode(random))
+}
+
+/// Rejects a new password that contains characters that the user cannot type.
+fn check_password(password: &str) -> Result<(), Exit> {
     if password.contains(['\r', '\n', '\0', '\u{feff}']) {
         let text = "the password contains a line break or a byte-order mark, probably from a Windows file: remove this character";
         return Err(Exit::bad_args(text));
@@ -182,7 +198,7 @@ pub(crate) async fn password(call: &mut Call) -> Result<(), Exit> {
     let user =
         utf8_name(one_argument(call, "user passwd command requires user name as its argument")?)?;
     let password = new_password(call, &user)?;
-    check_password(&password)?;
+    let password = password_to_set(call, password)?;
     let response = call.connect().await?.user_change_password(&user, &password).await?;
     let header = response.header;
     call.show(&Confirmation { text: "Password updated".to_owned(), response, header })
@@ -225,11 +241,34 @@ mod tests {
     use crate::testing::TestServer;
     use api::etcdserverpb::{
         AuthEnableResponse, AuthRoleAddResponse, AuthStatusResponse, AuthUserAddRequest,
-        AuthUserAddResponse, AuthUserDeleteRequest, AuthUserDeleteResponse, AuthUserGetResponse,
+        AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
+        AuthUserDeleteRequest, AuthUserDeleteResponse, AuthUserGetResponse,
         AuthUserGrantRoleRequest, AuthUserGrantRoleResponse,
     };
     use client::EtcdError;
     use fake_server::Outcome;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn each_empty_password_is_replaced_with_a_different_one() {
+        let test_server = TestServer::start();
+        let server = &test_server.server;
+        for _ in 0..2 {
+            server.queue_outcome("UserAdd", Outcome::message(&AuthUserAddResponse::default()));
+        }
+        let changed = Outcome::message(&AuthUserChangePasswordResponse::default());
+        server.queue_outcome("UserChangePassword", changed);
+        for (command, name) in [("add", "ann"), ("add", "ann:"), ("passwd", "ann")] {
+            let result = test_server.run(&["user", command, name, "--interactive=false"], "\n");
+            let warning = "Warning: the password is empty";
+            assert!(result.code == 0 && result.errors.starts_with(warning), "{result:?}");
+        }
+        let added: Vec<AuthUserAddRequest> = server.requests("UserAdd");
+        let changed: Vec<AuthUserChangePasswordRequest> = server.requests("UserChangePassword");
+        let passwords = [&added[0].password, &added[1].password, &changed[0].password];
+        assert_eq!(passwords.map(String::len), [32; 3]);
+        assert_eq!(BTreeSet::from(passwords).len(), 3);
+    }
 
     #[test]
     fn auth_enable_grants_an_existing_role_to_the_user_root() {

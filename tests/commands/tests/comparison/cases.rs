@@ -106,8 +106,11 @@ pub const DIFFERENT: &[(&str, &str)] = &[
         "etcdctl ignores the second condition",
     ),
     ("del zz $DASHprefix", "etcdctl deletes all keys from the first argument on"),
-    ("user add gina --interactive=false <<< \\n", "etcdctl creates a user without a password"),
-    ("user add hugo:", "etcdctl creates a user without a password"),
+    (
+        "user add gina --interactive=false <<< \\n",
+        "etcdctl sets the empty password, without a warning",
+    ),
+    ("user add hugo:", "etcdctl sets the empty password, without a warning"),
     ("put a 3 4 --lease 77", "etcdctl stores the first word of the value"),
     ("txn <<< \\nput a 3 4 --lease 77\\n\\n\\n", "etcdctl stores the first word of the value"),
     ("get a z extra", ADDITIONAL_ARGUMENTS),

@@ -81,24 +81,26 @@ fn new_passwords_are_complete_lines() {
         let line = CommandLine::new(&server, "etcdctl").input(input);
         line.run(["user", "add", name, "--interactive=false"])
     };
-    add("ann", b"\n").fails("empty password");
-    add("ann", b"").fails("empty password");
+    // Users with an empty password are created, and can get a password later.
+    for (name, input) in [("bob", &b"\n"[..]), ("carl", b""), ("dora:", b"")] {
+        assert!(add(name, input).succeeds().contains("Warning: the password is empty"), "{name}");
+    }
     add("ann", b"Z\xfcrich\n").fails("not valid UTF-8");
-    etcdctl(&server, &["user", "add", "ann:"]).fails("empty password");
     etcdctl(&server, &["user", "add", "ann:secret\r"]).fails("line break");
     add("ann", b" correct horse battery \r\n").succeeds();
-    add("bob", b"secret").succeeds();
+    add("eve", b"secret").succeeds();
     for input in saved_on_windows("K\u{f6}nig\n") {
         let passwd = CommandLine::new(&server, "etcdctl").input(input);
         passwd.run(["user", "passwd", "bob", "--interactive=false"]).succeeds();
     }
     let empty = CommandLine::new(&server, "etcdctl").input("\n");
-    empty.run(["user", "passwd", "bob", "--interactive=false"]).fails("empty password");
+    empty.run(["user", "passwd", "eve", "--interactive=false"]).succeeds();
     etcdctl(&server, &["user", "add", "root:root"]).succeeds();
     etcdctl(&server, &["auth", "enable"]).succeeds();
     for (user, is_known) in [
         ("ann:correct horse battery", true),
         ("ann:correct", false),
+        ("eve:secret", false),
         ("bob:K\u{f6}nig", true),
         ("bob:K\u{fffd}nig", false),
     ] {
