@@ -1,8 +1,8 @@
 //! `api`: checks that the public items of the crates that other programs use stay compatible.
 //!
-//! `tests/released/api` has a file for each crate, with every public item that any commit of `main` had. If an item was
-//! removed, or its signature has changed, `docs/upgrading.md` must name it. `--write` adds new items. Signatures are
-//! equal if only names of arguments differ, or an old name of a type that remains as an alias.
+//! `tests/released/api` has a file for each crate, with every public item that any commit of `main` had. Removing an
+//! item or changing its signature is always an error. `--write` only adds new items. Signatures are equal if only names
+//! of arguments differ, or an old name of a type that remains as an alias.
 
 mod source;
 
@@ -25,12 +25,8 @@ const CRATES: [(&str, &str); 7] = [
     ("quorate_server", "crates/server/src/lib.rs"),
 ];
 
-/// The page that explains incompatible changes.
-const NOTES: &str = "docs/upgrading.md";
-
 /// Compares the lists with the sources. With `write`, adds the new items, and those of the checkout `earlier`.
 pub fn run(write: bool, earlier: Option<&Path>) -> Result<()> {
-    let notes = fs::read_to_string(root().join(NOTES))?;
     let mut errors = Vec::new();
     let config = source::public_items("quorate_config", &root().join("crates/config/src/lib.rs"))?;
     let mut aliases = config.aliases;
@@ -39,54 +35,67 @@ pub fn run(write: bool, earlier: Option<&Path>) -> Result<()> {
             source::public_items(name, &root().join(file))?;
         let path =
             root().join("tests/released/api").join(format!("{}.txt", name.replace("::", "-")));
-        let listed = fs::read_to_string(&path).unwrap_or_default();
-        let mut listed: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
-        if let Some(earlier) =
-            earlier.map(|checkout| checkout.join(file)).filter(|file| file.exists())
-        {
-            listed.extend(source::public_items(name, &earlier)?.lines);
-        }
+        let earlier = match earlier.map(|checkout| checkout.join(file)) {
+            Some(file) if file.exists() => source::public_items(name, &file)?.lines,
+            _ => BTreeSet::new(),
+        };
         aliases.extend(own_aliases);
-        errors.extend(incompatible(&present, &listed, &aliases, &notes));
-        if write {
-            let all: BTreeSet<&String> = present.union(&listed).collect();
-            let text: String = all.into_iter().map(|line| format!("{line}\n")).collect();
-            fs::write(&path, text).with_context(|| path.display().to_string())?;
-        } else if present.difference(&listed).next().is_some() {
-            let new: Vec<&str> = present.difference(&listed).map(String::as_str).collect();
-            errors.push(format!(
-                "these items are new; run `cargo xtask api --write` to list them:\n  {}",
-                new.join("\n  ")
-            ));
-        }
+        errors.extend(check_list(&path, &present, earlier, &aliases, write)?);
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     println!("all public items are compatible");
     Ok(())
 }
 
-/// Returns an error for each item that was removed or changed, unless the notes name it.
+/// Compares the present items of a crate with those in the file `path` and in `earlier`. Returns the errors.
+fn check_list(
+    path: &Path,
+    present: &BTreeSet<String>,
+    earlier: BTreeSet<String>,
+    aliases: &BTreeMap<String, String>,
+    write: bool,
+) -> Result<Vec<String>> {
+    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
+    let listed: BTreeSet<String> = text.lines().map(str::to_owned).chain(earlier).collect();
+    let mut errors = incompatible(present, &listed, aliases);
+    let new: Vec<&str> = present.difference(&listed).map(String::as_str).collect();
+    if !write && !new.is_empty() {
+        errors.push(format!(
+            "these items are new; run `cargo xtask api --write` to list them:\n  {}",
+            new.join("\n  ")
+        ));
+    }
+    // If a changed signature were listed, restoring the released one would be an error too.
+    if write && errors.is_empty() {
+        let text: String = present.union(&listed).map(|line| format!("{line}\n")).collect();
+        fs::write(path, text).with_context(|| path.display().to_string())?;
+    }
+    Ok(errors)
+}
+
+/// Returns an error for each item that was removed or changed.
 fn incompatible(
     present: &BTreeSet<String>,
     listed: &BTreeSet<String>,
     aliases: &BTreeMap<String, String>,
-    notes: &str,
 ) -> Vec<String> {
     fn item(line: &str) -> &str {
         line.split(" = ").next().unwrap_or(line)
     }
     let comparable = |line: &String| source::without_irrelevant_names(line, aliases);
-    let is_alias =
-        |line: &str| item(line).rsplit("::").next().is_some_and(|name| aliases.contains_key(name));
+    // `comparable` replaces an alias at every path, also at one that no longer exports it.
+    let is_removed_alias = |line: &str| {
+        item(line).rsplit("::").next().is_some_and(|name| aliases.contains_key(name))
+            && present.iter().all(|other| item(other) != item(line))
+    };
     let present_comparable: BTreeSet<String> = present.iter().map(comparable).collect();
-    let removed = listed
+    listed
         .difference(present)
-        .filter(|line| !is_alias(line) && !present_comparable.contains(&comparable(line)));
-    let errors = removed.filter(|line| !notes.contains(&format!("`{}`", item(line)))).map(|line| {
-        let item = item(line);
-        format!("removed or changed: {line}\n  restore it, or name `{item}` in {NOTES} with the replacement")
-    });
-    errors.collect()
+        .filter(|line| is_removed_alias(line) || !present_comparable.contains(&comparable(line)))
+        .map(|line| {
+            format!("removed or changed: {line}\n  restore it, and add a new item if necessary")
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -94,14 +103,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn removed_items_must_be_in_the_notes() {
-        let set = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect();
-        let aliases = BTreeMap::new();
-        let listed = set(&["a::One = struct", "a::two = fn(x: u8)"]);
-        assert!(incompatible(&listed, &listed, &aliases, "").is_empty());
-        let present = set(&["a::One = struct", "a::two = fn(x: u16)", "a::three = fn()"]);
-        let errors = incompatible(&present, &listed, &aliases, "");
-        assert!(errors.len() == 1 && errors[0].contains("name `a::two`"), "{errors:?}");
-        assert!(incompatible(&present, &listed, &aliases, "`a::two` takes more").is_empty());
+    fn no_removal_or_change_is_accepted() {
+        let folder = tempfile::tempdir().unwrap();
+        let (list, lib) = (folder.path().join("a.txt"), folder.path().join("lib.rs"));
+        let check = |text: &str, write| {
+            fs::write(&lib, text).unwrap();
+            let PublicItems { lines, aliases } = source::public_items("a", &lib).unwrap();
+            check_list(&list, &lines, BTreeSet::new(), &aliases, write)
+        };
+        let released = "pub fn f(x: u8) {} pub struct New; pub type Old = New; pub type Id = u8;\n\
+                        pub mod inner { pub use super::{New, Old}; }";
+        assert!(check(released, true).is_err(), "a deleted list is not created again");
+        fs::write(&list, "").unwrap();
+        assert_eq!(check(released, true).unwrap(), [""; 0]);
+        for (from, to, item) in [
+            ("pub fn", "fn", "a::f"),
+            ("x: u8", "x: u16", "a::f"),
+            ("Id = u8", "Id = u16", "a::Id"),
+            ("New, Old", "New", "a::inner::Old"),
+        ] {
+            for write in [true, false] {
+                let errors = check(&released.replace(from, to), write).unwrap().join("\n");
+                assert!(errors.contains(&format!("removed or changed: {item} ")), "{to}: {errors}");
+            }
+            assert_eq!(check(released, false).unwrap(), [""; 0]);
+        }
     }
 }
