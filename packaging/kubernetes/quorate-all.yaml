@@ -649,7 +649,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "ghcr.io/quorate/quorate:v0.1.0"
+          image: "localhost/quorate:v0.1.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -786,7 +786,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: quoratectl
-              image: "ghcr.io/quorate/quorate:v0.1.0"
+              image: "localhost/quorate:v0.1.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false

@@ -22,10 +22,11 @@
 //! programs, or run as `quorate` or etcd servers. A program can have any number of members, because there is no global
 //! state. Log lines are events of `tracing`, which are dropped unless the program installs a subscriber.
 //!
-//! The default features build the command-line programs, which have more dependencies. To use only the library:
+//! The default features build the command-line programs, which have more dependencies. To use only the library, from a
+//! clone in `../quorate`:
 //!
 //! ```toml
-//! quorate = { git = "https://github.com/quorate/quorate", default-features = false }
+//! quorate = { path = "../quorate/quorate", default-features = false }
 //! ```
 
 mod config;

@@ -165,6 +165,13 @@ fn text(path: &Path) -> Result<String> {
     Ok(text.to_owned())
 }
 
+/// Returns a line of package metadata with `label` and the address in `QUORATE_HOMEPAGE`, which the publisher of a
+/// release sets. Returns an empty string without this variable.
+pub fn homepage_field(label: &str) -> String {
+    let address = std::env::var("QUORATE_HOMEPAGE").unwrap_or_default();
+    if address.is_empty() { address } else { format!("{label} {address}\n") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Platform, create_tree};

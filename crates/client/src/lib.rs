@@ -1,4 +1,4 @@
-//! An async client of etcd and of [Quorate](https://github.com/quorate/quorate), which speaks the same
+//! An async client of etcd and of Quorate, which speaks the same
 //! protocol: keys, transactions, watches, leases, locks, elections, users and members.
 //!
 //! ```no_run

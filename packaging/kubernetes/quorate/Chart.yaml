@@ -5,7 +5,4 @@ type: application
 version: 0.1.0
 appVersion: v0.1.0
 kubeVersion: ">=1.27.0-0"
-home: https://github.com/quorate/quorate
-sources:
-  - https://github.com/quorate/quorate
 keywords: [etcd, quorate, key-value, raft]

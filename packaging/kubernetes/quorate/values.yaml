@@ -2,7 +2,8 @@
 replicaCount: 3
 
 image:
-  repository: ghcr.io/quorate/quorate
+  # A local name: load the image on each node, or set the name in your own registry. See docs/kubernetes.md.
+  repository: localhost/quorate
   # The default is the appVersion of the chart.
   tag: ""
   pullPolicy: IfNotPresent

@@ -1,6 +1,6 @@
 // Programs for the tests of the Helm chart: `helm`, and `strict`, which checks the fields of manifests. `fields` and
 // `objects` generate files for the console and its tests.
-module github.com/quorate/quorate/tests/process/kubernetes
+module quorate/tests/process/kubernetes
 
 go 1.26.0
 

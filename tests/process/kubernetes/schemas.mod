@@ -1,5 +1,5 @@
 // The module with the OpenAPI schemas of several releases of Kubernetes.
-module github.com/quorate/quorate/tests/process/kubernetes
+module quorate/tests/process/kubernetes
 
 go 1.26.0
 

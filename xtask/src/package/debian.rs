@@ -1,6 +1,6 @@
 //! Builds the package for Debian and Ubuntu from the files of the archive.
 
-use super::{Files, platform, text};
+use super::{Files, homepage_field, platform, text};
 use crate::{root, shell};
 use anyhow::{Context, Result, bail};
 use std::fs;
@@ -53,11 +53,12 @@ pub fn package(out: &Path, files: &Files) -> Result<Option<PathBuf>> {
     };
     let size = shell::read(shell::command("du", &["-sk", &text(&usr)?]))?;
     let size = size.split_whitespace().next().unwrap_or_default();
+    let homepage = homepage_field("Homepage:");
     let control_file = format!(
         "Package: quorate\nVersion: {version}\nArchitecture: {arch}\n\
-         Maintainer: The Quorate authors <https://github.com/quorate/quorate>\n\
+         Maintainer: The Quorate authors\n\
          Installed-Size: {size}\nDepends: init-system-helpers, {libc}passwd\n\
-         Section: database\nPriority: optional\nHomepage: https://github.com/quorate/quorate\n\
+         Section: database\nPriority: optional\n{homepage}\
          Description: replicated key-value store that is compatible with etcd\n \
          A server for clients, tools and members of etcd, with the command lines quoratectl and\n \
          quorateutl, which are also available as etcdctl and etcdutl if etcd is not installed.\n"

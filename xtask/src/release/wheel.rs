@@ -2,7 +2,7 @@
 //!
 //! A wheel cannot contain links. So `etcd` is the program, and the other names are small scripts that start it.
 
-use crate::package::{Files, LICENCES, SBOM};
+use crate::package::{Files, LICENCES, SBOM, homepage_field};
 use crate::{root, shell};
 use anyhow::{Context, Result};
 use std::fs;
@@ -36,7 +36,8 @@ pub fn build(files: &Files, out: &Path) -> Result<PathBuf> {
         fs::create_dir_all(info.join(part))?;
     }
     let metadata = fs::read_to_string(root().join("packaging/python/METADATA"))?;
-    fs::write(info.join("METADATA"), metadata.replace("VERSION", version))?;
+    let fields = format!("{version}\n{}", homepage_field("Project-URL: Homepage,"));
+    fs::write(info.join("METADATA"), metadata.replace("VERSION\n", &fields))?;
     // The program is static, so it runs with glibc, in every version, and with musl.
     let tags = ["manylinux2014", "manylinux_2_17", "musllinux_1_1"]
         .map(|system| format!("Tag: py3-none-{system}_{cpu}\n"));

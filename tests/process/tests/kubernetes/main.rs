@@ -95,6 +95,14 @@ fn the_chart_has_the_version_of_the_program() {
     }
 }
 
+/// A name in a public registry could belong to anyone.
+#[test]
+fn the_default_image_has_a_local_name() {
+    let values = root().join("packaging/kubernetes/quorate/values.yaml");
+    let values = std::fs::read_to_string(values).expect("the chart has default values");
+    assert!(values.lines().any(|line| line == "  repository: localhost/quorate"));
+}
+
 #[test]
 fn wrong_values_are_rejected() {
     let Some(tools) = tools() else { return };
