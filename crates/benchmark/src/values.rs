@@ -17,12 +17,11 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     nanos.map(Duration::from_nanos).map_err(|_| "a duration cannot be negative".to_owned())
 }
 
-/// Parses a number of requests per second; 0 stands for no fixed rate. The limits keep the interval between two
-/// requests above zero, and within the range of a `Duration`.
+/// Parses a number of requests per second; 0 or less stands for no fixed rate. The rate is clamped, so that the
+/// interval between two requests is above zero, and within the range of a `Duration`.
 pub(crate) fn rate(text: &str) -> Result<f64, String> {
-    let is_valid = |rate: &f64| *rate == 0.0 || (0.001..=1e7).contains(rate);
-    let rate = text.parse::<f64>().ok().filter(is_valid);
-    rate.ok_or_else(|| "expected 0, or 0.001 to 10000000 requests per second".to_owned())
+    let rate: f64 = text.parse().map_err(|_| "expected a number of requests per second")?;
+    Ok(if rate > 0.0 { rate.clamp(1e-9, 1e9) } else { 0.0 })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ const DASHES: [char; 10] = [
 ];
 
 /// Quotes that replace `"` and `'`.
-pub(crate) const QUOTES: [char; 10] = [
+const QUOTES: [char; 10] = [
     '\u{2018}', '\u{2019}', '\u{201a}', '\u{201b}', '\u{201c}', '\u{201d}', '\u{201e}', '\u{201f}',
     '\u{ab}', '\u{bb}',
 ];

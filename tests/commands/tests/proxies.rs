@@ -286,13 +286,15 @@ fn json_passes_through_a_proxy_without_a_namespace() {
 }
 
 #[test]
-fn the_proxy_rejects_http1_requests_without_a_host() {
+fn the_proxy_rejects_http1_requests_with_different_hosts() {
     let (_folder, address, _run) = start_proxy("127.0.0.1:1", &[]);
     let mut stream = TcpStream::connect(address).expect("the proxy listens");
-    stream.write_all(b"GET /proxy/metrics HTTP/1.1\r\n\r\n").expect("the request is sent");
+    stream
+        .write_all(b"GET /proxy/metrics HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n")
+        .expect("the request is sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("the proxy closes the connection");
-    let status = "HTTP/1.1 400 Bad Request: missing required Host header\r\n";
+    let status = "HTTP/1.1 400 Bad Request\r\n";
     assert!(response.starts_with(status), "{response}");
 }
 

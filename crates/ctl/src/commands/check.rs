@@ -6,7 +6,7 @@
 
 mod load;
 
-use super::no_arguments;
+use super::ignore_arguments;
 use crate::command::Call;
 use crate::connect::tls;
 use crate::exit::{Exit, error_text};
@@ -76,7 +76,7 @@ async fn compact_and_defragment(
 }
 
 pub(crate) async fn perf(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "check perf command accepts no arguments")?;
+    ignore_arguments(call);
     // Puts per second and concurrent writers, for each value of `--load`. The check writes for 60 seconds.
     let (rate, writers) =
         level_for_load(call, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
@@ -164,7 +164,7 @@ fn errors(outcome: &Outcome) -> String {
 }
 
 pub(crate) async fn datascale(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "check datascale command accepts no arguments")?;
+    ignore_arguments(call);
     // Keys and concurrent writers, for each value of `--load`.
     let levels = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
     let (count, writers) = level_for_load(call, levels)?;

@@ -1,6 +1,6 @@
 //! The commands `member`, `alarm`, `move-leader` and `downgrade`.
 
-use super::{no_arguments, one_argument, utf8_name};
+use super::{ignore_arguments, no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::{AddedMember, MemberList, Preformatted};
@@ -95,7 +95,7 @@ pub(crate) async fn promote(call: &mut Call) -> Result<(), Exit> {
 }
 
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "member list command accepts no arguments")?;
+    ignore_arguments(call);
     let is_linearizable = !super::keys::is_serializable(call)?;
     let members = call.connect().await?.member_list(is_linearizable).await?;
     call.show(&MemberList(members))
@@ -142,7 +142,7 @@ pub(crate) async fn downgrade(call: &mut Call, action: DowngradeAction) -> Resul
     let verb = action.as_str_name().to_lowercase();
     let version = match &call.args[..] {
         _ if action == DowngradeAction::Cancel => {
-            no_arguments(call, "downgrade cancel command accepts no arguments")?;
+            ignore_arguments(call);
             String::new()
         }
         [] => return Err(Exit::bad_args("TARGET_VERSION not provided")),

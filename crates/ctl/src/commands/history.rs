@@ -96,11 +96,10 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         [key, to] => (key.clone(), Some(parse_int(to, 10).map_err(Exit::bad_args)?)),
         _ => return Err(Exit::bad_args("revert requires a key and an optional revision")),
     };
-    // The server would read such a revision as the current one.
     if to.is_some_and(|revision| revision < 1) {
-        return Err(Exit::bad_args(
-            "the revision must be at least 1; omit it to undo the last change",
-        ));
+        call.io.print_error(
+            "Warning: a revision below 1 means the current one. Omit the revision to undo the last change.",
+        );
     }
     let client = call.connect().await?;
     let current = client.get(&key[..]).await?.kvs.into_iter().next();

@@ -3,7 +3,6 @@
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::Format;
-use crate::typography::QUOTES;
 use api::etcdserverpb as pb;
 use client::pb::range_request::{SortOrder, SortTarget};
 use client::{Delete, Get, Kv as _, Put};
@@ -141,6 +140,9 @@ fn check_range_flags(call: &Call) -> Result<(), Exit> {
 
 pub(crate) async fn put(call: &mut Call) -> Result<(), Exit> {
     let request = put_request(call)?;
+    if has_unquoted_value(call) {
+        call.io.print_error(UNQUOTED_VALUE_WARNING);
+    }
     let response = call.connect().await?.put_request(request).await?;
     call.show(&response)
 }
@@ -154,18 +156,9 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
         let text = "put command needs only 1 argument when 'ignore-value' is set";
         return Err(Exit::bad_args(text));
     }
-    if let [key, words @ ..] = &call.args[..]
-        && !words.iter().skip(1).all(|word| super::is_switch_value(word))
-    {
-        // The value is followed by words other than `true` and `false` (which scripts write after boolean flags).
-        // etcdctl would store only the first word, and ignore the others.
-        let (key, value) = (String::from_utf8_lossy(key), in_quotes(words));
-        return Err(Exit::error(format!(
-            "put accepts one value: quote a value with spaces, as in put {key} {value}"
-        )));
-    }
     let value = match call.args.get(1) {
         _ if ignores_value => Vec::new(),
+        _ if has_unquoted_value(call) => call.args[1..].join(&b' '),
         Some(value) => value.clone(),
         None => {
             let mut value = Vec::new();
@@ -188,18 +181,13 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
     Ok(request)
 }
 
-/// Joins the words with spaces, and quotes them as one word for a shell or for `txn`. Typographic quotes at both
-/// ends are removed. The result is only an example in an error message, so quotes inside the value are not escaped.
-fn in_quotes(words: &[Word]) -> String {
-    let value = words.join(&b' ');
-    let text = String::from_utf8_lossy(&value);
-    let text = text.trim_matches(QUOTES);
-    if text.contains(['"', '\\', '$', '`', '!']) {
-        format!("'{text}'")
-    } else {
-        format!("\"{text}\"")
-    }
+/// Returns true if the value of `put` consists of several arguments, of which etcdctl stores only the first.
+pub(super) fn has_unquoted_value(call: &Call) -> bool {
+    !call.args.iter().skip(2).all(|word| super::is_switch_value(word))
 }
+
+pub(super) const UNQUOTED_VALUE_WARNING: &str =
+    "Warning: all words after the key are stored as the value. Quote a value with spaces.";
 
 pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
     let (request, warning) = delete_request(call)?;

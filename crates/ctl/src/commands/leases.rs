@@ -1,6 +1,6 @@
 //! `lease`: grants, revokes, renews and lists leases.
 
-use super::{no_arguments, one_argument};
+use super::{ignore_arguments, one_argument};
 use crate::command::{Call, Word, is_etcd_program};
 use crate::exit::Exit;
 use crate::output::{Confirmation, Format, GrantedLease, LeaseList, RenewedLease, TimeToLive};
@@ -55,7 +55,7 @@ pub(crate) async fn time_to_live(call: &mut Call) -> Result<(), Exit> {
 }
 
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "lease list command accepts no arguments")?;
+    ignore_arguments(call);
     let leases = call.connect().await?.leases().await;
     call.show(&LeaseList(leases.map_err(|error| Exit::from(error).with_code(2))?))
 }

@@ -55,12 +55,12 @@ pub(crate) fn complete_key(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
 
 /// Prints the flags that all commands accept. These belong to the root command, `call.path[0]`.
 pub(crate) fn options(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "options command accepts no arguments")?;
+    ignore_arguments(call);
     call.io.print(crate::help::options(call.path[0]))
 }
 
 pub(crate) fn version(call: &mut Call) -> Result<(), Exit> {
-    no_arguments(call, "version command accepts no arguments")?;
+    ignore_arguments(call);
     let program = call.program;
     let version = match program {
         "etcdctl" => format!("{program} version: {VERSION}"),
@@ -110,8 +110,15 @@ fn no_arguments(call: &Call, text: &str) -> Result<(), Exit> {
     }
 }
 
+/// Warns about the arguments of a command that has none. Compat: etcdctl ignores them, so scripts can contain them.
+fn ignore_arguments(call: &mut Call) {
+    if !call.args.iter().all(|word| is_switch_value(word)) {
+        call.io.print_error("Warning: this command ignores its arguments.");
+    }
+}
+
 /// Returns true for an argument that was probably meant as the value of a boolean flag, as in `--cluster true`. Compat:
-/// etcdctl ignores all surplus arguments. This program rejects them, except for `true` and `false`, which some scripts
+/// etcdctl ignores all surplus arguments. This program reports them, except for `true` and `false`, which some scripts
 /// contain.
 fn is_switch_value(word: &[u8]) -> bool {
     matches!(word, b"true" | b"false")

@@ -3,7 +3,9 @@
 //! The input has three lists of lines: the conditions, the success requests, and the failure requests. The success
 //! requests run if all conditions are true, and the failure requests otherwise. An empty line ends each list.
 
-use super::keys::{delete_request, get_request, put_request};
+use super::keys::{
+    UNQUOTED_VALUE_WARNING, delete_request, get_request, has_unquoted_value, put_request,
+};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
@@ -124,6 +126,17 @@ fn parse_operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> 
         Some("del") => Request::RequestDeleteRange(delete_request(&operation_call)?.0),
         _ => Request::RequestPut(put_request(&mut operation_call)?),
     };
+    if let Request::RequestPut(put) = &request
+        && has_unquoted_value(&operation_call)
+    {
+        // `words` removes quotes, which would damage a value such as `{"a": "b"}`.
+        if !line.windows(put.value.len()).any(|part| part == put.value) {
+            return Err(Exit::error(format!(
+                "put accepts one value: enclose the whole value in single quotes: {text}"
+            )));
+        }
+        call.io.print_error(UNQUOTED_VALUE_WARNING);
+    }
     Ok(pb::RequestOp { request: Some(request) })
 }
 

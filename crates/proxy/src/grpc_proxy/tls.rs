@@ -45,11 +45,12 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         ..TlsOptions::default()
     };
     if options.max_version.is_some_and(|max| options.min_version > max) {
-        let (min, max) = (call.text("tls-min-version"), call.text("tls-max-version"));
-        return Err(Exit::error(format!(
-            "min version ({min}) is greater than max version ({max}): lower --tls-min-version or raise \
-             --tls-max-version"
-        )));
+        options.max_version = None;
+        tracing::warn!(
+            setting = "--tls-max-version",
+            reason = "it is below --tls-min-version: correct one of the two flags",
+            "setting has no effect"
+        );
     }
     if call.switch("auto-tls") && options.cert_file.is_none() {
         let folder = PathBuf::from(call.text("data-dir")).join("fixtures").join("proxy");

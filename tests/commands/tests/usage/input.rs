@@ -45,22 +45,29 @@ fn flags_with_long_dashes_are_rejected() {
 }
 
 #[test]
-fn additional_arguments_are_rejected() {
+fn harmless_additional_arguments_cause_a_warning() {
     let server = start();
-    let message =
-        "put accepts one value: quote a value with spaces, as in put greeting \"hello world\"";
-    etcdctl(&server, &["put", "greeting", "hello", "world"]).fails(message);
-    etcdctl(&server, &["put", "greeting", "\u{201c}hello", "world\u{201d}"]).fails(message);
-    assert_eq!(value(&server, "greeting"), None);
+    for line in
+        ["put greeting hello world", "member list x", "lease list x", "version x", "options x"]
+    {
+        let text = etcdctl(&server, &line.split(' ').collect::<Vec<_>>()).succeeds();
+        assert!(text.contains("Warning: "), "{line}: {text}");
+    }
+    assert_eq!(value(&server, "greeting").as_deref(), Some("hello world"));
+    let text = etcdctl(&server, &["put", "greeting", "hello", "--prev-kv", "true"]).succeeds();
+    assert!(!text.contains("Warning"), "{text}");
+    assert_eq!(value(&server, "greeting").as_deref(), Some("hello"));
+}
+
+#[test]
+fn additional_keys_and_endpoints_are_rejected() {
+    let server = start();
     for arguments in [
         &["get", "a", "b", "c"][..],
         &["watch", "a", "b", "c"],
         &["role", "grant-permission", "app", "read", "a", "b", "c"],
         &["endpoint", "health", "127.0.0.1:1"],
         &["defrag", "127.0.0.1:1"],
-        &["member", "list", "x"],
-        &["lease", "list", "x"],
-        &["version", "x"],
     ] {
         etcdctl(&server, arguments).fails("argument");
     }
@@ -160,7 +167,9 @@ fn mistakes_in_transactions_are_reported() {
         assert_eq!(value(&server, "mode").as_deref(), Some("K\u{f6}nig"));
         etcdctl(&server, &["del", "mode"]).succeeds();
     }
-    txn(b"\nput config {\"a\": 1}\n\n\n").fails("as in put config '{\"a\": 1}'");
+    assert!(txn(b"\nput config {\"a\": 1}\n\n\n").succeeds().contains("Warning: all words"));
+    txn(b"\nput config {\"a\": \"b\"}\n\n\n").fails("enclose the whole value in single quotes");
+    assert_eq!(value(&server, "config").as_deref(), Some("{\"a\": 1}"));
     txn("\nput\u{a0}a 1\n\n\n".as_bytes()).fails("the character U+00A0");
     txn(b"\nget a b c\n\n\n").fails("get command needs one argument");
 }

@@ -159,7 +159,7 @@ fn broken_http1() -> Vec<(&'static str, Vec<u8>)> {
         ("a TLS handshake", vec![22, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3]),
         ("no version", text("GET /version\r\n\r\n")),
         ("an unknown version", text("GET /version HTTP/9.9\r\n\r\n")),
-        ("no host", text("GET /version HTTP/1.1\r\n\r\n")),
+        ("two hosts", text("GET /version HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n")),
         ("a header without colon", text("GET /version HTTP/1.1\r\nHost: a\r\nnothing\r\n\r\n")),
         ("a zero byte", text("GET /version HTTP/1.1\r\nHost: a\r\nX: \0\r\n\r\n")),
         ("a long path", format!("GET /{long} HTTP/1.1\r\nHost: a\r\n\r\n").into_bytes()),

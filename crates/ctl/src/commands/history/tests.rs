@@ -97,11 +97,12 @@ fn a_revert_fails_if_the_key_changes_concurrently() {
 }
 
 #[test]
-fn a_revert_to_revision_zero_is_rejected() {
+fn a_revert_to_revision_zero_keeps_the_value_and_warns() {
     let test_server = TestServer::start();
     test_server.server.put("a", "1");
     let result = test_server.run(&["revert", "a", "0"], "");
-    assert!(result.code != 0 && result.errors.contains("must be at least 1"), "{}", result.errors);
+    assert!(result.code == 0 && result.errors.contains("means the current one"), "{result:?}");
+    assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n1\n");
 }
 
 #[test]

@@ -99,16 +99,23 @@ fn inconsistent_flags_are_rejected() {
 }
 
 #[test]
-fn the_minimum_tls_version_must_not_exceed_the_maximum() {
-    for (max, expected) in [
-        ("TLS1.2", "min version (TLS1.3) is greater than max version (TLS1.2)"),
-        // With valid versions, the proxy continues to the next check.
-        ("TLS1.3", "--trusted-ca-file needs a certificate"),
-    ] {
-        let flags =
-            ["--tls-min-version=TLS1.3", "--tls-max-version", max, "--trusted-ca-file=ca.pem"];
-        let error = error_of(&flags);
-        assert!(error.contains(expected), "{max}: {error}");
+fn a_maximum_tls_version_below_the_minimum_is_ignored_with_a_warning() {
+    fn check(call: &mut Call) -> Result<(), Exit> {
+        let logs = Logs::record("quorate_proxy");
+        tls::client_security(call)?;
+        let warnings = logs.take(Level::WARN);
+        let has_warning = warnings.iter().any(|warning| warning.contains("--tls-max-version"));
+        assert_eq!(has_warning, call.text("tls-max-version") == "TLS1.2", "{warnings:?}");
+        Ok(())
+    }
+    static START: Command = Command { run: Some(check), ..*GRPC_PROXY.commands[0] };
+    static ROOT: Command = Command::group("", "", &[&START]);
+    for max in ["TLS1.2", "TLS1.3"] {
+        let words = ["start", "--tls-min-version=TLS1.3", "--tls-max-version", max];
+        let words = words.map(|word| word.as_bytes().to_vec()).into();
+        let command_line = CommandLine { program: "quorate".to_owned(), words, env: Vec::new() };
+        let program = Program { name: "quorate", etcd_name: "etcd", root: &ROOT };
+        assert_eq!(program.run(command_line, Io::of_process()), 0, "{max}");
     }
 }
 

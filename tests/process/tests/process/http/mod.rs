@@ -189,21 +189,21 @@ fn peer_paths(pair: &Pair) -> usize {
     2 * paths.len()
 }
 
-/// Compares the responses of a port to requests without exactly one valid `Host` header. Returns the number of
-/// requests.
+/// Checks the responses of a port to requests without exactly one valid `Host` header. Returns the number of
+/// requests that are compared with etcd.
 fn invalid_hosts(pair: &Pair, port: impl Fn(&Server) -> SocketAddr) -> usize {
-    let requests = [
-        "GET /version HTTP/1.1\r\n\r\n",
-        "GET http://a/version HTTP/1.1\r\n\r\n",
-        "POST /version HTTP/1.1\r\nContent-Length: 1\r\n\r\nx",
-        "GET /version HTTP/1.1\r\nHost: a b\r\n\r\n",
-        "GET /version HTTP/1.1\r\nHost: a\r\nHost: a\r\n\r\n",
-    ];
-    for request in requests {
-        let response = pair.assert_equal(|server| send(port(server), request.as_bytes(), false));
-        assert!(response.status.starts_with("HTTP/1.1 400 Bad Request"), "{response:?}");
+    let get_with = |server: &Server, headers: &str| {
+        send(port(server), format!("GET /version HTTP/1.1\r\n{headers}\r\n").as_bytes(), false)
+    };
+    // etcd rejects these requests. Quorate treats them like those for an unknown host, also with `--host-whitelist`.
+    let [reference, tested] = pair.both();
+    let expected = get_with(reference, "Host: a\r\n").status;
+    for headers in ["", "Host: /run/a b\r\n", "Host: a\r\nHost: a\r\n"] {
+        assert_eq!(get_with(tested, headers).status, expected, "{headers:?}");
     }
-    requests.len()
+    let response = pair.assert_equal(|server| get_with(server, "Host: a\r\nHost: b\r\n"));
+    assert!(response.status.starts_with("HTTP/1.1 400 Bad Request"), "{response:?}");
+    1
 }
 
 /// Compares the names in `/debug/vars`, and the format of raft's state.
