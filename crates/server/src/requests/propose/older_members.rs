@@ -13,6 +13,9 @@
 //! - To revoke a lease, members of 3.5.1 require a current auth revision even from root.
 //! - Members of 3.5.1 grant permissions for empty ranges.
 //!
+//! The keys of a lease can change between the check and the entry. So a checked transaction with a
+//! lease enters the log as a request of root, for which no release checks these keys.
+//!
 //! Source: etcd 3.5 `server/etcdserver/apply.go: removeNeedlessRangeReqs`, `apply_auth.go`,
 //! `server/auth/store.go: RoleGrantPermission`.
 
@@ -20,7 +23,7 @@ use crate::requests::waiters::{Outcome, Waiter};
 use crate::{Error, Server};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
-    DeleteRangeRequest, InternalRaftRequest, RangeRequest, RequestOp, TxnRequest,
+    DeleteRangeRequest, InternalRaftRequest, RangeRequest, RequestHeader, RequestOp, TxnRequest,
 };
 use apply::{Permissions, Reply};
 use auth::AuthInfo;
@@ -29,6 +32,14 @@ use net::boxed;
 
 /// The first release that accepts and rejects the same requests as this member.
 const SAME_DECISIONS: Version = Version { major: 3, minor: 7, patch: 0 };
+
+/// The user in the log entry of a request that has passed the permission checks.
+enum ProposeAs {
+    Client,
+    /// `auth_revision` is that of the checks. All releases reject the transaction if users or roles have changed since,
+    /// also for root. So the client gains no permission for the keys in its transaction.
+    Root { auth_revision: u64 },
+}
 
 impl Server {
     /// Submits a request for which `older_members_may_differ` is true. First adds the operations of `add_checks` if the
@@ -51,7 +62,15 @@ impl Server {
         let server = self.clone();
         tokio::spawn(boxed(async move {
             match server.check_permissions(&request).await {
-                Ok(()) => drop(server.shared.submit(request, waiter)),
+                Ok(ProposeAs::Client) => drop(server.shared.submit(request, waiter)),
+                Ok(ProposeAs::Root { auth_revision }) => {
+                    // The waiter receives the request with its real user, for the audit log.
+                    let data = apply::encode_request(&request);
+                    let waiter = move |outcome| waiter(Outcome { data, ..outcome });
+                    let username = auth::ROOT.to_owned();
+                    request.header = Some(RequestHeader { id: 0, username, auth_revision });
+                    server.shared.submit(request, Box::new(waiter));
+                }
                 Err(error) => {
                     // The request has no log entry. The waiter still needs the encoded request, for example for the
                     // audit log.
@@ -80,7 +99,7 @@ impl Server {
 
     /// Runs the permission checks that this member would run when applying the request, and the stricter check of etcd
     /// 3.5.1 for the revocation of a lease. A linearizable read first brings the users and roles up to date.
-    async fn check_permissions(&self, request: &InternalRaftRequest) -> Result<(), Error> {
+    async fn check_permissions(&self, request: &InternalRaftRequest) -> Result<ProposeAs, Error> {
         self.linearizable().await?;
         let auth = self.auth();
         let header = request.header.as_ref();
@@ -98,8 +117,6 @@ impl Server {
         // To revoke a lease or attach a key to it, the user needs write permission for all keys of the lease. Root has
         // that permission, so the leases in a transaction of root are skipped. A revocation by root is still checked:
         // `check_write` also rejects an outdated auth revision, as members of 3.5.1 do.
-        //
-        // This check does not cover a key that is attached to the lease later, before the entry is applied.
         let mut leases = Vec::new();
         if let Some(revoke) = &request.lease_revoke {
             leases.push(revoke.id);
@@ -108,12 +125,17 @@ impl Server {
         {
             add_leases(txn, &mut leases);
         }
-        for lease in leases {
+        for &lease in &leases {
             for key in self.lease_keys(lease).await? {
                 auth.check_write(user, &key, &bytes::Bytes::new())?;
             }
         }
-        Ok(())
+        // A revocation keeps its user, because it would also delete keys that are attached after this check.
+        Ok(if request.txn.is_some() && !leases.is_empty() {
+            ProposeAs::Root { auth_revision: auth.revision() }
+        } else {
+            ProposeAs::Client
+        })
     }
 }
 
@@ -207,7 +229,7 @@ mod tests {
     use api::etcdserverpb::{
         AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
         AuthUserGrantRoleRequest, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-        RequestHeader, ResponseOp, TxnResponse,
+        ResponseOp, TxnResponse,
     };
     use api::membershippb::ClusterVersionSetRequest;
     use std::sync::mpsc;
