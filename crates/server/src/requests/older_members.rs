@@ -71,14 +71,28 @@ impl Server {
         &self,
         joined_version: Option<Version>,
     ) -> Result<bool, Error> {
-        if let Some(version) = self.decided_version().or(joined_version.filter(is_decided)) {
-            return Ok(version < V3_5);
+        let known_version = self.decided_version().or(joined_version.filter(is_decided));
+        if known_version.is_none() {
+            catch_up(self).await?;
         }
-        catch_up(self).await?;
-        Ok(match self.decided_version() {
+        let has_older = match known_version.or_else(|| self.decided_version()) {
             Some(version) => version < V3_5,
             None => any_older(&versions::members_versions_within(self, VERSION_TIMEOUT).await),
-        })
+        };
+        if has_older && self.is_unpublished_initial_member() {
+            tracing::warn!(
+                "this new cluster has a member of etcd 3.4, which can panic at entries of newer members: create the \
+                 cluster with etcd 3.4 only, and replace its members afterwards"
+            );
+        }
+        Ok(has_older)
+    }
+
+    /// Returns true during the first start of a member that the cluster was created with. Only such a member has a name
+    /// before it has published its client URLs.
+    fn is_unpublished_initial_member(&self) -> bool {
+        let cluster = self.cluster();
+        cluster.member(self.id()).is_some_and(|own| !own.name.is_empty() && own.client_urls.is_empty())
     }
 
     /// Proposes a request of the old API (v2). Does not wait until it is applied, and does not report if it is lost.
