@@ -163,6 +163,7 @@ fn shared_state(
         compacted: watch::Sender::new(compacted),
         expiry: Mutex::new(expiry),
         lease_audit: Arc::default(),
+        change_observer: std::sync::OnceLock::new(),
         learner: AtomicBool::new(machine.cluster().member(id).is_some_and(|own| own.is_learner)),
         cluster: RwLock::new(Arc::new(machine.cluster().clone())),
         alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),

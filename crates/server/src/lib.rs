@@ -64,6 +64,8 @@ pub use lease_audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
+#[doc(hidden)]
+pub use requests::automatic_changes::AutomaticChange;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
 pub use requests::image::ImageStream;
 pub use requests::leases::LeaseTimes;

@@ -8,6 +8,7 @@ use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
+use crate::requests::automatic_changes;
 use crate::requests::ids::IdGenerator;
 use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
@@ -20,7 +21,7 @@ use lease::Expiry;
 use member::Cluster;
 use raft::{MemoryStorage, RawNode};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -70,6 +71,8 @@ pub(crate) struct Shared {
     pub expiry: Mutex<Expiry>,
     /// The keys and creators of revoked leases, for an audit log.
     pub lease_audit: Arc<LeaseAudit>,
+    /// The audit log's callback for membership changes that no client has requested.
+    pub change_observer: OnceLock<automatic_changes::Observer>,
     /// The members, as last applied.
     pub cluster: RwLock<Arc<Cluster>>,
     /// Whether this member is a learner, as last applied.

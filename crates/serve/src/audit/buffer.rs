@@ -96,7 +96,7 @@ impl State {
 /// Otherwise, it drops all new lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// The start of the member, or a client's change that has or may have taken effect. Never dropped if
+    /// The start of the member, or a requested change that has or may have taken effect. Never dropped if
     /// `rejects_on_error` is set.
     High,
     /// Any other line.

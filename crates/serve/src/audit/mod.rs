@@ -12,6 +12,7 @@
 //! - no line contains a value or a password;
 //! - no request waits for the disk.
 
+mod automatic;
 mod buffer;
 mod call;
 mod line;
@@ -78,13 +79,19 @@ impl AuditLog {
     }
 
     /// Connects the log to the started member. From then on, the log records the leases that expire while this member
-    /// is the leader.
+    /// is the leader, and the membership changes that this member makes by itself.
     pub(crate) fn attach_server(self: &Arc<Self>, server: &Server) {
         // The log has a strong reference to the server, so the server's callback needs a weak one to avoid a cycle.
         let log = Arc::downgrade(self);
         server.observe_expired_leases(move |lease| {
             if let Some(log) = log.upgrade() {
                 log.lease_expired(&lease);
+            }
+        });
+        let log = Arc::downgrade(self);
+        server.observe_automatic_changes(move |change, result| {
+            if let Some(log) = log.upgrade() {
+                log.automatic_change(change, result);
             }
         });
         // `set` fails only if it is called twice, and a log has only one member.

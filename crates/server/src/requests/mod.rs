@@ -5,6 +5,7 @@
 //! creates requests in a form that members of etcd 3.4 can apply.
 
 pub(crate) mod apply_lag;
+pub(crate) mod automatic_changes;
 pub(crate) mod downgrade;
 pub(crate) mod forward;
 pub(crate) mod ids;

@@ -363,3 +363,31 @@ async fn rules_select_requests_and_invalid_ones_fail_the_start() {
     let error = "--audit-log-rules: rule 2: there is no method \\\"Putt\\\"; did you mean Put?";
     assert!(server.log().contains(error), "{}", server.log());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_join_or_replace_themselves_leave_lines() {
+    let Some(options) = options() else { return };
+    let options = options.with_rare_elections();
+    let cluster = Cluster::start(&[subject(), subject()], &options);
+    let leader = &cluster.members[cluster.leader().await];
+    let list = format!("--initial-cluster={}={}", leader.name(), leader.peer_url());
+    let mut joiner = start(options.flag(&list).flag("--initial-cluster-state=auto"));
+    let promoted = wait_for(&joiner, |line| line["method"] == "MemberPromote").await;
+    let old = &promoted["request"]["member"];
+    joiner.kill();
+    joiner.delete_data();
+    joiner.restart();
+    let is_new = |line: &Value, method: &str| line["method"] == method && line["request"]["member"] != *old;
+    let promoted_again = wait_for(&joiner, |line| is_new(line, "MemberPromote")).await;
+    wait_for(leader, |line| is_new(line, "MemberAdd")).await;
+
+    let automatic = lines(leader).into_iter().filter(|line| line["automatic"] == true);
+    let found: Vec<Value> =
+        automatic.map(|line| json!([line["method"], line["request"], line["result"]])).collect();
+    let added = |id: &Value| {
+        let request = json!({"member": id, "peer_urls": [joiner.peer_url()], "learner": true});
+        json!(["MemberAdd", request, "ok"])
+    };
+    let removed = json!(["MemberRemove", {"member": old}, "ok"]);
+    assert_eq!(found, [added(old), removed, added(&promoted_again["request"]["member"])]);
+}

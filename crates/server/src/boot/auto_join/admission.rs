@@ -17,7 +17,7 @@ use super::shares_url;
 use crate::boot::join::{JoinedCluster, MEMBERS_REPLY_BYTES_MAX, was_active};
 use crate::peer_api::Path;
 use crate::stages::driver::Input;
-use crate::{Error, Server};
+use crate::{AutomaticChange, Error, Server};
 use member::{Cluster, Member};
 use peer::{PeerRequest, PeerUrl};
 use std::collections::{BTreeSet, VecDeque};
@@ -171,13 +171,15 @@ impl Server {
                 name = old.name,
                 "a member is rejoining without its data: removing it and adding it as a learner"
             );
-            self.remove_member(old.id).await?;
+            self.make_automatic_change(AutomaticChange::Remove(old.id)).await?;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         // The id is derived from the URLs and the time, so it differs from the old id. The member publishes its name
         // at its first start.
         let learner = Member::new("", new.peer_urls.clone(), "", Some(now.as_secs()));
-        self.add_member(&Member { is_learner: true, ..learner }).await
+        let learner = Member { is_learner: true, ..learner };
+        self.make_automatic_change(AutomaticChange::Add(&learner)).await?;
+        Ok(self.cluster())
     }
 
     /// Returns true if `old` may have acknowledged entries or voted. `new` is the same member without its data.

@@ -1,6 +1,6 @@
 //! With `--initial-cluster-state auto`, a member that has joined as a learner requests its own promotion to a voter.
 
-use crate::{Error, Server};
+use crate::{AutomaticChange, Error, Server};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -16,8 +16,8 @@ pub(crate) async fn promote_itself(server: Server) {
     }
     let is_learner = || server.cluster().member(server.id()).is_some_and(|own| own.is_learner);
     while is_learner() {
-        match server.promote_member(server.id()).await {
-            Ok(_) => {
+        match server.make_automatic_change(AutomaticChange::Promote(server.id())).await {
+            Ok(()) => {
                 tracing::info!("this member was a learner, and is a voter now");
                 return;
             }

@@ -1,0 +1,46 @@
+//! Membership changes that members make without a client (`--initial-cluster-state auto`). They do not pass through the
+//! client API, so this module reports them to the audit log.
+
+use crate::{Error, Server};
+use member::Member;
+
+/// A membership change that no client has requested.
+#[derive(Debug, Clone, Copy)]
+pub enum AutomaticChange<'a> {
+    /// The leader adds a member that has requested to join.
+    Add(&'a Member),
+    /// The leader removes the previous id of a member that joins again.
+    Remove(u64),
+    /// The learner with this id promotes itself.
+    Promote(u64),
+    /// The member with this id replaces its peer URLs.
+    Update(u64, &'a [String]),
+}
+
+/// A callback that receives each attempted change with its result.
+pub(crate) type Observer = Box<dyn Fn(AutomaticChange<'_>, Result<(), Error>) + Send + Sync>;
+
+impl Server {
+    /// Sets the callback for the results of this member's automatic changes. Later calls have no effect.
+    #[doc(hidden)]
+    pub fn observe_automatic_changes(
+        &self,
+        observer: impl Fn(AutomaticChange<'_>, Result<(), Error>) + Send + Sync + 'static,
+    ) {
+        let _ = self.shared.change_observer.set(Box::new(observer));
+    }
+
+    /// Makes a membership change, and reports its result to the observer.
+    pub(crate) async fn make_automatic_change(&self, change: AutomaticChange<'_>) -> Result<(), Error> {
+        let result = match change {
+            AutomaticChange::Add(member) => self.add_member(member).await.map(drop),
+            AutomaticChange::Remove(id) => self.remove_member(id).await.map(drop),
+            AutomaticChange::Promote(id) => self.promote_member(id).await.map(drop),
+            AutomaticChange::Update(id, urls) => self.update_member(id, urls.to_vec()).await.map(drop),
+        };
+        if let Some(observer) = self.shared.change_observer.get() {
+            observer(change, result.clone());
+        }
+        result
+    }
+}
