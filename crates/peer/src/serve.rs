@@ -67,7 +67,8 @@ pub trait Accept {
 
 /// A handler for requests whose paths are not part of the peer protocol.
 pub trait FallbackHandler: Clone + Send + Sync + 'static {
-    /// Responds to a request. Returns `None` if the path does not exist, which results in a 404.
+    /// Responds to a request. Returns `None` if the path does not exist, which results in a 404. If the sender has a
+    /// verified certificate, the request has the extension [`net::ClientCertificate`].
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>>;
 }
 
@@ -203,7 +204,11 @@ async fn serve_connection(
     };
     let Ok(stream) = opened else { return };
     let has_received_request = AtomicBool::new(false);
-    let service = service_fn(|request| {
+    let certificate = stream.client_certificate().cloned();
+    let service = service_fn(|mut request: Request<Incoming>| {
+        if let Some(certificate) = &certificate {
+            request.extensions_mut().insert(certificate.clone());
+        }
         has_received_request.store(true, Ordering::Relaxed);
         let (transport, handler) = (transport.clone(), handler.clone());
         let busy = state.start_request();

@@ -7,6 +7,7 @@
 use crate::Config;
 use crate::boot::bootstrap::Booted;
 use crate::metrics::Metrics;
+use crate::peer_api::PermittedPromotions;
 use crate::peers::Peers;
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
@@ -164,6 +165,7 @@ fn shared_state(
         expiry: Mutex::new(expiry),
         lease_audit: Arc::default(),
         change_observer: std::sync::OnceLock::new(),
+        promotions: PermittedPromotions::default(),
         learner: AtomicBool::new(machine.cluster().member(id).is_some_and(|own| own.is_learner)),
         cluster: RwLock::new(Arc::new(machine.cluster().clone())),
         alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),

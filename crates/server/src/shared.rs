@@ -5,6 +5,7 @@ use crate::Config;
 use crate::boot::dirs::Dirs;
 use crate::lease_audit::LeaseAudit;
 use crate::metrics::Metrics;
+use crate::peer_api::PermittedPromotions;
 use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
@@ -73,6 +74,7 @@ pub(crate) struct Shared {
     pub lease_audit: Arc<LeaseAudit>,
     /// The audit log's callback for membership changes that no client has requested.
     pub change_observer: OnceLock<automatic_changes::Observer>,
+    pub promotions: PermittedPromotions,
     /// The members, as last applied.
     pub cluster: RwLock<Arc<Cluster>>,
     /// Whether this member is a learner, as last applied.

@@ -2,13 +2,14 @@
 //! to promote a learner, and to admit a member without data.
 
 use super::bodies::JSON;
-use super::request_body;
+use super::{promotion_check, request_body};
 use crate::{Error, NOT_A_LEARNER, RenewBatchRequest, RenewBatchResponse, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use bytes::Bytes;
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use member::Member;
 use peer::{ResponseBody, http_error, http_response, method_not_allowed};
@@ -81,18 +82,19 @@ pub(super) async fn lease_times(
 }
 
 /// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual.
-///
-/// Unlike etcd, this function does not check the client's token. The forwarding member has checked the client's
-/// permission, and valid requests can lack a token: those of older versions of etcd and Quorate, those for a client
-/// with only a certificate, and those of a learner that promotes itself (`boot/auto_join/promotion.rs`).
-pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Response<ResponseBody> {
-    if method != Method::POST {
+/// A request without permission receives the status 500, also as in etcd.
+pub(super) async fn promote(server: &Server, request: &Parts, id: &str) -> Response<ResponseBody> {
+    if request.method != Method::POST {
         return method_not_allowed("POST");
     }
     let Ok(learner_id) = id.parse::<u64>() else {
         return http_error(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
     };
-    match server.promote_member(learner_id).await {
+    let promoted = async {
+        promotion_check::check(server, request, learner_id).await?;
+        server.promote_member_with_token(learner_id, promotion_check::token(request)).await
+    };
+    match promoted.await {
         Ok(members) => http_response(StatusCode::OK, JSON, member::members_json(members.iter())),
         Err(failure) => {
             let member_id = member::format_id(learner_id);

@@ -13,10 +13,12 @@ mod bodies;
 mod leader;
 #[cfg(test)]
 pub(crate) mod mock;
+mod promotion_check;
 mod request_body;
 mod responses;
 
 pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};
+pub(crate) use promotion_check::PermittedPromotions;
 pub use responses::PeerPaths;
 pub(crate) use responses::WithFallback;
 
@@ -39,6 +41,7 @@ const JOIN_PATH: &str = "/quorate/join";
 const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
 const PROMOTE_PREFIX: &str = "/members/promote/";
+const PROMOTING_PREFIX: &str = "/quorate/promoting/";
 
 /// The paths of all requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +60,8 @@ pub(crate) enum Path {
     LeaseTimes,
     /// Promotes the learner with this id. Compat: as in etcd, the id is decimal here, and not hexadecimal as usual.
     Promote(String),
+    /// Whether the member is forwarding the promotion of this learner. Only Quorate supports this request.
+    Promoting(u64),
     /// Renews many leases. Only members that run Quorate support this request.
     RenewMany,
     /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
@@ -88,7 +93,9 @@ impl Path {
         let promote = || path.strip_prefix(PROMOTE_PREFIX).map(|id| Path::Promote(id.to_owned()));
         let history =
             || path.strip_prefix(HISTORY_PATH).map(|revisions| Path::History(revisions.to_owned()));
+        let id_after = |prefix| path.strip_prefix(prefix).and_then(member::parse_id);
         fixed.map(|(_, fixed)| fixed).or_else(promote).or_else(history)
+            .or_else(|| id_after(PROMOTING_PREFIX).map(Path::Promoting))
     }
 }
 
@@ -96,6 +103,7 @@ impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Path::Promote(id) => write!(f, "{PROMOTE_PREFIX}{id}"),
+            Path::Promoting(id) => write!(f, "{PROMOTING_PREFIX}{id:x}"),
             Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {
                 let text = Self::FIXED.iter().find(|(_, path)| path == fixed);
@@ -111,7 +119,7 @@ mod tests {
 
     #[test]
     fn paths_round_trip() {
-        let more = [Path::Promote("7".to_owned()), Path::History("2-9".to_owned())];
+        let more = [Path::Promoting(0xa7), Path::Promote("7".to_owned()), Path::History("2-9".to_owned())];
         for path in Path::FIXED.into_iter().map(|(_, path)| path).chain(more) {
             assert_eq!(Path::parse(&path.to_string()), Some(path));
         }

@@ -58,7 +58,8 @@ async fn respond(
         Path::Renew => leader::renew(server, request).await,
         // A `LeaseTimeToLive` request that another member has forwarded.
         Path::LeaseTimes => leader::lease_times(server, request).await,
-        Path::Promote(id) => leader::promote(server, request.method(), &id).await,
+        Path::Promote(id) => leader::promote(server, &request.into_parts().0, &id).await,
+        Path::Promoting(id) => get_only(&request, || json(server.shared.promotions.is_forwarding(id).to_string())),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join if has_other_cluster_id(server, &request) => {

@@ -37,7 +37,7 @@ limits::limit! {
 #[derive(Clone, Copy)]
 enum Kind<'a> {
     Lease,
-    /// Compat: a leader that runs etcd checks the client's token again.
+    /// The leader checks the client's token again.
     Promotion {
         token: Option<&'a str>,
     },
@@ -116,6 +116,8 @@ impl Server {
             )
         };
         let kind = Kind::Promotion { token };
+        // Without a valid token, the leader requests a confirmation (`peer_api/promotion_check.rs`).
+        let _forwarding = self.shared.promotions.forward(id);
         self.send_to_leader(&request, kind, deadline, |reply| match reply.status {
             200 => member::parse_members(&reply.body).ok().map(Ok),
             404 => Some(Err(api::Error::MemberNotFound.into())),

@@ -179,6 +179,7 @@ impl Server {
         let learner = Member::new("", new.peer_urls.clone(), "", Some(now.as_secs()));
         let learner = Member { is_learner: true, ..learner };
         self.make_automatic_change(AutomaticChange::Add(&learner)).await?;
+        self.shared.promotions.record_admission(learner.id);
         Ok(self.cluster())
     }
 

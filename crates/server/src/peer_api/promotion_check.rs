@@ -1,0 +1,96 @@
+//! Decides whether a promotion that arrives on the peer port is permitted while authentication is enabled.
+//!
+//! As in etcd, a valid token decides: its user needs the role `root`. etcd rejects all other requests. But legitimate
+//! ones can lack a token, or have one that only the forwarding member knows. So one of these proofs is accepted too:
+//!
+//! - The sender has a peer certificate that this member has verified. Older releases of etcd forward no token.
+//! - This member has admitted the learner, which promotes itself in any case (`--initial-cluster-state auto`).
+//! - The member that the request names as its sender confirms it. That member has checked its client, or promotes
+//!   itself. Any program can send the name, so the confirmation is requested at the member's known peer URL.
+
+use super::Path;
+use crate::stages::stage::lock;
+use crate::sync::Mutex;
+use crate::{Credentials, Error, Server};
+use hyper::http::request::Parts;
+use peer::PeerRequest;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::time::timeout;
+
+/// The promotions that this member knows to be permitted.
+#[derive(Default)]
+pub(crate) struct PermittedPromotions {
+    /// The learner of each promotion that this member is forwarding to the leader.
+    forwarded: Mutex<Vec<u64>>,
+    /// The learner that this member has admitted last, or 0. Earlier versions of Quorate cannot confirm their requests.
+    admitted: AtomicU64,
+}
+
+impl PermittedPromotions {
+    /// Confirms the promotion of `learner` to other members until the guard is dropped.
+    pub(crate) fn forward(&self, learner: u64) -> ForwardingGuard<'_> {
+        lock(&self.forwarded).push(learner);
+        ForwardingGuard { promotions: self, learner }
+    }
+
+    pub(super) fn is_forwarding(&self, learner: u64) -> bool {
+        lock(&self.forwarded).contains(&learner)
+    }
+
+    pub(crate) fn record_admission(&self, learner: u64) {
+        self.admitted.store(learner, Ordering::Release);
+    }
+}
+
+/// A promotion that is being forwarded.
+pub(crate) struct ForwardingGuard<'a> {
+    promotions: &'a PermittedPromotions,
+    learner: u64,
+}
+
+impl Drop for ForwardingGuard<'_> {
+    fn drop(&mut self) {
+        let mut forwarded = lock(&self.promotions.forwarded);
+        if let Some(index) = forwarded.iter().position(|learner| *learner == self.learner) {
+            forwarded.swap_remove(index);
+        }
+    }
+}
+
+/// Checks whether `request` may promote `learner`.
+pub(super) async fn check(server: &Server, request: &Parts, learner: u64) -> Result<(), Error> {
+    // A lagging member may not know the token yet, or that authentication is enabled.
+    server.linearizable().await?;
+    if !server.is_auth_enabled() {
+        return Ok(());
+    }
+    let credentials = Credentials { token: token(request).map(Into::into), common_name: None };
+    let error = match server.identify_now(&credentials) {
+        Some(Ok(user)) if user.is_anonymous() => api::Error::UserEmpty,
+        Some(Ok(user)) => return Ok(server.auth().check_admin(user.info())?),
+        Some(Err(_)) | None => api::Error::InvalidAuthToken,
+    };
+    let is_permitted = request.extensions.get::<net::ClientCertificate>().is_some()
+        || server.shared.promotions.admitted.load(Ordering::Acquire) == learner
+        || is_confirmed_by_sender(server, request, learner).await;
+    if is_permitted { Ok(()) } else { Err(error.into()) }
+}
+
+/// Returns the client's token. Compat: as in etcd, the header has no scheme.
+pub(super) fn token(request: &Parts) -> Option<&str> {
+    header(request, "authorization")
+}
+
+async fn is_confirmed_by_sender(server: &Server, request: &Parts, learner: u64) -> bool {
+    let Some(sender) = header(request, "x-server-from").and_then(member::parse_id) else {
+        return false;
+    };
+    let request = PeerRequest::get(&Path::Promoting(learner).to_string(), "false".len());
+    let reply = server.transport.request(sender, &request);
+    let reply = timeout(server.config().request_timeout(), reply).await;
+    matches!(reply, Ok(Ok(reply)) if reply.status == 200 && reply.body == "true")
+}
+
+fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
+    request.headers.get(name)?.to_str().ok()
+}
