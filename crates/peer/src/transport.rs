@@ -156,6 +156,20 @@ impl Transport {
         connections.peers.insert(id, self.shared.start_peer(id, urls));
     }
 
+    /// Replaces the URLs of a peer. Unlike [`Transport::add_peer`], it does nothing if the peer was removed.
+    #[doc(hidden)]
+    pub fn update_peer(&self, id: u64, urls: Vec<PeerUrl>) {
+        if let Some(peer) = self.shared.peer_state(id) {
+            peer.update_urls(urls);
+        }
+    }
+
+    /// Returns the dialer for connections to other members.
+    #[doc(hidden)]
+    pub fn dialer(&self) -> &net::Dialer {
+        &self.shared.settings.dialer
+    }
+
     /// Adds a remote, so that messages can be sent to a member that is not, or not yet, known to be in the cluster.
     /// Does nothing if `id` is the local member, a peer or a remote already, if `urls` is empty, or if there are too
     /// many remotes.

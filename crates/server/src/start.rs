@@ -182,6 +182,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         tasks.spawn(boxed(tasks::advance_ticks(server())));
         tasks.spawn(boxed(tasks::publish::run(server(), joined_version)));
+        tasks.spawn(boxed(tasks::moved_members::run(server())));
         tasks.spawn(boxed(tasks::cluster_version::decide(server())));
         tasks.spawn(boxed(tasks::cluster_version::end_downgrade(server())));
         if config.new_cluster && config.auto_join {

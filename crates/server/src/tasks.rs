@@ -7,6 +7,7 @@
 //! Simulations have no tasks, and call the functions for leases directly.
 
 pub(crate) mod cluster_version;
+pub(crate) mod moved_members;
 #[cfg(test)]
 mod periods;
 pub(crate) mod publish;

@@ -42,6 +42,7 @@ const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
 const PROMOTE_PREFIX: &str = "/members/promote/";
 const PROMOTING_PREFIX: &str = "/quorate/promoting/";
+const REACHES_PREFIX: &str = "/quorate/reaches/";
 
 /// The paths of all requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +63,10 @@ pub(crate) enum Path {
     Promote(String),
     /// Whether the member is forwarding the promotion of this learner. Only Quorate supports this request.
     Promoting(u64),
+    /// The id of the member. Only Quorate supports this request.
+    MemberId,
+    /// Whether the member reaches the one with this id at a stored URL. Only Quorate supports this request.
+    Reaches(u64),
     /// Renews many leases. Only members that run Quorate support this request.
     RenewMany,
     /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
@@ -75,13 +80,14 @@ pub(crate) enum Path {
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 9] = [
+    const FIXED: [(&str, Path); 10] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
         ("/downgrade/enabled", Path::DowngradeEnabled),
         ("/leases", Path::Renew),
         ("/leases/internal", Path::LeaseTimes),
+        ("/quorate/member-id", Path::MemberId),
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),
         (NEW_CLUSTER_PATH, Path::NewCluster),
@@ -94,8 +100,12 @@ impl Path {
         let history =
             || path.strip_prefix(HISTORY_PATH).map(|revisions| Path::History(revisions.to_owned()));
         let id_after = |prefix| path.strip_prefix(prefix).and_then(member::parse_id);
-        fixed.map(|(_, fixed)| fixed).or_else(promote).or_else(history)
+        fixed
+            .map(|(_, fixed)| fixed)
+            .or_else(promote)
+            .or_else(history)
             .or_else(|| id_after(PROMOTING_PREFIX).map(Path::Promoting))
+            .or_else(|| id_after(REACHES_PREFIX).map(Path::Reaches))
     }
 }
 
@@ -104,6 +114,7 @@ impl fmt::Display for Path {
         match self {
             Path::Promote(id) => write!(f, "{PROMOTE_PREFIX}{id}"),
             Path::Promoting(id) => write!(f, "{PROMOTING_PREFIX}{id:x}"),
+            Path::Reaches(id) => write!(f, "{REACHES_PREFIX}{id:x}"),
             Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {
                 let text = Self::FIXED.iter().find(|(_, path)| path == fixed);
@@ -119,7 +130,12 @@ mod tests {
 
     #[test]
     fn paths_round_trip() {
-        let more = [Path::Promoting(0xa7), Path::Promote("7".to_owned()), Path::History("2-9".to_owned())];
+        let more = [
+            Path::Reaches(0xa7),
+            Path::Promoting(0xa7),
+            Path::Promote("7".to_owned()),
+            Path::History("2-9".to_owned()),
+        ];
         for path in Path::FIXED.into_iter().map(|(_, path)| path).chain(more) {
             assert_eq!(Path::parse(&path.to_string()), Some(path));
         }

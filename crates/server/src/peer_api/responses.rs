@@ -59,7 +59,14 @@ async fn respond(
         // A `LeaseTimeToLive` request that another member has forwarded.
         Path::LeaseTimes => leader::lease_times(server, request).await,
         Path::Promote(id) => leader::promote(server, &request.into_parts().0, &id).await,
-        Path::Promoting(id) => get_only(&request, || json(server.shared.promotions.is_forwarding(id).to_string())),
+        Path::Promoting(id) => {
+            get_only(&request, || json(server.shared.promotions.is_forwarding(id).to_string()))
+        }
+        Path::MemberId => get_only(&request, || {
+            http_response(StatusCode::OK, "text/plain", member::format_id(server.id()))
+        }),
+        Path::Reaches(_) if request.method() != Method::GET => method_not_allowed("GET"),
+        Path::Reaches(id) => json(server.reaches_at_stored_url(id).await.to_string()),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join if has_other_cluster_id(server, &request) => {

@@ -74,7 +74,7 @@ pub(crate) fn transport(runtime: &Handle, shared: &Arc<Shared>, dialer: Dialer) 
 }
 
 /// Returns the valid URLs. Logs a warning for each invalid one.
-fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
+pub(crate) fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     let mut parsed = Vec::new();
     for url in urls {
         match PeerUrl::parse(url) {

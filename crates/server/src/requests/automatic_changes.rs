@@ -31,12 +31,17 @@ impl Server {
     }
 
     /// Makes a membership change, and reports its result to the observer.
-    pub(crate) async fn make_automatic_change(&self, change: AutomaticChange<'_>) -> Result<(), Error> {
+    pub(crate) async fn make_automatic_change(
+        &self,
+        change: AutomaticChange<'_>,
+    ) -> Result<(), Error> {
         let result = match change {
             AutomaticChange::Add(member) => self.add_member(member).await.map(drop),
             AutomaticChange::Remove(id) => self.remove_member(id).await.map(drop),
             AutomaticChange::Promote(id) => self.promote_member(id).await.map(drop),
-            AutomaticChange::Update(id, urls) => self.update_member(id, urls.to_vec()).await.map(drop),
+            AutomaticChange::Update(id, urls) => {
+                self.update_member(id, urls.to_vec()).await.map(drop)
+            }
         };
         if let Some(observer) = self.shared.change_observer.get() {
             observer(change, result.clone());

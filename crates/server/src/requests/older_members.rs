@@ -92,7 +92,9 @@ impl Server {
     /// before it has published its client URLs.
     fn is_unpublished_initial_member(&self) -> bool {
         let cluster = self.cluster();
-        cluster.member(self.id()).is_some_and(|own| !own.name.is_empty() && own.client_urls.is_empty())
+        cluster
+            .member(self.id())
+            .is_some_and(|own| !own.name.is_empty() && own.client_urls.is_empty())
     }
 
     /// Proposes a request of the old API (v2). Does not wait until it is applied, and does not report if it is lost.

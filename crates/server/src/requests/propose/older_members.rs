@@ -38,7 +38,9 @@ enum ProposeAs {
     Client,
     /// `auth_revision` is that of the checks. All releases reject the transaction if users or roles have changed since,
     /// also for root. So the client gains no permission for the keys in its transaction.
-    Root { auth_revision: u64 },
+    Root {
+        auth_revision: u64,
+    },
 }
 
 impl Server {
