@@ -176,7 +176,7 @@ async fn run(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> 
     let is_initialized = Server::is_initialized(&settings.config)?;
     let settings_line = report::SettingsLine::new(raw, &settings, is_initialized);
     let (peer_urls, client_urls) = (settings.peer_urls.clone(), settings.client_urls.clone());
-    report::print_waiting(&settings.config);
+    report::print_waiting(&settings.config, is_initialized);
     // Listen on the ports. The member itself starts below.
     let open_ports = Opened::open(settings).await?;
     settings_line.log();

@@ -78,8 +78,9 @@ pub fn log_invalid_flags(args: &[String], error: &str, hint: Option<String>) {
 
 /// Prints that the member waits for a majority, if `--initial-cluster` lists several members. The text appears only if
 /// the log goes to a terminal.
-pub fn print_waiting(config: &server::Config) {
-    if config.initial_cluster.urls.len() > 1 {
+pub fn print_waiting(config: &server::Config, is_initialized: bool) {
+    // With `auto`, a member without data can need all others, and logs which ones are missing.
+    if (is_initialized || !config.auto_join) && config.initial_cluster.urls.len() > 1 {
         let names: Vec<&str> = config.initial_cluster.urls.keys().map(String::as_str).collect();
         log::notice(&format!(
             "waiting for a majority of the members to start: {}",

@@ -24,9 +24,11 @@ pub(super) struct Line<'a> {
 
 impl Line<'_> {
     /// Returns true if a terminal shows this line even if the user has not set a log level. These are warnings and
-    /// above, except the warnings about default settings, such as an unset `--name`.
+    /// above, except the warnings about default settings, such as an unset `--name`. The reason why a member
+    /// waits at its first start is shown too, because it names the missing members.
     pub(super) fn is_notable(&self) -> bool {
-        self.level >= Severity::Warn && self.target != super::DEFAULT_SETTINGS_TARGET
+        (self.level >= Severity::Warn && self.target != super::DEFAULT_SETTINGS_TARGET)
+            || self.message == "this member has no data and waits for the others"
     }
 
     /// Returns the formatted line with its timestamp and a final line break. Hides user names and passwords in URLs.

@@ -178,6 +178,17 @@ fn under_the_name_etcd_a_terminal_receives_the_whole_log_as_json() {
 }
 
 #[test]
+fn a_member_that_needs_all_others_names_the_missing_one() {
+    let folder = TempDir::new().expect("a temporary directory can be created");
+    let (mut flags, _) = flags(&["--initial-cluster-state=auto"]);
+    let list = flags.iter_mut().find(|flag| flag.starts_with("--initial-cluster="));
+    *list.expect("the flag is set") += &format!(",absent=http://{}", free_address());
+    let mut terminal = Terminal::start(folder.path(), &flags, &[]);
+    let text = terminal.wait_for("waits for the others: no reply from absent");
+    assert!(!text.contains("majority"), "{text}");
+}
+
+#[test]
 fn logs_in_pipes_and_files_are_json() {
     let folder = TempDir::new().expect("a temporary directory can be created");
     let (flags, _) = flags(&["--log-outputs=stderr,log"]);
