@@ -114,6 +114,11 @@ impl Server {
         self.peer = address;
     }
 
+    /// Sets the scheme of the peer URL for the next start.
+    pub fn set_peer_scheme(&mut self, scheme: &'static str) {
+        self.options.peer_scheme = scheme;
+    }
+
     /// Creates the directory and assigns the ports of a server without starting it.
     ///
     /// # Panics

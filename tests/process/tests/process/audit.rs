@@ -49,7 +49,7 @@ fn lines(server: &Server) -> Vec<Value> {
 }
 
 /// Waits for a line.
-async fn wait_for(server: &Server, is_expected: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn wait_for(server: &Server, is_expected: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let lines = lines(server);
@@ -377,7 +377,8 @@ async fn members_that_join_or_replace_themselves_leave_lines() {
     joiner.kill();
     joiner.delete_data();
     joiner.restart();
-    let is_new = |line: &Value, method: &str| line["method"] == method && line["request"]["member"] != *old;
+    let is_new =
+        |line: &Value, method: &str| line["method"] == method && line["request"]["member"] != *old;
     let promoted_again = wait_for(&joiner, |line| is_new(line, "MemberPromote")).await;
     wait_for(leader, |line| is_new(line, "MemberAdd")).await;
 

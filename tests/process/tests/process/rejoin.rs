@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// Prepares the members `m0`, `m1` and so on. Each has the first `listed` ones in `--initial-cluster`.
-fn prepare(count: usize, listed: usize) -> Vec<Server> {
+pub(crate) fn prepare(count: usize, listed: usize) -> Vec<Server> {
     let member = |index| {
         let options = Options { name: format!("m{index}"), ..Options::without_sync() };
         Server::prepare(&subject(), options.flag("--initial-cluster-state=auto"))
@@ -24,12 +24,12 @@ fn prepare(count: usize, listed: usize) -> Vec<Server> {
 }
 
 /// Returns the flag with these members.
-fn initial_cluster(members: &[Server]) -> String {
+pub(crate) fn initial_cluster(members: &[Server]) -> String {
     let urls = members.iter().map(|member| format!("{}={}", member.name(), member.peer_url()));
     format!("--initial-cluster={}", urls.collect::<Vec<_>>().join(","))
 }
 
-fn start(members: &mut [Server]) {
+pub(crate) fn start(members: &mut [Server]) {
     block_in_place(|| {
         members.iter_mut().for_each(Server::spawn);
         members.iter().for_each(Server::wait_ready);
@@ -42,7 +42,7 @@ fn lose_data(member: &mut Server) {
     member.delete_data();
 }
 
-fn client(members: &[Server]) -> Client {
+pub(crate) fn client(members: &[Server]) -> Client {
     let urls = members.iter().map(|member| format!("http://{}", member.client_address()));
     Client::connect(urls).expect("the URLs are valid")
 }
@@ -64,7 +64,7 @@ async fn wait_for_voters(members: &[Server]) {
 }
 
 /// Waits until a member logs a text.
-async fn wait_for_log(member: &Server, text: &str) {
+pub(crate) async fn wait_for_log(member: &Server, text: &str) {
     let deadline = Instant::now() + TIMEOUT;
     while !member.log().contains(text) {
         assert!(Instant::now() < deadline, "{text:?} is not in the log: {}", member.log());

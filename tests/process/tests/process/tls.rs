@@ -3,7 +3,7 @@
 
 use crate::http::retry;
 use client::{Config, Tls};
-use quorate_process::{Options, Program, Server, TIMEOUT, free_address, subject};
+use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, free_address, subject};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,13 +15,13 @@ use testkit::figures;
 const SERVER_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// The certificates, which are the same for both servers.
-struct Files {
+pub(crate) struct Files {
     folder: TempDir,
     ca: Authority,
 }
 
 impl Files {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (folder, ca) =
             (tempfile::tempdir().expect("a directory can be created"), Authority::new("ca"));
         let files = Self { folder, ca };
@@ -43,6 +43,15 @@ impl Files {
     /// Returns `--<flag>=<file>` for each pair.
     fn flags(&self, pairs: &[(&str, &str)]) -> Vec<String> {
         pairs.iter().map(|(flag, file)| format!("--{flag}={}", self.path(file).display())).collect()
+    }
+
+    /// Returns the flags for a peer port that requires certificates.
+    pub(crate) fn peer_flags(&self) -> Vec<String> {
+        self.flags(&[
+            ("peer-cert-file", "server.crt"),
+            ("peer-key-file", "server.key"),
+            ("peer-trusted-ca-file", "ca.crt"),
+        ])
     }
 
     fn options(&self, schemes: &[&'static str], pairs: &[(&str, &str)]) -> Options {
@@ -432,4 +441,29 @@ async fn users_with_certificates_can_write_during_permission_changes() {
         }
     };
     tokio::join!(changing, writing);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_forwards_the_promotion_of_a_client_with_only_a_certificate() {
+    let files = Files::new();
+    let _ = files.sign("root", &[]);
+    let pairs =
+        [("cert-file", "server.crt"), ("key-file", "server.key"), ("trusted-ca-file", "ca.crt")];
+    let options =
+        files.options(&["https"], &pairs).flag("--client-cert-auth").flag("--bcrypt-cost=4");
+    let cluster = Cluster::start(&[subject(), subject()], &options.with_rare_elections());
+    let clients = [0, 1].map(|index| {
+        let tls = Tls::default().ca_file(files.path("ca.crt"));
+        let tls = tls.certificate(files.path("root.crt"), files.path("root.key"));
+        let url = format!("https://{}", cluster.members[index].client_address());
+        Config::new([url]).tls(tls).connect().expect("the configuration is valid")
+    });
+    clients[0].user_add("root", "secret").await.expect("the user is added");
+    clients[0].user_grant_role("root", "root").await.expect("the role is granted");
+    clients[0].auth_enable().await.expect("authentication is enabled");
+    for client in clients {
+        // The leader looks for the member only after it has checked the permission.
+        let error = client.member_promote(9).await.expect_err("there is no such member");
+        assert!(error.to_string().contains("member not found"), "{error}");
+    }
 }
