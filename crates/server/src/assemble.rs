@@ -7,11 +7,11 @@
 use crate::Config;
 use crate::boot::bootstrap::Booted;
 use crate::metrics::Metrics;
-use crate::peer_api::PermittedPromotions;
 use crate::peers::Peers;
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::ids::IdGenerator;
+use crate::requests::permitted_promotions::PermittedPromotions;
 use crate::requests::waiters::Waiters;
 use crate::shared::{Clock, LastSnapshot, PublishedRaftState, Shared};
 use crate::stages::apply::ApplyStage;

@@ -65,7 +65,7 @@ pub use lease_audit::{ExpiredLease, Revocation};
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
 #[doc(hidden)]
-pub use requests::automatic_changes::AutomaticChange;
+pub use requests::change_observer::AutomaticChange;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
 pub use requests::image::ImageStream;
 pub use requests::leases::LeaseTimes;

@@ -5,12 +5,12 @@ use crate::Config;
 use crate::boot::dirs::Dirs;
 use crate::lease_audit::LeaseAudit;
 use crate::metrics::Metrics;
-use crate::peer_api::PermittedPromotions;
 use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
-use crate::requests::automatic_changes;
+use crate::requests::change_observer;
 use crate::requests::ids::IdGenerator;
+use crate::requests::permitted_promotions::PermittedPromotions;
 use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
@@ -73,7 +73,7 @@ pub(crate) struct Shared {
     /// The keys and creators of revoked leases, for an audit log.
     pub lease_audit: Arc<LeaseAudit>,
     /// The audit log's callback for membership changes that no client has requested.
-    pub change_observer: OnceLock<automatic_changes::Observer>,
+    pub change_observer: OnceLock<change_observer::Observer>,
     pub promotions: PermittedPromotions,
     /// The members, as last applied.
     pub cluster: RwLock<Arc<Cluster>>,

@@ -18,7 +18,6 @@ mod request_body;
 mod responses;
 
 pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};
-pub(crate) use promotion_check::PermittedPromotions;
 pub use responses::PeerPaths;
 pub(crate) use responses::WithFallback;
 

@@ -9,53 +9,10 @@
 //!   itself. Any program can send the name, so the confirmation is requested at the member's known peer URL.
 
 use super::Path;
-use crate::stages::stage::lock;
-use crate::sync::Mutex;
 use crate::{Credentials, Error, Server};
 use hyper::http::request::Parts;
 use peer::PeerRequest;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::timeout;
-
-/// The promotions that this member knows to be permitted.
-#[derive(Default)]
-pub(crate) struct PermittedPromotions {
-    /// The learner of each promotion that this member is forwarding to the leader.
-    forwarded: Mutex<Vec<u64>>,
-    /// The learner that this member has admitted last, or 0. Earlier versions of Quorate cannot confirm their requests.
-    admitted: AtomicU64,
-}
-
-impl PermittedPromotions {
-    /// Confirms the promotion of `learner` to other members until the guard is dropped.
-    pub(crate) fn forward(&self, learner: u64) -> ForwardingGuard<'_> {
-        lock(&self.forwarded).push(learner);
-        ForwardingGuard { promotions: self, learner }
-    }
-
-    pub(super) fn is_forwarding(&self, learner: u64) -> bool {
-        lock(&self.forwarded).contains(&learner)
-    }
-
-    pub(crate) fn record_admission(&self, learner: u64) {
-        self.admitted.store(learner, Ordering::Release);
-    }
-}
-
-/// A promotion that is being forwarded.
-pub(crate) struct ForwardingGuard<'a> {
-    promotions: &'a PermittedPromotions,
-    learner: u64,
-}
-
-impl Drop for ForwardingGuard<'_> {
-    fn drop(&mut self) {
-        let mut forwarded = lock(&self.promotions.forwarded);
-        if let Some(index) = forwarded.iter().position(|learner| *learner == self.learner) {
-            forwarded.swap_remove(index);
-        }
-    }
-}
 
 /// Checks whether `request` may promote `learner`.
 pub(super) async fn check(server: &Server, request: &Parts, learner: u64) -> Result<(), Error> {
@@ -71,7 +28,7 @@ pub(super) async fn check(server: &Server, request: &Parts, learner: u64) -> Res
         Some(Err(_)) | None => api::Error::InvalidAuthToken,
     };
     let is_permitted = request.extensions.get::<net::ClientCertificate>().is_some()
-        || server.shared.promotions.admitted.load(Ordering::Acquire) == learner
+        || server.shared.promotions.is_admitted(learner)
         || is_confirmed_by_sender(server, request, learner).await;
     if is_permitted { Ok(()) } else { Err(error.into()) }
 }

@@ -5,7 +5,8 @@
 //! creates requests in a form that members of etcd 3.4 can apply.
 
 pub(crate) mod apply_lag;
-pub(crate) mod automatic_changes;
+mod automatic_changes;
+pub(crate) mod change_observer;
 pub(crate) mod downgrade;
 pub(crate) mod forward;
 pub(crate) mod ids;
@@ -13,6 +14,7 @@ pub(crate) mod image;
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod older_members;
+pub(crate) mod permitted_promotions;
 pub(crate) mod propose;
 pub(crate) mod raft_status;
 pub(crate) mod read;
