@@ -23,6 +23,7 @@ mod fast_election;
 mod idle;
 mod io;
 mod late_sync;
+mod log_compaction;
 mod lost_proposals;
 mod message_filters;
 #[cfg(any(test, feature = "stages"))]
@@ -52,17 +53,11 @@ use crate::{Config, Error};
 use apply::Reply;
 use bytes::Bytes;
 use raft::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, MemoryStorage, RawNode, StateType};
-use raftpb::{ConfChange, MembershipChange, Message, MessageType, Snapshot};
+use raftpb::{ConfChange, MembershipChange, Message, MessageType};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 limits::limit! {
-    /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
-    /// Followers that need older entries receive a snapshot.
-    const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
-    /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. The leader removes entries beyond this maximum only if all members
-    /// have acknowledged them, so that no follower needs a snapshot as a result.
-    const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
     /// Maximum number of appends that the log has not completed; further ones wait in the driver. While a slow disk
     /// syncs, each request can cause an append, because the other members continue to commit entries.
     pub(crate) const APPENDS_MAX: usize = 4096, random_min 1;
@@ -462,39 +457,6 @@ impl Driver {
         if is_single_voter && status.basic.soft_state.state == StateType::Follower {
             // A node that cannot campaign yet ignores the call.
             let _ = self.raw.campaign();
-        }
-    }
-
-    /// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
-    /// allow: each limit yields an index up to which to remove, and the higher index wins. Entries that followers need
-    /// after receiving a snapshot also stay. Entry 1 is removed despite `keep`, so new members start with a snapshot.
-    fn compact(&mut self, snapshot: Snapshot, keep: u64) {
-        let index = snapshot.index();
-        let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
-        let storage = self.raw.storage_mut();
-        let data = snapshot.data.unwrap_or_default();
-        // Fails if a newer snapshot has been received since. Then there are no entries to remove.
-        if storage.create_snapshot(index, conf_state, data).is_ok() {
-            let over_limits_to = storage
-                .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get())
-                .max(index.saturating_sub(keep))
-                .max(1);
-            // Empty unless this member leads. Other members do not know which entries the others have.
-            let progress = self.raw.status().progress;
-            let matched_by_all = progress.values().map(|progress| progress.matched).min();
-            let acknowledged_to = self
-                .raw
-                .storage()
-                .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
-                .min(matched_by_all.unwrap_or_default());
-            let compact_to = over_limits_to.max(acknowledged_to);
-            let matched = |id| progress.get(&id).map(|progress| progress.matched);
-            let storage = self.raw.storage_mut();
-            let bytes = |from, to| storage.entries_bytes(from, to);
-            let compact_to =
-                self.log_retention.compactable_index(compact_to, self.ticks, matched, bytes);
-            // Fails if the entries were already removed.
-            let _ = self.raw.storage_mut().compact(compact_to);
         }
     }
 

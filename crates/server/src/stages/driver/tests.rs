@@ -12,7 +12,7 @@ mod limits;
 mod reads;
 
 use super::*;
-use raftpb::{ConfState, Entry, HardState, SnapshotMetadata};
+use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 
 fn config() -> raft::Config {
     raft::Config {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::simulated::testing::put;
+use crate::stages::driver::log_compaction::{CAUGHT_UP_LOG_BYTES_MAX, COMPACTED_LOG_BYTES_MAX};
 use crate::stages::driver::proposals::{
     LEADERLESS_CHANGES_MAX, LEADERLESS_FORWARDS_MAX, LEADERLESS_PROPOSALS_MAX,
 };

@@ -1,0 +1,48 @@
+//! Removes entries from raft's log in memory, once a snapshot covers them.
+
+use super::Driver;
+use raftpb::Snapshot;
+
+limits::limit! {
+    /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
+    /// Followers that need older entries receive a snapshot.
+    pub(super) const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
+    /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. The leader removes entries beyond this maximum only if all members
+    /// have acknowledged them, so that no follower needs a snapshot as a result.
+    pub(super) const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
+}
+
+impl Driver {
+    /// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
+    /// allow: each limit yields an index up to which to remove, and the higher index wins. Entries that followers need
+    /// after receiving a snapshot also stay. Entry 1 is removed despite `keep`, so new members start with a snapshot.
+    pub(super) fn compact(&mut self, snapshot: Snapshot, keep: u64) {
+        let index = snapshot.index();
+        let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
+        let storage = self.raw.storage_mut();
+        let data = snapshot.data.unwrap_or_default();
+        // Fails if a newer snapshot has been received since. Then there are no entries to remove.
+        if storage.create_snapshot(index, conf_state, data).is_ok() {
+            let over_limits_to = storage
+                .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get())
+                .max(index.saturating_sub(keep))
+                .max(1);
+            // Empty unless this member leads. Other members do not know which entries the others have.
+            let progress = self.raw.status().progress;
+            let matched_by_all = progress.values().map(|progress| progress.matched).min();
+            let acknowledged_to = self
+                .raw
+                .storage()
+                .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
+                .min(matched_by_all.unwrap_or_default());
+            let compact_to = over_limits_to.max(acknowledged_to);
+            let matched = |id| progress.get(&id).map(|progress| progress.matched);
+            let storage = self.raw.storage_mut();
+            let bytes = |from, to| storage.entries_bytes(from, to);
+            let compact_to =
+                self.log_retention.compactable_index(compact_to, self.ticks, matched, bytes);
+            // Fails if the entries were already removed.
+            let _ = self.raw.storage_mut().compact(compact_to);
+        }
+    }
+}
