@@ -1,5 +1,5 @@
 //! `--force-new-cluster`: a member whose cluster has permanently lost its quorum continues alone, with all entries that
-//! it knows to be committed.
+//! it knows to be committed. One of two voters keeps its whole log, which contains every acknowledged write.
 //!
 //! This module appends log entries that remove all other members, and marks these entries as committed. The member
 //! applies them like other entries, so that the store, snapshots and raft agree. The new entries have a new term. They
@@ -37,7 +37,8 @@ pub(crate) fn remove_others(
     let hard_state = contents.hard_state;
     // Applied entries are committed, even if the saved commit index is lower.
     let commit = hard_state.commit().max(machine.consistent_index()).min(wal.last_index());
-    let commit = advance_commit_while_only_voter(machine, &contents.entries, commit, id);
+    let had_others = members_at(machine, &contents.entries, commit).len() > 1;
+    let commit = advance_commit_while_in_every_quorum(machine, &contents.entries, commit, id);
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
         let reason = format!(
@@ -47,7 +48,7 @@ pub(crate) fn remove_others(
         );
         return Err(Fatal::Config { field: "force-new-cluster", reason });
     };
-    if members.len() == 1 && !is_learner {
+    if members.len() == 1 && !is_learner && !had_others {
         info!("--force-new-cluster: this is already the only member; remove the flag");
         return Ok(false);
     }
@@ -80,26 +81,31 @@ pub(crate) fn remove_others(
          Later entries are dropped, and writes that only other members had are lost; never start those \
          members again with their old data"
     );
-    let new_commit = entries.last().map(Entry::index);
+    let new_commit = Some(entries.last().map_or(commit, Entry::index));
     wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;
     Ok(true)
 }
 
-/// Returns the last index that is known to be committed, which is at least `commit`. While `id` is the only voter, its
-/// own log is a quorum. So its entries are committed, up to and including one that adds another voter.
-fn advance_commit_while_only_voter(
+/// Returns the last index to keep, which is at least `commit`. While `id` is one of at most two voters, no entry is
+/// committed without it, and any entry of its log may have been acknowledged. So these entries are kept, up to and
+/// including one that adds a third voter. They end before the removal of `id`, which would leave no member.
+fn advance_commit_while_in_every_quorum(
     machine: &StateMachine,
     entries: &[Entry],
     mut commit: u64,
     id: u64,
 ) -> u64 {
-    let is_only_voter = |index| {
+    let is_in_every_quorum = |index| {
         let members = members_at(machine, entries, index);
-        members.into_iter().filter(|(_, is_learner)| !is_learner).eq([(id, false)])
+        members.get(&id) == Some(&false)
+            && members.values().filter(|is_learner| !**is_learner).count() <= 2
     };
     let changes = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange);
     for index in changes.chain(entries.last()).map(Entry::index) {
-        if index > commit && is_only_voter(commit) {
+        if index > commit && is_in_every_quorum(commit) {
+            if !members_at(machine, entries, index).contains_key(&id) {
+                return index - 1;
+            }
             commit = index;
         }
     }
@@ -202,16 +208,21 @@ mod tests {
         let mut single = start(false);
         single.put("old", "value");
         let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
-        let removed = format_id(other.id);
-        single.member.propose_change(&Change::Add(other), Box::new(drop));
-        single.settle();
-        // The added member never runs, so these two entries are not committed.
+        let third = member::Member::new("c", vec!["http://localhost:2".to_owned()], "", None);
+        let removed = [other.id.min(third.id), other.id.max(third.id)].map(format_id);
+        for added in [other, third] {
+            single.member.propose_change(&Change::Add(added), Box::new(drop));
+            single.settle();
+        }
+        // The added members never run, so these two entries are not committed.
         let lost = [(); 2].map(|()| single.submit(put("lost", "value")));
+        single.settle();
+        single.advance_clock(std::time::Duration::from_secs(1));
         single.settle();
         assert!(lost.iter().all(|lost| lost.try_recv().is_err()), "there is no quorum");
         drop(single);
         let logs = Logs::record("quorate_server");
-        // The first start removes the other member. Later starts, with or without the flag, keep all data.
+        // The first start removes the other members. Later starts, with or without the flag, keep all data.
         for (number, force_new_cluster) in [true, true, false].into_iter().enumerate() {
             let mut single = start(force_new_cluster);
             assert!(single.member.raft().leads);
@@ -224,14 +235,17 @@ mod tests {
             let expected = ["new-0", "new-1", "new-2"].into_iter().take(number + 1);
             assert!(keys.eq(expected.chain(["old"])), "start {number}");
         }
-        let dropped = format!("dropped_entries=2 removed_members=[{removed:?}]");
+        let dropped = format!("dropped_entries=2 removed_members={removed:?}");
         let warnings = logs.take(Level::WARN);
         assert!(warnings.iter().any(|line| line.contains(&dropped)), "{warnings:?}");
     }
 
     #[test]
-    fn the_entries_of_a_single_voter_count_as_committed() {
-        use ConfChangeType::{ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add};
+    fn the_entries_of_one_or_two_voters_count_as_committed() {
+        use ConfChangeType::{
+            ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add,
+            ConfChangeRemoveNode as Remove,
+        };
         let single = SingleMember::start(Config::default());
         let (own, applied) = (single.member.id(), single.member.applied());
         // Each case has the entries after the saved commit index, where `None` is a normal entry. The two numbers are
@@ -239,8 +253,10 @@ mod tests {
         let cases = [
             (vec![None, None], 2, 0),
             (vec![None, Some((AddLearner, 2)), None], 3, 1),
-            (vec![None, Some((Add, 2)), None, None], 2, 1),
-            (vec![Some((Add, 2)), Some((Add, 3)), None], 1, 1),
+            (vec![None, Some((Add, 2)), None, None], 4, 1),
+            (vec![Some((Add, 2)), Some((AddLearner, 3)), None], 3, 2),
+            (vec![Some((Add, 2)), None, Some((Remove, own)), None], 2, 1),
+            (vec![Some((Add, 2)), Some((Add, 3)), None], 2, 2),
         ];
         for (tail, kept, removed) in cases {
             let entry = |(addition, index): (Option<(ConfChangeType, u64)>, u64)| Entry {
@@ -263,6 +279,31 @@ mod tests {
             });
             assert_eq!(result.expect("the member was not removed"), removed > 0, "{tail:?}");
             assert_eq!(wal.last_index(), applied + kept + removed, "{tail:?}");
+        }
+    }
+
+    #[test]
+    fn one_of_two_voters_keeps_the_end_of_its_log() {
+        for has_removal in [false, true] {
+            let disk: Arc<dyn Fs> = Arc::new(MemFs::new());
+            let config = Config { data_dir: "/data".into(), ..Config::default() };
+            let mut single = SingleMember::start_on(Arc::clone(&disk), config.clone());
+            let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
+            let removal = has_removal.then_some(Change::Remove(other.id));
+            for change in [Change::Add(other)].into_iter().chain(removal) {
+                single.member.propose_change(&change, Box::new(drop));
+                single.settle();
+            }
+            let result = single.submit(put("last", "value"));
+            single.settle();
+            // The leader briefly delays a proposal that follows uncommitted entries.
+            single.advance_clock(std::time::Duration::from_secs(1));
+            single.settle();
+            assert!(result.try_recv().is_err(), "this member does not know of a commit");
+            drop(single);
+            let single = SingleMember::start_on(disk, Config { force_new_cluster: true, ..config });
+            assert!(single.member.raft().leads, "removal: {has_removal}");
+            assert_eq!(single.member.view().revision(), 2, "removal: {has_removal}");
         }
     }
 
