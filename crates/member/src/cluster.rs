@@ -158,6 +158,15 @@ impl Cluster {
         self.removed.contains(&id)
     }
 
+    /// Returns the cluster as it is after the removal of the member `id`.
+    #[must_use]
+    pub fn without(&self, id: u64) -> Self {
+        let mut cluster = self.clone();
+        cluster.members.remove(&id);
+        cluster.removed.insert(id);
+        cluster
+    }
+
     /// Returns the cluster version, or `None` if no leader has set it yet.
     #[must_use]
     pub fn version(&self) -> Option<Version> {

@@ -178,6 +178,13 @@ impl<S: Storage> RawNode<S> {
         self.raft.step(message)
     }
 
+    /// Returns an additional response that a removed node should send before it passes a vote request to `step`, or
+    /// `None` if `request` needs none. The response carries the commit index to a candidate with a shorter log, which
+    /// may otherwise wait for this node's vote forever. etcd-io/raft accepts the message, but does not send it.
+    pub fn commit_for_candidate(&self, request: &Message) -> Option<Message> {
+        self.raft.commit_for_candidate(request)
+    }
+
     /// Returns true if [`Self::ready`] would return any work.
     pub fn has_ready(&self) -> bool {
         let raft = &self.raft;

@@ -73,9 +73,8 @@ pub(crate) fn assemble<P: Peers>(
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
-        // This member applied its own removal before this start. The operator has restarted it by mistake, or has
-        // restarted it because the other members must still learn that the removal is committed. The member rejects
-        // requests, but exits only after a delay (`tasks::exit_after_removal`).
+        // This member applied its own removal before this start. It rejects requests, but the other members may still
+        // have to learn from it that the removal is committed (`own_removal.rs`).
         shared.leave();
     }
     let peers = connect(&shared);
@@ -176,6 +175,8 @@ fn shared_state(
         tokens: Tokens::new(config.auth_token_ttl),
         passwords: Passwords::default(),
         clock,
+        is_removal_confirmed: false.into(),
+        own_removals: Mutex::new(Vec::new()),
         leaving: watch::Sender::new(false),
         stopping: watch::Sender::new(false),
         dirs: booted.dirs.clone(),

@@ -28,6 +28,7 @@ pub mod metrics;
 mod no_space;
 pub mod offline;
 mod old_names;
+mod own_removal;
 mod peer_api;
 mod peers;
 // Deliberate bugs that the simulator enables, to prove that it detects them.

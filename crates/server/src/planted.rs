@@ -27,6 +27,8 @@ failpoint::planted_bugs! {
         CheckpointRemovedLocally,
         /// A removed member accepts requests until it stops.
         RemovedMemberServes,
+        /// A removed member exits as soon as it has applied its removal, although the others may not know the commit.
+        RemovedMemberExitsEarly,
         /// A follower that delays the write of entries to its log acknowledges them before that write.
         DelayedEntriesAcknowledged,
         /// A follower never writes delayed entries, unless a vote or a snapshot follows.

@@ -13,6 +13,7 @@ use crate::watches::Watches;
 use net::{Boxed, boxed};
 use peer::Transport;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -121,9 +122,9 @@ impl Server {
                     tracing::error!("a thread of the member panicked");
                 }
             }
-            // If the member was removed from the cluster (`leaving`), rename its data directories (`set_aside`). The
+            // If a voter has confirmed the removal of this member, rename its data directories (`set_aside`). The
             // next start then finds no data, and can join as a new member.
-            if shared.config.auto_join && *shared.leaving.borrow() {
+            if shared.config.auto_join && shared.is_removal_confirmed.load(Ordering::Acquire) {
                 removed_data::set_aside(&*shared.dirs.fs, &shared.config);
             }
         });

@@ -97,6 +97,10 @@ pub(crate) struct Shared {
     pub clock: Clock,
     /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,
+    /// Whether a voter has confirmed that this member was removed (`own_removal.rs`).
+    pub is_removal_confirmed: AtomicBool,
+    /// The ids of the requests to remove this member, which wait for that confirmation.
+    pub own_removals: Mutex<Vec<u64>>,
     /// Becomes true when the member stops.
     pub stopping: watch::Sender<bool>,
 }
@@ -144,8 +148,8 @@ impl PublishedRaftState {
 }
 
 impl Shared {
-    /// Stops accepting requests because the member was removed from the cluster. The member exits a second later
-    /// ([`crate::tasks::exit_after_removal`]).
+    /// Stops accepting requests because the member was removed from the cluster. The member exits later
+    /// ([`crate::own_removal`]).
     pub(crate) fn leave(&self) {
         if !planted::is(Bug::RemovedMemberServes) {
             self.waiters.reject_new();

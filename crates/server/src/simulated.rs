@@ -43,7 +43,7 @@ mod members;
 pub(crate) mod testing;
 
 use members::Mailbox;
-pub use members::{Change, JoinResponse, REMOVED_EXIT_DELAY};
+pub use members::{Change, JoinResponse};
 
 /// The location of a member's files, and their options.
 #[derive(Debug, Clone)]
@@ -592,3 +592,7 @@ impl Member {
 pub fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, Snapshot::index)
 }
+
+/// Time for which a removed member of earlier releases continued to run.
+#[deprecated(note = "use `Member::can_exit`")]
+pub const REMOVED_EXIT_DELAY: std::time::Duration = std::time::Duration::from_secs(1);

@@ -200,7 +200,7 @@ impl Server {
         }
         tasks.spawn(boxed(corruption::compare_history(server())));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
-        tasks.spawn(boxed(tasks::exit_after_removal(server())));
+        tasks.spawn(boxed(crate::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(tasks::expire_leases(server(), term_starts)));
         tasks.spawn(boxed(no_space::raise_alarm(server())));
         tasks

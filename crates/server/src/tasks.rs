@@ -1,6 +1,6 @@
 //! Background tasks of a member, which `start.rs` spawns. They publish the member's name and URLs, set the version of
-//! the cluster, accelerate the first election, compact the store, revoke expired leases, end requests that have timed
-//! out, and stop the member after its removal from the cluster.
+//! the cluster, accelerate the first election, compact the store, revoke expired leases, and end requests that have
+//! timed out.
 //!
 //! A *checkpoint* is a record of a lease's remaining time in the log, from which the next leader continues.
 //!
@@ -52,21 +52,8 @@ limits::limit! {
 /// leases take about two minutes.)
 const REVOKE_PAUSE: Duration = Duration::from_millis(31);
 
-/// Time for which a removed member continues to run.
-pub(crate) const REMOVED_EXIT_DELAY: Duration = Duration::from_secs(1);
-
 /// Time between two counts of the connected members before the first election (etcd `adjustTicks`).
 const PEERS_PERIOD: Duration = Duration::from_millis(50);
-
-/// Stops a removed member after a delay. If it was the leader, it may be the only member that knows that its removal is
-/// committed, and the remaining members can need this information to continue (etcd `stopWithDelay`).
-pub(crate) async fn exit_after_removal(server: Server) {
-    let shared = &server.shared;
-    // This cannot fail, because the sender lives as long as this handle.
-    let _ = shared.leaving.subscribe().wait_for(|leaving| *leaving).await;
-    tokio::time::sleep(REMOVED_EXIT_DELAY).await;
-    shared.stop_removed();
-}
 
 /// Shortens the time until the first election of a member that has found peers. If there is a leader, its heartbeat
 /// arrives within the remaining ticks. Otherwise, the members elect a leader sooner.

@@ -16,7 +16,7 @@ use raftpb::{
     ConfChange, ConfChangeV2, Entry, EntryType, MembershipChange, Message, MessageType, Snapshot,
 };
 
-/// The time for which a removed node continues to run, so that other nodes can learn of the removal from it.
+/// The time between two checks whether a removed node can stop.
 pub(crate) const REMOVAL_DELAY: Millis = 30 * TICK;
 
 impl World {
@@ -326,8 +326,14 @@ impl World {
             // Raft already uses the configuration of the received snapshot, which is stored with the snapshot.
             Ok(_) if is_restoring => {}
             Ok(conf_state) => {
-                process.conf_state = conf_state.clone();
-                let is_removed = !process.is_member(id);
+                let was_member = process.is_member(id);
+                let old = std::mem::replace(&mut process.conf_state, conf_state.clone());
+                let is_removed = was_member && !process.is_member(id);
+                let has_same_voters =
+                    old.voters == conf_state.voters && old.voters_outgoing.is_empty();
+                if !has_same_voters && entry.index() > self.plan.voters {
+                    self.last_voter_change = self.last_voter_change.max(entry.index());
+                }
                 self.coverage.hit(Point::ConfChanges);
                 self.trace.note(self.now, format_args!("{id} changed to {conf_state:?}"));
                 if !is_initial {
@@ -369,6 +375,10 @@ impl World {
 
     /// Passes a message to raft.
     pub(crate) fn step_raft(&mut self, id: u64, message: Message) {
+        let Some(process) = self.process(id) else { return };
+        if let Some(commit) = process.raw.commit_for_candidate(&message) {
+            self.send(id, commit);
+        }
         let Some(process) = self.process(id) else { return };
         let snapshot = message.snapshot.as_ref().map_or(0, Snapshot::index);
         // Raft can reject a proposal, or a response from a removed member. But no node may send a malformed message.
@@ -420,7 +430,13 @@ impl World {
 
     pub(crate) fn deliver(&mut self, message: Message) {
         let (from, to) = (message.from(), message.to());
-        if self.process(to).is_none() {
+        // A server disconnects from a removed member, which could otherwise lead forever. During the faults, raft must
+        // also be safe without this.
+        let is_removed = self.recovering
+            && [from, to]
+                .into_iter()
+                .all(|id| self.process(id).is_some_and(|process| !process.is_member(from)));
+        if is_removed || self.process(to).is_none() {
             return self.message_lost(&message);
         }
         if self.trace.is_enabled() {

@@ -139,17 +139,19 @@ impl World {
         self.schedule(downtime, Event::Start(id));
     }
 
-    /// Stops a removed member permanently.
+    /// Stops a removed node permanently, by the rule of a server: a voter has synced the commit of the removal, and no
+    /// connected voter considers the node a member.
     pub(crate) fn leave(&mut self, id: u64) {
-        if self.recovering && self.is_known_as_member(id) {
-            let incarnation = self.incarnation(id);
-            return self.schedule(REMOVAL_DELAY, Event::Leave(id, incarnation));
+        let process = |id: &u64| self.nodes.get(id)?.process();
+        let Some(own) = process(&id) else { return };
+        let voters = || own.conf_state.voters.iter();
+        let is_confirmed =
+            voters().any(|voter| self.oracle.durable_commit(*voter) >= own.kv.applied);
+        let connected = voters().filter(|voter| self.network.connects(id, **voter));
+        if !is_confirmed || connected.filter_map(process).any(|voter| voter.is_member(id)) {
+            return self.schedule(REMOVAL_DELAY, Event::Leave(id, self.incarnation(id)));
         }
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        // A node that replays the log from the start is not a member until it applies the entry that adds it.
-        if node.process().is_none_or(|process| process.is_member(id)) {
-            return;
-        }
         node.state = NodeState::Removed;
         node.unfinished.clear();
         self.oracle.stopped(id);
@@ -198,11 +200,20 @@ impl World {
             self.crash(victim, CrashKind::PowerCut);
             victims.push(victim);
         }
-        if conf.voters.len() < 3 || !conf.voters_outgoing.is_empty() {
+        if !self.can_lose_a_disk(&conf) {
             return;
         }
         let victim = self.rng.pick(&victims);
         self.flip_bit(victim);
+    }
+
+    /// Returns true if the voters keep their quorum without any one of them, even after crashes and pending removals.
+    fn can_lose_a_disk(&self, conf: &ConfState) -> bool {
+        let knows_voters = |id: &u64| self.oracle.durable_commit(*id) >= self.last_voter_change;
+        let staying = conf.voters.iter().filter(|id| !self.proposed_removals.contains(id));
+        staying.count() >= 3
+            && conf.voters_outgoing.is_empty()
+            && conf.voters.iter().all(knows_voters)
     }
 
     fn flip_bit(&mut self, id: u64) {
@@ -250,6 +261,9 @@ impl World {
         if kind == ConfChangeType::ConfChangeAddLearnerNode && !self.nodes.contains_key(&id) {
             self.nodes.insert(id, Node::new(0));
             self.start(id);
+        }
+        if kind == ConfChangeType::ConfChangeRemoveNode {
+            self.proposed_removals.push(id);
         }
         let joint = self.plan.joint && self.rng.coin();
         let Some(process) = self.process(leader) else { return };

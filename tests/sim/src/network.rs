@@ -45,6 +45,11 @@ impl Network {
         (0..copies).map(delay).collect()
     }
 
+    /// Returns true if the links between two nodes work in both directions.
+    pub(crate) fn connects(&self, one: u64, other: u64) -> bool {
+        self.is_reliable || !(self.cut.contains(&(one, other)) || self.cut.contains(&(other, one)))
+    }
+
     /// Splits the nodes into two groups without links between them.
     pub(crate) fn partition(&mut self, nodes: &[u64], rng: &mut Rng) {
         let group: BTreeSet<u64> = nodes.iter().copied().filter(|_| rng.coin()).collect();

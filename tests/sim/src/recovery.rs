@@ -3,7 +3,7 @@
 
 use crate::client::LAST_CLIENT;
 use crate::kv::Write;
-use crate::node::{Node, NodeState};
+use crate::node::NodeState;
 use crate::plan::{Millis, RECOVERY_MAX};
 use crate::seeds::Simulated;
 use crate::world::{Event, World};
@@ -25,7 +25,7 @@ impl World {
                 return self.check_final_states(&members);
             }
             if self.now > deadline {
-                return self.check_lack_of_progress();
+                return self.report_lack_of_progress();
             }
         }
     }
@@ -34,15 +34,8 @@ impl World {
     pub(crate) fn recovery_step(&mut self) {
         self.schedule(RECOVERY_STEP_INTERVAL, Event::RecoveryStep);
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
-            let is_needed = self.is_known_as_member(id);
             let Some(node) = self.nodes.get_mut(&id) else { continue };
             node.stalled_until = 0;
-            match node.state {
-                // Other nodes still consider it a member, and may need its vote.
-                NodeState::Removed if is_needed => node.state = NodeState::Down,
-                NodeState::Down => {}
-                NodeState::Up(_) | NodeState::Removed | NodeState::Corrupt => continue,
-            }
             self.start(id);
         }
         let Some(leader) = self.leader() else { return };
@@ -62,18 +55,6 @@ impl World {
             self.propose(leader, &write);
             self.drive(leader);
         }
-    }
-
-    /// Returns true if a member considers `id` a member. The members are those of the newest configuration that any
-    /// node has applied.
-    pub(crate) fn is_known_as_member(&self, id: u64) -> bool {
-        let processes = || self.nodes.values().filter_map(Node::process);
-        let Some(newest) = processes().max_by_key(|process| process.kv.applied) else {
-            return false;
-        };
-        let process = |id: u64| self.nodes.get(&id).and_then(Node::process);
-        let considers = |member: u64| process(member).is_some_and(|member| member.is_member(id));
-        members(&newest.conf_state).any(considers)
     }
 
     fn is_corrupt(&self, id: u64) -> bool {
@@ -99,24 +80,9 @@ impl World {
         }
     }
 
-    /// Reports a violation if there is no valid reason for the lack of progress.
-    fn check_lack_of_progress(&mut self) {
+    /// Reports the lack of progress as a violation. No fault destroys enough disks to excuse it.
+    fn report_lack_of_progress(&mut self) {
         let processes = || self.nodes.iter().filter_map(|(id, node)| Some((*id, node.process()?)));
-        let has_lost_majority = processes().any(|(_, process)| {
-            let conf = &process.conf_state;
-            [&conf.voters, &conf.voters_outgoing].iter().any(|voters| {
-                let intact = voters.iter().filter(|id| !self.is_corrupt(**id)).count();
-                !voters.is_empty() && intact <= voters.len() / 2
-            })
-        });
-        // A change takes effect when it is applied. If a leader has applied its own removal and could not notify the
-        // others, its log is more up to date than the logs of the others. They need its vote, which it must deny, and
-        // they cannot vote for it. The raft library of etcd has the same problem.
-        let has_removed_leader =
-            processes().any(|(id, process)| !process.is_member(id) && self.is_known_as_member(id));
-        if has_lost_majority || has_removed_leader {
-            return self.mark_unrecoverable();
-        }
         let mut text = format!("no write was applied by all members within {RECOVERY_MAX} ms:");
         for (id, process) in processes() {
             let status = process.raw.basic_status();

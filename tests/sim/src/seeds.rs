@@ -37,8 +37,6 @@ pub struct Summary<C = Coverage> {
     pub seeds: u64,
     /// The number of events in all runs.
     pub steps: u64,
-    /// The number of runs in which progress was impossible, but not by an error of the code. See [`Outcome`].
-    pub unrecoverable: u64,
     /// How often each coverage point was reached.
     pub coverage: C,
     /// The failure with the lowest seed.
@@ -123,7 +121,6 @@ pub(crate) fn run_all_in<W: Simulated>(seeds: Range<u64>) -> Summary<W::Coverage
                     let mut summary = summary.lock().expect("the lock is not poisoned");
                     summary.seeds += 1;
                     summary.steps += outcome.steps;
-                    summary.unrecoverable += u64::from(outcome.unrecoverable);
                     summary.coverage.merge(&outcome.coverage);
                     if outcome.violation.is_some() {
                         failed.fetch_min(seed, Ordering::Relaxed);

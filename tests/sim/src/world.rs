@@ -24,9 +24,6 @@ pub struct Outcome<C = Coverage> {
     pub coverage: C,
     /// A hash of the sequence of events, to compare two runs.
     pub digest: u64,
-    /// Whether the cluster could not recover for a reason other than a bug: a majority was lost, or only a removed node
-    /// has all committed entries.
-    pub unrecoverable: bool,
     /// The first violation of a property.
     pub violation: Option<Violation>,
     /// The end of the trace, if it was enabled.
@@ -45,7 +42,7 @@ pub(crate) enum Event {
     /// The single thread has completed a round.
     PlainDone(u64, u64),
     Start(u64),
-    /// A removed node stops permanently.
+    /// A removed node stops permanently, unless the others still need it.
     Leave(u64, u64),
     Inject(Fault),
     /// The power of a node with a frozen disk fails.
@@ -67,6 +64,10 @@ pub(crate) struct World {
     digest: u64,
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) next_id: u64,
+    /// The nodes whose removal was proposed. It can be committed at any later time.
+    pub(crate) proposed_removals: Vec<u64>,
+    /// The index of the last applied entry that has changed the voters, apart from the initial ones.
+    pub(crate) last_voter_change: u64,
     pub(crate) network: Network,
     pub(crate) clients: Vec<Client>,
     pub(crate) oracle: Oracle,
@@ -78,7 +79,6 @@ pub(crate) struct World {
     pub(crate) last_write: Option<u64>,
     /// The number of the last write that was proposed after all faults had stopped.
     pub(crate) last_seq: u64,
-    unrecoverable: bool,
 }
 
 impl Simulated for World {
@@ -92,6 +92,8 @@ impl Simulated for World {
         let mut world = Self {
             oracle: Oracle::new(plan.voters),
             next_id: plan.voters + 1,
+            proposed_removals: Vec::new(),
+            last_voter_change: 0,
             plan,
             rng,
             now: 0,
@@ -107,7 +109,6 @@ impl Simulated for World {
             recovering: false,
             last_write: None,
             last_seq: 0,
-            unrecoverable: false,
         };
         world.trace.note(0, format_args!("{:?}", world.plan));
         for id in 1..=world.plan.voters {
@@ -139,7 +140,6 @@ impl Simulated for World {
             steps: self.steps,
             coverage: self.coverage,
             digest: self.digest,
-            unrecoverable: self.unrecoverable,
             violation: self.oracle.violation,
             trace: self.trace.into_lines(),
         }
@@ -147,11 +147,6 @@ impl Simulated for World {
 }
 
 impl World {
-    /// Marks the run as unrecoverable. See [`Outcome`].
-    pub(crate) fn mark_unrecoverable(&mut self) {
-        self.unrecoverable = true;
-    }
-
     /// Schedules an event after a delay.
     pub(crate) fn schedule(&mut self, delay: Millis, event: Event) {
         self.scheduled += 1;

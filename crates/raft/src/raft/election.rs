@@ -103,6 +103,31 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// Returns an empty append in the candidate's own term, if this node can neither campaign nor grant the vote. It is
+    /// safe although this node does not lead: it changes no entry, and the candidate accepts the commit index only if
+    /// its log contains the committed entry.
+    pub(crate) fn commit_for_candidate(&self, request: &Message) -> Option<Message> {
+        let term = match request.r#type() {
+            MessageType::MsgVote => request.term(),
+            MessageType::MsgPreVote => request.term().checked_sub(1)?,
+            _ => return None,
+        };
+        let last = EntryId { term: request.log_term(), index: request.index() };
+        if self.tracker.progress.contains_key(&self.id) || self.log.is_up_to_date(last) {
+            return None;
+        }
+        let commit = self.log.committed;
+        let commit_term = self.log.term(commit)?;
+        (last.term >= commit_term && last.index >= commit).then(|| Message {
+            from: Some(self.id),
+            term: Some(term),
+            index: Some(commit),
+            log_term: Some(commit_term),
+            commit: Some(commit),
+            ..message_to(request.from(), MessageType::MsgApp)
+        })
+    }
+
     /// Grants or rejects a vote or pre-vote request whose term is not lower than this node's.
     pub(super) fn cast_vote(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();

@@ -123,7 +123,7 @@ impl peer::Raft for RaftHandler {
     }
 
     fn is_id_removed(&self, id: u64) -> bool {
-        self.shared.upgrade().is_some_and(|shared| shared.cluster().is_removed(id))
+        self.shared.upgrade().is_some_and(|shared| shared.confirms_removal_of(id))
     }
 
     fn report_unreachable(&self, id: u64) {
@@ -145,15 +145,10 @@ impl peer::Raft for RaftHandler {
         self.report(Input::SnapshotSent { to: id, status });
     }
 
-    /// Stops the local member, because a peer has reported that this member was removed from the cluster.
+    /// Handles a peer's report that this member was removed from the cluster.
     fn removed(&self) {
-        let Some(shared) = self.shared.upgrade() else { return };
-        // The peer can apply a removal before the member that has proposed it. That member then stops after a delay, so
-        // that its client receives the result.
-        if shared.waiters.has_change() {
-            shared.leave();
-        } else {
-            shared.stop_removed();
+        if let Some(shared) = self.shared.upgrade() {
+            shared.own_removal_confirmed();
         }
     }
 
@@ -219,6 +214,8 @@ mod tests {
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let is_removed = [removed.id, present.id, 77].map(|id| handler.is_id_removed(id));
         assert_eq!(is_removed, [true, false, false]);
+        shared.learner.store(true, Ordering::Release);
+        assert!(!handler.is_id_removed(removed.id), "only voters confirm a removal");
     }
 
     #[tokio::test]
@@ -266,22 +263,18 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_member_stops_at_once_unless_a_membership_change_waits() {
+    fn a_report_of_the_removal_completes_the_request_for_it() {
         let mut single = SingleMember::start(Config::default());
         single.settle();
         let shared = Arc::clone(single.member.shared());
         let handler = RaftHandler { shared: Arc::downgrade(&shared) };
         let (sender, result) = std::sync::mpsc::sync_channel(1);
         let waiter: Waiter = Box::new(move |outcome| _ = sender.send(outcome.answer));
-        shared.submit_conf_change(removal(7), waiter);
+        shared.submit_conf_change(removal(shared.id), waiter);
         handler.removed();
         assert!(single.member.is_leaving() && !single.member.is_stopping());
-        single.settle();
-        // The member has applied the change, and found that it has no member 7.
-        let answer = result.try_recv().expect("the change has a result");
-        assert!(matches!(answer, Err(crate::Error::Api(api::Error::MemberNotFound))), "{answer:?}");
-        handler.removed();
-        assert!(single.member.is_stopping());
+        assert_eq!(result.try_recv(), Ok(Ok(apply::Reply::Done)));
+        assert!(shared.can_exit(|_| false));
     }
 
     #[test]

@@ -73,7 +73,8 @@ impl Server {
             };
             self.check_healthy(check).await?;
         }
-        self.configure(removal(id)).await
+        // Another voter can confirm this member's own removal before it is applied here.
+        Ok(Arc::new(self.configure(removal(id)).await?.without(id)))
     }
 
     /// Changes the peer URLs of a member. Returns all members.
@@ -315,6 +316,9 @@ impl Shared {
     pub(crate) fn submit_conf_change(&self, change: ConfChange, waiter: Waiter) -> u64 {
         let id = self.ids.next();
         let change = ConfChange { id: Some(id), ..change };
+        if is_removal_of(&change, self.id) {
+            self.own_removal_requested(id);
+        }
         self.register(id, RequestKind::Change, Input::Configure { id, change }, waiter);
         id
     }
@@ -332,6 +336,11 @@ pub(crate) fn addition(member: &Member) -> ConfChange {
 /// Returns the change that removes a member.
 pub(crate) fn removal(id: u64) -> ConfChange {
     change(ConfChangeType::ConfChangeRemoveNode, id, None)
+}
+
+/// Returns true if `change` removes the member `id`.
+pub(crate) fn is_removal_of(change: &ConfChange, id: u64) -> bool {
+    change.r#type() == ConfChangeType::ConfChangeRemoveNode && change.node_id() == id
 }
 
 /// Returns the change that promotes a learner to a voter.

@@ -144,11 +144,6 @@ impl Waiters {
             .count()
     }
 
-    /// Returns true if a membership change waits for its result.
-    pub(crate) fn has_change(&self) -> bool {
-        self.lock().by_id.values().any(|request| matches!(request.kind, RequestKind::Change))
-    }
-
     /// Returns true if a client of this member waits for the request `id`. If none does, the caller need not build a
     /// reply.
     pub(crate) fn has_waiter(&self, id: u64) -> bool {

@@ -22,10 +22,6 @@ use raft::SnapshotStatus;
 use raftpb::{ConfChange, ConfState, Message};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Time for which a removed member continues to run.
-pub const REMOVED_EXIT_DELAY: Duration = tasks::REMOVED_EXIT_DELAY;
 
 /// The messages to other members that the simulation has not taken yet.
 #[derive(Debug, Clone, Default)]
@@ -159,7 +155,7 @@ impl Member {
         known
     }
 
-    /// Returns true if the member was removed, and must stop after [`REMOVED_EXIT_DELAY`].
+    /// Returns true if the member knows that it was removed, and rejects requests.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         *self.shared().leaving.borrow()
@@ -177,8 +173,24 @@ impl Member {
         self.cluster().member(self.id()).is_some_and(|own| own.is_learner)
     }
 
-    /// Stops a removed member. The simulation calls this after [`REMOVED_EXIT_DELAY`], or when another member reports
-    /// the removal.
+    /// Returns true if this member reports to the member `id` that it was removed, when that member connects.
+    #[must_use]
+    pub fn confirms_removal_of(&self, id: u64) -> bool {
+        self.shared().confirms_removal_of(id)
+    }
+
+    /// Receives another member's report that this member was removed.
+    pub fn own_removal_confirmed(&self) {
+        self.shared().own_removal_confirmed();
+    }
+
+    /// Returns true if this member was removed, and the others no longer need it. `is_connected` receives member ids.
+    #[must_use]
+    pub fn can_exit(&self, is_connected: impl Fn(u64) -> bool) -> bool {
+        self.shared().can_exit(is_connected)
+    }
+
+    /// Stops a removed member. The simulation calls this once [`Member::can_exit`] returns true.
     pub fn stop_removed(&self) {
         self.shared().stop_removed();
     }

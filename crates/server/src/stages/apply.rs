@@ -12,6 +12,7 @@ mod compaction;
 
 use crate::boot::{install, recover};
 use crate::planted::{self, Bug};
+use crate::requests::members::is_removal_of;
 use crate::shared::Shared;
 use crate::stages::driver::{Applied, Input};
 use crate::stages::inputs::{ApplyRequest, Results, SnapshotState};
@@ -269,7 +270,11 @@ impl<O: EventHandler> ApplyStage<O> {
             None => Ok(Reply::Done),
             Some(rejected) => Err(Error::from(*rejected)),
         };
-        applied.replies.push((outcome.id, reply));
+        // The reply to this member's own removal waits for another voter (`own_removal.rs`).
+        let own = self.shared.id;
+        if !outcome.change.as_ref().is_some_and(|change| is_removal_of(change, own)) {
+            applied.replies.push((outcome.id, reply));
+        }
         if let Some(change) = &outcome.change {
             let id = change.node_id();
             self.log_change(&before, change);

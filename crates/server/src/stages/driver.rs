@@ -23,6 +23,7 @@ mod fast_election;
 mod idle;
 mod io;
 mod late_sync;
+mod leader_removal;
 mod log_compaction;
 mod lost_proposals;
 mod message_filters;
@@ -32,9 +33,11 @@ mod peer_activity;
 mod proposal_groups;
 mod proposals;
 mod read_index;
+mod removal_sync;
 mod waiting_request;
 
 pub(crate) use self::io::{Applied, Input, LogPositions, Outbox, RaftState};
+pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
 use self::commit_coalescing::CommitCoalescing;
@@ -46,7 +49,8 @@ use self::message_filters::{take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
 use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
-use self::waiting_request::WaitingRequest;
+use self::removal_sync::RemovalSync;
+use self::waiting_request::{Transfer, WaitingRequest};
 use crate::planted::{self, Bug};
 use crate::stages::log_retention::LogRetention;
 use crate::{Config, Error};
@@ -75,6 +79,9 @@ pub(crate) struct Driver {
     proposals: Vec<(u64, Bytes)>,
     /// Membership changes that wait for a leader.
     waiting_conf_changes: VecDeque<WaitingRequest<ConfChange>>,
+    /// The leadership transfer for which the first of these changes waits.
+    removal_transfer: Option<Transfer>,
+    removal_sync: RemovalSync,
     /// Proposals that wait for a leader, or for the end of a leadership transfer.
     waiting_proposals: VecDeque<WaitingRequest<Bytes>>,
     /// Forwarded proposals that wait for a leader or for the next group, each with the tick after which it is dropped.
@@ -127,11 +134,14 @@ impl Driver {
         let commit_coalescing = CommitCoalescing::new(raw.basic_status().hard_state);
         let log_retention = LogRetention::new(raw.election_ticks());
         let peer_activity = PeerActivity::new(raw.election_ticks());
+        let removal_sync = RemovalSync::new(&raw.all_entries(), applied);
         let mut driver = Self {
             id,
             raw,
             proposals: Vec::new(),
             waiting_conf_changes: VecDeque::new(),
+            removal_transfer: None,
+            removal_sync,
             waiting_proposals: VecDeque::new(),
             waiting_forwards: VecDeque::new(),
             proposal_groups: ProposalGroups::default(),
@@ -184,6 +194,8 @@ impl Driver {
             self.handle_ready(out);
             self.request_read_index();
         }
+        let sync = self.removal_sync.step(&self.raw, &mut self.commit_coalescing, out);
+        self.waiting_appends.extend(sync);
         self.submit_waiting(out);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
         let has_no_peers = self.raw.is_only_member() || planted::is(Bug::LearnersIgnoredForReads);
@@ -215,7 +227,8 @@ impl Driver {
             out.appends.push(append);
         }
         while self.outstanding_applies < self.applies_max
-            && let Some(apply) = self.waiting_applies.pop_front()
+            && let Some(apply) =
+                self.waiting_applies.pop_front_if(|apply| self.removal_sync.can_apply(apply))
         {
             self.outstanding_applies += 1;
             out.applies.push(apply);
@@ -291,6 +304,7 @@ impl Driver {
                 self.peer_activity.message_received(message.from(), self.ticks);
                 self.ack_coalescing
                     .message_received(&message, self.raw.basic_status().hard_state.commit());
+                out.to_peers.extend(self.raw.commit_for_candidate(&message));
                 self.step_raft(*message);
             }
             Input::Appended(message) => self.handle_appended(*message, out),
@@ -358,6 +372,7 @@ impl Driver {
     fn handle_appended(&mut self, mut message: Message, out: &mut Outbox) {
         self.disk_stall.append_completed();
         self.commit_coalescing.append_completed();
+        self.removal_sync.append_completed(&message, out);
         let storage = self.raw.storage_mut();
         if let Some(snapshot) = &message.snapshot {
             storage.apply_snapshot(snapshot.clone()).expect("raft accepts only newer snapshots");
@@ -401,7 +416,6 @@ impl Driver {
         self.applied = applied.index;
         if !applied.changes.is_empty() {
             // Write the commit index now, so that this member still knows after a restart that the change is committed.
-            // Otherwise, it could wait for the vote of a member that was removed and does not run any more.
             self.flush_commit();
         }
         for change in applied.changes {
@@ -471,6 +485,7 @@ impl Driver {
 
     fn handle_ready(&mut self, out: &mut Outbox) {
         let ready = self.raw.ready();
+        self.removal_sync.add_entries(&ready.entries);
         if let Some(soft_state) = ready.soft_state {
             self.leader_changed(soft_state.lead, out);
             out.soft_state = Some(soft_state);

@@ -164,7 +164,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
 
     fn member_removed(&mut self, id: u64) {
         if id == self.shared.id {
-            // Rejects new requests. The member stops after a delay (`tasks::exit_after_removal`).
+            // Rejects new requests. The member stops later (`own_removal.rs`).
             self.shared.leave();
         } else {
             self.peers.remove(id);

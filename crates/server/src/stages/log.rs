@@ -4,7 +4,7 @@
 use crate::Fatal;
 use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
-use crate::stages::driver::Input;
+use crate::stages::driver::{Input, must_sync};
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::inputs::{Results, WalSnapshot};
 use crate::stages::snapshot::save_snap;
@@ -167,8 +167,8 @@ fn to_append(message: Message, commit_min: u64) -> Append<Message> {
         hard_state.commit = Some(commit_min);
     }
     let entries = message.entries.clone();
-    // The log always syncs entries, and a new term or vote. `must_sync` would only force a sync in other cases.
-    Append { hard_state, entries, must_sync: false, token: message }
+    // The log always syncs entries, and a new term or vote. `must_sync` forces a sync in other cases.
+    Append { hard_state, entries, must_sync: must_sync(&message), token: message }
 }
 
 #[cfg(test)]

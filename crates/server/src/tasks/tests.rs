@@ -115,21 +115,6 @@ fn leases_expire_while_authentication_is_enabled() {
 }
 
 #[tokio::test]
-async fn a_removed_member_stops_after_a_delay() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
-    let server = Server::start(config).await.expect("the directory is new");
-    assert!(server.ready().await);
-    tokio::time::pause();
-    let began = Instant::now();
-    server.shared.leave();
-    server.stopping().await;
-    assert_eq!(began.elapsed().as_secs(), REMOVED_EXIT_DELAY.as_secs());
-    tokio::time::resume();
-    server.stop().await;
-}
-
-#[tokio::test]
 async fn a_failed_automatic_compaction_is_repeated() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config {

@@ -338,6 +338,8 @@ async fn a_removed_leader_sends_its_response_and_exits() {
         }
     };
     assert_eq!(remaining.len(), 1);
+    let successor = wait_for_status(&cluster.members[1 - leader]).await;
+    assert_eq!(successor.leader, remaining[0].id, "the leadership is transferred first");
     let mut kv = KvClient::new(cluster.members[1 - leader].channel());
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     while let Err(early) = kv.put(put.clone()).await {

@@ -73,5 +73,6 @@ crate::coverage::points! {
     RequestsToLearners "requests to learners",
     MembersToldOfRemoval "members notified of their removal",
     RemovedMembersExited "removed members that exited",
+    RemovedMembersSwitchedOff "removed members that the operator switched off",
     RemovedMembersRestarted "removed members that were started again",
 }

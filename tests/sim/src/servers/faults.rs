@@ -78,7 +78,7 @@ impl World {
         host.woken.clear();
         // All entries in the log and the state of the new process are compared.
         (host.compared, host.seen_applied, host.was_leader) = (0, u64::MAX, false);
-        (host.seen_configured, host.leaving) = (u64::MAX, false);
+        host.seen_configured = u64::MAX;
         let incarnation = host.incarnation;
         self.trace.note(self.now, format_args!("{n} starts with a store at {index}: {raft:?}"));
         let phase = self.rng.below(super::plan::TICK);

@@ -29,10 +29,8 @@ pub(crate) struct Host {
     /// The applied index at which the configuration was last checked.
     pub(crate) seen_configured: u64,
     pub(crate) was_leader: bool,
-    /// The last index in the member's log, as of the last check.
-    pub(crate) log_end: u64,
-    /// Whether the member has noticed its removal, and its exit is scheduled.
-    pub(crate) leaving: bool,
+    /// Whether the member has exited after its removal, or the operator has switched it off.
+    pub(crate) is_retired: bool,
     /// Whether the member has ever installed a snapshot.
     pub(crate) installed: bool,
     /// Whether the member has applied the entry that adds it to the cluster.
@@ -55,8 +53,7 @@ impl Host {
             seen_applied: 0,
             seen_configured: 0,
             was_leader: false,
-            log_end: 0,
-            leaving: false,
+            is_retired: false,
             installed: false,
             has_joined: false,
             will_fail: false,

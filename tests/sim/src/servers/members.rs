@@ -1,14 +1,15 @@
 //! The operator, a special client, changes the members during a run: it adds voters and learners, promotes learners,
 //! removes members, and sometimes requests an invalid change. New members start with an empty disk. A removed member
-//! stops, and its disk is not used again.
+//! stops by itself, or the operator switches it off after the response. No recovery depends on it after that.
 
 use super::coverage::Point;
 use super::history::Proposal;
 use super::member::Host;
+use super::plan::Fault;
 use super::world::{Event, World};
 use api::Error as Api;
 use raftpb::{ConfChange, ConfChangeType};
-use server::simulated::{Change, REMOVED_EXIT_DELAY};
+use server::simulated::Change;
 use std::collections::btree_map::Entry;
 
 const QUORUM: &str = "committed entries are in the logs of a majority of the voters";
@@ -33,7 +34,7 @@ impl World {
         id.map_or(0, |(id, _)| *id)
     }
 
-    fn is_removed(&self, n: u64) -> bool {
+    pub(crate) fn is_removed(&self, n: u64) -> bool {
         self.history.members().removed.contains(&self.id_of(n))
     }
 
@@ -84,6 +85,9 @@ impl World {
         let (id, proposal) = member.propose_change(change, waiter);
         self.history.submitted(id, Proposal::Change(proposal));
         self.clients[index].requests.insert(seq, id);
+        if *change == Change::Remove(self.id_of(n)) {
+            self.own_removals.insert(id, n);
+        }
         if let Change::Promote(id) = change {
             let result = self.check_readiness(n, *id);
             self.check(READY, result);
@@ -126,6 +130,10 @@ impl World {
             ConfChangeType::ConfChangeRemoveNode => {
                 self.coverage.hit(Point::MembersRemoved);
                 self.coverage.add(Point::LeadersRemoved, u64::from(was_leader));
+                if was_leader && self.rng.coin() {
+                    // The others may not receive the commit.
+                    self.schedule(0, Event::Inject(Fault::IsolateLeader));
+                }
             }
             _ if is_initial_member => {}
             // The member exists already, so it was promoted.
@@ -164,29 +172,26 @@ impl World {
         response.1.iter().any(|member| member.id == id).then_some(response)
     }
 
-    /// Returns true if the cluster cannot recover, but not by an error of the code. For example, one member of a
-    /// cluster of two is removed, and acknowledges more entries before it learns this. The power of the other one fails
-    /// before it has durably recorded that the removal is committed. It then needs the vote of the removed member,
-    /// whose log is longer and which cannot become the leader. The raft library of etcd has the same problem.
-    pub(crate) fn is_unrecoverable(&self) -> bool {
-        let members = self.members();
-        let process = |n: &u64| self.hosts.get(n)?.process.as_ref();
-        let others = self.hosts.iter().filter(|(n, _)| !members.contains(n));
-        others.into_iter().any(|(n, host)| {
-            let id = self.id_of(*n);
-            let mut considering = members
-                .iter()
-                .filter_map(process)
-                // A learner cannot campaign, even if its log is long enough.
-                .filter(|member| !member.is_learner() && member.cluster().member(id).is_some())
-                .peekable();
-            considering.peek().is_some()
-                && considering.all(|member| member.raft().last_index < host.log_end)
-        })
+    /// Handles the response that the member `id` is removed. The operator may switch it off at once, and the power of
+    /// the leader may fail at the same time.
+    pub(crate) fn removal_acknowledged(&mut self, id: u64) {
+        let Some(n) = self.numbers.get(&id).copied() else { return };
+        // The simulated operator also sends requests to learners, which a server rejects.
+        let responder = self.clients[self.operator()].member.0;
+        let is_voter = self.process(responder).is_some_and(|member| !member.is_learner());
+        if self.recovering || !is_voter || self.rng.coin() {
+            return;
+        }
+        if let Some(host) = self.hosts.get_mut(&n) {
+            host.is_retired = true;
+        }
+        self.coverage.hit(Point::RemovedMembersSwitchedOff);
+        for n in self.leader().filter(|_| self.rng.coin()).into_iter().chain([n]) {
+            self.schedule(0, Event::PowerFailure(n, self.incarnation(n)));
+        }
     }
 
-    /// Returns true if a member is started. A removed member is sometimes started by mistake, and if the others need
-    /// its vote to learn of its removal.
+    /// Returns true if a member is started. A retired member is only started by mistake, and never for the recovery.
     pub(crate) fn can_start(&mut self, n: u64) -> bool {
         let id = self.id_of(n);
         if !self.is_removed(n) {
@@ -195,13 +200,10 @@ impl World {
                 || self.history.members().members.contains_key(&id)
                 || self.now == 0;
         }
-        let considers = |other: &u64| {
-            let process = self.hosts.get(other).and_then(|host| host.process.as_ref());
-            process.is_some_and(|process| process.cluster().member(id).is_some())
-        };
-        let is_needed = self.recovering && self.members().iter().any(considers);
+        // A member that is not retired restarts after a crash like any other.
+        let has_crashed = self.hosts.get(&n).is_some_and(|host| !host.is_retired);
         let is_mistake = !self.recovering && self.rng.per_mille(300);
-        let restarts = self.incarnation(n) > 0 && (is_needed || is_mistake);
+        let restarts = self.incarnation(n) > 0 && (has_crashed || is_mistake);
         self.coverage.add(Point::RemovedMembersRestarted, u64::from(restarts));
         restarts
     }
@@ -220,29 +222,33 @@ impl World {
         self.wake(n);
     }
 
-    /// Stops a member that has noticed its removal, immediately or after a delay.
+    /// Stops a removed member once it can exit.
     pub(crate) fn stop_removed(&mut self, n: u64) {
-        let incarnation = self.incarnation(n);
-        let Some(host) = self.hosts.get_mut(&n) else { return };
-        let Some(member) = &host.process else { return };
-        if member.is_stopping() {
-            host.process = None;
-            self.close_files(n);
-            self.trace.note(self.now, format_args!("{n} stops, because it was removed"));
-            self.coverage.hit(Point::RemovedMembersExited);
-            let is_removed = self.is_removed(n);
-            let result = is_removed.then_some(()).ok_or_else(|| format!("{n} is a member"));
-            return self.check("only removed members stop because of a removal", result);
+        let process = |n: &u64| self.hosts.get(n)?.process.as_ref();
+        let Some(member) = process(&n) else { return };
+        let is_connected = |id| {
+            let other = self.numbers.get(&id).filter(|other| self.network.connects(n, **other));
+            other
+                .and_then(process)
+                .is_some_and(|other| other.cluster().member(member.id()).is_some())
+        };
+        if !member.can_exit(is_connected) {
+            return;
         }
-        if member.is_leaving() && !std::mem::replace(&mut host.leaving, true) {
-            let delay =
-                u64::try_from(REMOVED_EXIT_DELAY.as_millis()).expect("the delay is a second");
-            self.schedule(delay, Event::Removed(n, incarnation));
+        member.stop_removed();
+        self.take_results();
+        if let Some(host) = self.hosts.get_mut(&n) {
+            (host.process, host.is_retired) = (None, true);
         }
+        self.close_files(n);
+        self.trace.note(self.now, format_args!("{n} stops, because it was removed"));
+        self.coverage.hit(Point::RemovedMembersExited);
+        let result = self.is_removed(n).then_some(()).ok_or_else(|| format!("{n} is a member"));
+        self.check("only removed members stop because of a removal", result);
     }
 
     /// Connects a removed member to another one. Members do not send messages to a removed member any more, but it
-    /// tries to connect again and again. A member that knows of the removal rejects the connection and reports the
+    /// tries to connect again and again. A voter that knows of the removal rejects the connection and reports the
     /// reason.
     pub(crate) fn connect_removed(&mut self, n: u64) {
         if !self.is_removed(n) {
@@ -251,7 +257,7 @@ impl World {
         let (id, incarnation) = (self.id_of(n), self.incarnation(n));
         let others: Vec<u64> = self.running().into_iter().filter(|other| *other != n).collect();
         let Some(other) = (!others.is_empty()).then(|| self.rng.pick(&others)) else { return };
-        let knows_removal = self.process(other).is_some_and(|other| other.is_removed(id));
+        let knows_removal = self.process(other).is_some_and(|other| other.confirms_removal_of(id));
         let links = [(n, other), (other, n)];
         let network_faults = self.plan.network_faults;
         let delays = links.map(|link| self.network.delays(link, &network_faults, &mut self.rng));

@@ -32,11 +32,6 @@ impl World {
         while self.step() {
             if let Some(condition) = self.unmet_condition() {
                 if self.now > deadline {
-                    // The cluster can be in a state from which raft cannot recover. This is not an error.
-                    self.unrecoverable = self.is_unrecoverable();
-                    if self.unrecoverable {
-                        return;
-                    }
                     return self.check("progress without faults", Err(condition));
                 }
             } else {
@@ -78,6 +73,9 @@ impl World {
                 "{n} has accepted no write, only {:?} have",
                 self.written_members
             ));
+        }
+        if let Some(n) = self.running().into_iter().find(|n| self.is_removed(*n)) {
+            return Some(format!("{n} was removed, and still runs"));
         }
         let last = self.history.last();
         for (n, host) in members.iter().filter_map(|n| Some((n, self.hosts.get(n)?))) {

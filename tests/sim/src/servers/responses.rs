@@ -9,6 +9,7 @@ use api::etcdserverpb::{InternalRaftRequest, RangeRequest};
 use apply::Reply;
 use checks::range_response;
 use mvcc::{Read as _, View};
+use server::simulated::Change;
 use server::{Error, RequestResult};
 
 const RESPONSES: &str = "responses to writes match the log";
@@ -76,6 +77,10 @@ impl World {
             return self.confirmation_received(client, seq, current_op, &result);
         };
         let outcome = self.history.outcomes.get(&id);
+        let removed = match current_op {
+            Some(Op::Change(Change::Remove(id))) if result.is_ok() => Some(id),
+            _ => None,
+        };
         let index = match (result, outcome) {
             (Ok(reply), Some((index, Ok(expected)))) if reply == *expected => *index,
             (Err(Error::Api(error)), Some((index, Err(expected)))) if error == *expected => *index,
@@ -86,6 +91,8 @@ impl World {
             (Err(Error::Api(error)), None) if !is_apply_error(&error) => 0,
             (Err(Error::Api(Api::Timeout | Api::Stopped | Api::TooManyRequests)), _) => 0,
             (Err(Error::Other(_)), _) => 0,
+            // A member that learns of its removal from a peer cannot know which request has caused it.
+            (Ok(_), _) if self.own_removals.get(&id).is_some_and(|n| self.is_removed(*n)) => 0,
             (result, outcome) => {
                 let text =
                     format!("client {client}.{seq} receives {result:?}, expected {outcome:?}");
@@ -94,6 +101,9 @@ impl World {
         };
         if current_op.is_none() {
             return;
+        }
+        if let Some(id) = removed {
+            self.removal_acknowledged(id);
         }
         self.history.record_acknowledged(index);
         if index == 0 {

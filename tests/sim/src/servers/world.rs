@@ -51,7 +51,7 @@ pub(crate) enum Event {
     WatcherActs(usize),
     /// A member publishes its name and client URLs.
     Publish(u64, u64),
-    /// A member is notified of its removal, or must stop because of it.
+    /// A member is notified of its removal.
     Removed(u64, u64),
     /// Stopped members are restarted, and a write is sent.
     RecoveryStep,
@@ -90,8 +90,8 @@ pub(crate) struct World {
     pub(crate) recovering: bool,
     /// Members that accepted a write after all faults had stopped.
     pub(crate) written_members: BTreeSet<u64>,
-    /// Whether the cluster could not recover, but not by an error of the code. See `is_unrecoverable`.
-    pub(crate) unrecoverable: bool,
+    /// The requests that a member has received for its own removal: the number of the member, by request id.
+    pub(crate) own_removals: BTreeMap<u64, u64>,
     violation: Option<Violation>,
 }
 
@@ -131,7 +131,7 @@ impl Simulated for World {
             trace: Trace::new(traced),
             recovering: false,
             written_members: BTreeSet::new(),
-            unrecoverable: false,
+            own_removals: BTreeMap::new(),
             violation: None,
             plan,
         };
@@ -171,7 +171,6 @@ impl Simulated for World {
         Outcome {
             steps: self.steps,
             coverage: self.coverage,
-            unrecoverable: self.unrecoverable,
             digest: self.digest,
             violation: self.violation,
             trace: self.trace.into_lines(),
@@ -251,7 +250,7 @@ impl World {
             }
             Event::Removed(n, incarnation) if self.is_current(n, incarnation) => {
                 if let Some(member) = self.process(n) {
-                    member.stop_removed();
+                    member.own_removal_confirmed();
                 }
                 self.handle_step(n);
             }
@@ -427,7 +426,6 @@ impl World {
         let Some(host) = self.hosts.get_mut(&n) else { return };
         let Some(member) = &host.process else { return };
         let raft = member.raft();
-        host.log_end = raft.last_index;
         let was_leader = std::mem::replace(&mut host.was_leader, raft.leads);
         if raft.leads && !was_leader {
             self.coverage.hit(Point::Elections);

@@ -24,7 +24,7 @@ pub(super) struct CommitCoalescing {
     unwritten: Option<HardState>,
     /// The responses of skipped appends, each with the value that `completed` must reach before they are delivered.
     responses: VecDeque<(u64, Vec<Message>)>,
-    /// Number of appends that `filter` and `flush` have returned for the log.
+    /// Number of appends that `filter` and `write` have returned for the log.
     submitted: u64,
     /// Number of appends that the log has completed.
     completed: u64,
@@ -66,7 +66,12 @@ impl CommitCoalescing {
 
     /// Returns an append with the commit index that the log lacks, if any.
     pub(super) fn flush(&mut self) -> Option<Message> {
-        let state = self.unwritten.take()?;
+        self.unwritten.map(|state| self.write(state))
+    }
+
+    /// Returns an append with `state`, which must be the latest hard state that raft has returned.
+    pub(super) fn write(&mut self, state: HardState) -> Message {
+        self.unwritten = None;
         let mut append = Message {
             r#type: Some(MessageType::MsgStorageAppend.into()),
             to: Some(LOCAL_APPEND_THREAD),
@@ -74,7 +79,7 @@ impl CommitCoalescing {
         };
         set_hard_state(&mut append, Some(state));
         self.submitted += 1;
-        Some(append)
+        append
     }
 
     /// Returns true if the log lacks the latest commit index.

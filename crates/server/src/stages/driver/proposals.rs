@@ -2,8 +2,10 @@
 //!
 //! While there is no leader, the proposals of this member's clients wait until one is elected or the clients time out,
 //! as in etcd. Proposals that other members have forwarded, and proposals that arrive during a leadership transfer,
-//! wait too; etcd drops these two kinds. A membership change waits for a leader, but fails during a transfer.
+//! wait too; etcd drops these two kinds. A membership change waits for a leader, but fails during a transfer,
+//! unless it is a removal (`leader_removal.rs`).
 
+use super::removal_sync::decode_removal;
 use super::{Driver, Outbox, WaitingRequest};
 use crate::Error;
 use crate::planted::{self, Bug};
@@ -64,12 +66,14 @@ impl Driver {
     /// clients as one batch. All of them continue to wait while there is no leader. A leader can also delay the
     /// forwarded messages and the proposals briefly (`delay_or_start_group`).
     pub(super) fn propose(&mut self, out: &mut Outbox) {
-        if self.lead != raft::NONE {
-            for WaitingRequest { id, content, .. } in self.waiting_conf_changes.drain(..) {
-                match self.raw.propose_conf_change(&content) {
-                    Ok(()) => self.lost_proposals.proposal_accepted(id),
-                    Err(error) => out.replies.push((id, Err(Error::Other(go::error_text(&error))))),
-                }
+        while self.lead != raft::NONE
+            && !self.delay_removal()
+            && let Some(WaitingRequest { id, content, .. }) = self.waiting_conf_changes.pop_front()
+        {
+            self.removal_transfer = None;
+            match self.raw.propose_conf_change(&content) {
+                Ok(()) => self.lost_proposals.proposal_accepted(id),
+                Err(error) => out.replies.push((id, Err(Error::Other(go::error_text(&error))))),
             }
         }
         // Reject the changes that exceed the limit.
@@ -78,7 +82,8 @@ impl Driver {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
         let deadline = self.deadline_tick();
-        if self.lead == raft::NONE {
+        // Proposals must not overtake a removal that waits for a transfer: `lost_proposals` would then fail the removal.
+        if self.lead == raft::NONE || self.removal_transfer.is_some() {
             self.proposal_groups.reset();
             for (id, content) in std::mem::take(&mut self.proposals) {
                 self.wait_for_leader(WaitingRequest { id, content, deadline }, out);
@@ -132,10 +137,16 @@ impl Driver {
                 false
             }
         });
+        let deadline = self.deadline_tick();
+        // A removal may have to wait for a leadership transfer. Its id is 0, because no client of this member waits.
+        message.entries.retain(|entry| {
+            let Some(content) = decode_removal(entry) else { return true };
+            self.waiting_conf_changes.push_back(WaitingRequest { id: 0, content, deadline });
+            false
+        });
         if message.entries.is_empty() {
             return;
         }
-        let deadline = self.deadline_tick();
         if self.lead == self.id {
             // `propose` passes it to raft together with other proposals, possibly after a short delay.
             self.waiting_forwards.push_back((deadline, message));
@@ -186,7 +197,9 @@ impl Driver {
     /// must not take effect later.
     pub(super) fn drop_expired(&mut self) {
         let now = self.ticks;
-        while self.waiting_conf_changes.pop_front_if(|change| change.deadline < now).is_some() {}
+        while self.waiting_conf_changes.pop_front_if(|change| change.deadline < now).is_some() {
+            self.removal_transfer = None;
+        }
         while self.waiting_proposals.pop_front_if(|proposal| proposal.deadline < now).is_some() {}
         while self.waiting_forwards.pop_front_if(|(deadline, _)| *deadline < now).is_some() {}
     }

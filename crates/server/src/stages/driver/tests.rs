@@ -10,6 +10,7 @@
 mod changes;
 mod limits;
 mod reads;
+mod removals;
 
 use super::*;
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};

@@ -11,3 +11,10 @@ pub(super) struct WaitingRequest<T> {
     /// so the request is dropped and cannot take effect later.
     pub deadline: u64,
 }
+
+/// A leadership transfer for which a removal waits. The times are ticks.
+#[derive(Debug)]
+pub(super) struct Transfer {
+    pub(super) started_at: u64,
+    pub(super) next_request_at: u64,
+}

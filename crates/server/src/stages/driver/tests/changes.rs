@@ -10,7 +10,7 @@ use super::limits::change as remove_member;
 use super::*;
 
 /// Returns a `MsgApp` from `leader` that contains the first entry of its term, and commits this entry.
-fn first_entry(leader: u64, term: u64, index: u64) -> Input {
+pub(super) fn first_entry(leader: u64, term: u64, index: u64) -> Input {
     let entry = Entry { index: Some(index), term: Some(term), ..Entry::default() };
     let (from, log_term, commit) = (Some(leader), Some(term - 1), Some(index));
     let (term, index, entries) = (Some(term), Some(index - 1), vec![entry]);
@@ -52,7 +52,11 @@ fn local_reads_stay_disabled_until_entries_committed_with_a_removed_member_are_a
         for append in step(&mut driver, input).appends {
             step(&mut driver, Input::Appended(Box::new(append)));
         }
-        applies.extend(step(&mut driver, response_from(2, MessageType::MsgAppResp, index)).applies);
+        let out = step(&mut driver, response_from(2, MessageType::MsgAppResp, index));
+        applies.extend(out.applies);
+        for sync in out.appends {
+            applies.extend(step(&mut driver, Input::Appended(Box::new(sync))).applies);
+        }
     }
     let removal = ConfChange {
         r#type: Some(raftpb::ConfChangeType::ConfChangeRemoveNode.into()),

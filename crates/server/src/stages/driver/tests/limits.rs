@@ -110,7 +110,8 @@ fn membership_changes_fail_during_a_leadership_transfer_and_proposals_wait() {
     let (mut driver, first_write) = leader();
     step(&mut driver, Input::Appended(Box::new(first_write)));
     step(&mut driver, Input::TransferLead { to: 2 });
-    let out = step(&mut driver, change(5));
+    let promotion = crate::requests::members::promotion(5);
+    let out = step(&mut driver, Input::Configure { id: 5, change: promotion });
     let dropped = Err(Error::Other(raft::Error::ProposalDropped.to_string()));
     assert!(out.replies == [(5, dropped)], "{:?}", out.replies);
     let out = step(&mut driver, Input::Propose { id: 7, data: request("a") });
