@@ -88,9 +88,10 @@ fn three_lines_lead_from_the_archive_to_the_first_put_in_five_seconds() {
     // Other tests use the processors at the same time, so one of several attempts has to be quick enough.
     let is_quick = |attempt: i32| {
         let folder = downloads.join(attempt.to_string());
-        fs::create_dir(&folder).expect("the directory can be created");
+        let release = folder.join("target/package/release");
+        fs::create_dir_all(&release).expect("the directory can be created");
         let archive = format!("{name}.tar.gz");
-        fs::hard_link(downloads.join(&archive), folder.join(&archive)).expect("it can be linked");
+        fs::hard_link(downloads.join(&archive), release.join(&archive)).expect("it can be linked");
         let started = Instant::now();
         assert_eq!(run(&commands, &folder), "OK\n");
         started.elapsed() < Duration::from_secs(5)
