@@ -7,16 +7,17 @@
 //! A *peer* is a known member of the cluster. A *remote* is a member that is not known to be in the cluster yet, but to
 //! which raft's responses can be sent.
 
+use crate::greeting;
 use crate::local::{PEER_URLS, RAFT_TO, SERVER_FROM};
 use crate::raft::Traffic;
 use crate::receive::rejection_reason;
 use crate::request_body::{read_body, read_snapshot_message, snapshot_body, with_drain};
 use crate::response::{
-    PLAIN_TEXT, ResponseBody, body, http_error, http_response, method_not_allowed, no_content,
+    PLAIN_TEXT, ResponseBody, http_error, http_response, method_not_allowed, no_content,
 };
 use crate::stream::StreamKind;
 use crate::transfer::Transfer;
-use crate::transport::{Shared, Transport};
+use crate::transport::Transport;
 use crate::url::PeerUrl;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat, Utc};
@@ -28,7 +29,6 @@ use identity::{format_id, parse_id};
 use prost::Message as _;
 use raftpb::{Message, MessageType};
 use std::io;
-use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -42,9 +42,18 @@ impl Transport {
         &self,
         request: Request<Incoming>,
     ) -> Result<Response<ResponseBody>, Box<Request<Incoming>>> {
-        let shared = &self.shared;
+        let sender = self.shared.local.sender(request.headers());
+        if let Some(from) = sender {
+            let (greeting, is_connected) =
+                (greeting::of(request.headers()), self.active_since(from).is_some());
+            if let Err(why) = self.shared.raft.check_request(from, greeting, is_connected) {
+                return Ok(
+                    self.with_headers(http_error(StatusCode::PRECONDITION_FAILED, why), sender)
+                );
+            }
+        }
         let path = request.uri().path().to_owned();
-        let mut response = match &*path {
+        let response = match &*path {
             "/raft/probing" => probe_response(),
             "/raft" => self.receive_message(request).await,
             "/raft/snapshot" => self.receive_snapshot(request).await,
@@ -55,8 +64,20 @@ impl Transport {
                 None => return Err(Box::new(request)),
             },
         };
-        shared.local.response_headers(response.headers_mut());
-        Ok(response)
+        Ok(self.with_headers(response, sender))
+    }
+
+    /// Adds the headers of every response, and the greeting if the request has come from the member `sender`.
+    pub(crate) fn with_headers<B>(
+        &self,
+        mut response: Response<B>,
+        sender: Option<u64>,
+    ) -> Response<B> {
+        self.shared.local.response_headers(response.headers_mut());
+        if let Some(sender) = sender {
+            greeting::add(&*self.shared.raft, sender, response.headers_mut());
+        }
+        response
     }
 
     /// Responds to a peer that opens a stream. The response body carries this member's messages to that peer until the
@@ -262,11 +283,4 @@ fn probe_response() -> Response<ResponseBody> {
     let now = now.to_rfc3339_opts(SecondsFormat::Nanos, true);
     let health = format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n");
     http_response(StatusCode::OK, PLAIN_TEXT, health)
-}
-
-/// Returns the response for a path that does not exist.
-pub(crate) fn not_found(shared: &Arc<Shared>) -> Response<ResponseBody> {
-    let mut response = go::http_not_found().map(body);
-    shared.local.response_headers(response.headers_mut());
-    response
 }

@@ -86,10 +86,14 @@ impl Local {
         if server < parse_version(MIN_CLUSTER_VERSION)? || min_cluster > parse_version(VERSION)? {
             return Some(INCOMPATIBLE_VERSION);
         }
-        let is_same_cluster = headers
+        (!self.is_same_cluster(headers)).then_some(CLUSTER_ID_MISMATCH)
+    }
+
+    /// Returns true if the headers have the id of this member's cluster.
+    pub(crate) fn is_same_cluster(&self, headers: &HeaderMap) -> bool {
+        headers
             .get(CLUSTER_ID)
-            .is_some_and(|id| id.as_bytes() == format_id(self.cluster_id).as_bytes());
-        (!is_same_cluster).then_some(CLUSTER_ID_MISMATCH)
+            .is_some_and(|id| id.as_bytes() == format_id(self.cluster_id).as_bytes())
     }
 }
 

@@ -135,6 +135,7 @@ async fn send(
     token: Option<&str>,
 ) -> Result<PeerResponse, String> {
     let mut headers = peer.local.request_headers();
+    peer.greet(&mut headers);
     // A token with characters that a header cannot contain is invalid anyway. Omit such a token instead of returning an
     // error: while authentication is disabled, a request must succeed even with an invalid token.
     if let Some(mut value) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
@@ -142,9 +143,9 @@ async fn send(
         headers.insert(AUTHORIZATION, value);
     }
     let (bytes_max, request) = (request.answer_bytes_max, request.to_http(headers)?);
-    Ok(PeerResponse::of(
-        peer.pool.request_with_limit(&peer.settings, url, request, bytes_max).await?,
-    ))
+    let response = peer.pool.request_with_limit(&peer.settings, url, request, bytes_max).await?;
+    peer.check_greeting(response.headers())?;
+    Ok(PeerResponse::of(response))
 }
 
 #[cfg(test)]

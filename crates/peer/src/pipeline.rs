@@ -11,8 +11,8 @@ use crate::raft::{SnapshotOutcome, Traffic};
 use crate::url::PeerUrl;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::StatusCode;
 use hyper::body::Body;
+use hyper::{Response, StatusCode};
 use net::boxed;
 use prost::Message as _;
 use raftpb::{Message, MessageType};
@@ -96,33 +96,42 @@ async fn post_and_report(peer: Arc<PeerState>, message: Message) {
 }
 
 async fn post(peer: &PeerState, url: &PeerUrl, body: Bytes) -> Result<(), PostError> {
-    let request = peer.local.post("/raft", "application/protobuf", Full::new(body));
+    let mut request = peer.local.post("/raft", "application/protobuf", Full::new(body));
+    peer.greet(request.headers_mut());
     let response =
         peer.pool.request(&peer.settings, url, request).await.map_err(PostError::Failed)?;
-    check_response(response.status(), Full::new(response.into_body())).await
+    check_response(peer, &mut response.map(Full::new)).await
 }
 
 /// Returns an error unless the response confirms that the peer has accepted the message or snapshot.
 pub(crate) async fn check_response<B: Body<Data = Bytes> + Unpin>(
-    status: StatusCode,
-    body: B,
+    peer: &PeerState,
+    response: &mut Response<B>,
 ) -> Result<(), PostError>
 where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    // The body is at most a short error text. One of more than 1024 bytes is treated as empty.
-    let body = Limited::new(body, 1024).collect().await;
-    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-    let text = String::from_utf8_lossy(&body);
-    match (status, text.trim_end()) {
+    peer.check_greeting(response.headers()).map_err(PostError::Failed)?;
+    let (status, text) = (response.status(), error_body(response.body_mut()).await);
+    match (status, &*text) {
         (StatusCode::NO_CONTENT, _) => Ok(()),
         (StatusCode::PRECONDITION_FAILED, INCOMPATIBLE_VERSION) => {
             Err(PostError::IncompatibleVersion)
         }
         (StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH) => Err(PostError::ClusterIdMismatch),
-        (StatusCode::FORBIDDEN, _) => Err(PostError::Removed),
-        (_, text) => Err(PostError::Status { status, text: text.to_owned() }),
+        _ if peer.local.is_removal(status, response.headers(), &text) => Err(PostError::Removed),
+        _ => Err(PostError::Status { status, text }),
     }
+}
+
+/// Reads the body of a response, which is at most a short error text. One of more than 1024 bytes is treated as empty.
+pub(crate) async fn error_body<B: Body<Data = Bytes>>(body: B) -> String
+where
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let body = Limited::new(body, 1024).collect().await;
+    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    String::from_utf8_lossy(&body).trim().to_owned()
 }
 
 #[cfg(test)]
@@ -166,8 +175,10 @@ mod tests {
             (500, "the disk is full\n", Some("500 Internal Server Error: the disk is full")),
             (200, "", Some("the peer returned status 200")),
         ] {
-            let code = StatusCode::from_u16(status).expect("a valid status");
-            let result = check_response(code, Full::<Bytes>::from(body)).await;
+            let response = Response::builder().status(status).header("x-etcd-cluster-id", "1");
+            let mut response = response.body(Full::<Bytes>::from(body)).expect("a valid status");
+            let result =
+                check_response(&member_for(Arc::default(), Vec::new()), &mut response).await;
             let error = result.err().map(|error| error.to_string());
             let is_expected = match (&error, expected) {
                 (Some(error), Some(expected)) => error.contains(expected),
@@ -181,9 +192,10 @@ mod tests {
     async fn a_failed_message_is_reported_and_the_next_one_uses_another_url() {
         let raft = Arc::<NullRaft>::default();
         let responses = [
-            "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n",
-            "HTTP/1.1 204 No Content\r\n\r\n",
+            // A proxy, which cannot know of a removal.
             "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n",
+            "HTTP/1.1 204 No Content\r\n\r\n",
+            "HTTP/1.1 403 Forbidden\r\nX-Etcd-Cluster-ID: 1\r\nContent-Length: 14\r\n\r\nremoved member",
         ];
         let (member, _) = member_with_responses(&raft, responses);
         let member = Arc::new(member);

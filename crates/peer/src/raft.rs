@@ -88,6 +88,37 @@ pub trait Raft: Send + Sync + 'static {
     /// Notifies this member that, according to a peer, it was removed from the cluster.
     fn removed(&self);
 
+    /// Returns a text that the transport adds to each request and response for the member `to`, in a header that etcd
+    /// ignores. It must be visible ASCII.
+    fn greeting(&self, to: u64) -> Option<String> {
+        let _ = to;
+        None
+    }
+
+    /// Checks the [`Raft::greeting`] in a request of the member `from`, before the request has any effect.
+    /// `is_connected` is true if that member is an active peer.
+    ///
+    /// # Errors
+    /// The reason to reject the request.
+    fn check_request(
+        &self,
+        from: u64,
+        greeting: Option<&[u8]>,
+        is_connected: bool,
+    ) -> Result<(), &'static str> {
+        let _ = (from, greeting, is_connected);
+        Ok(())
+    }
+
+    /// Checks the [`Raft::greeting`] in a response from a URL of the member `from`, before the response has any effect.
+    ///
+    /// # Errors
+    /// The reason to treat the request as failed.
+    fn check_response(&self, from: u64, greeting: Option<&[u8]>) -> Result<(), &'static str> {
+        let _ = (from, greeting);
+        Ok(())
+    }
+
     /// Records an event in the communication with `peer` in the metrics. The transport does not depend on its effect.
     fn note(&self, peer: u64, traffic: Traffic) {
         let _ = (peer, traffic);

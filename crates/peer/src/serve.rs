@@ -1,6 +1,5 @@
 //! Serves the peer port: the peer protocol (`handler.rs`), and all other paths with a [`FallbackHandler`].
 
-use crate::handler::not_found;
 use crate::idle_connections::{BusyGuard, ConnectionState, IdleConnections};
 use crate::raft::BoxFuture;
 use crate::response::{ResponseBody, body};
@@ -219,13 +218,14 @@ async fn serve_connection(
             let response = match transport.handle(request).await {
                 Ok(response) => response,
                 // This is not a failure: `handle` returns the request if its path is not part of the peer protocol.
-                Err(request) => match handler(*request).await {
-                    Some(mut response) => {
-                        transport.shared.local.response_headers(response.headers_mut());
-                        response
-                    }
-                    None => not_found(&transport.shared),
-                },
+                Err(request) => {
+                    let sender = transport.shared.local.sender(request.headers());
+                    let response = handler(*request).await;
+                    transport.with_headers(
+                        response.unwrap_or_else(|| go::http_not_found().map(body)),
+                        sender,
+                    )
+                }
             };
             Ok::<_, Infallible>(response.map(|body| BusyBody { body, _busy: busy }))
         }

@@ -133,12 +133,13 @@ async fn post(
     });
     let body = StreamBody::new(frames);
     let mut request = peer.local.post("/raft/snapshot", "application/octet-stream", body);
+    peer.greet(request.headers_mut());
     request.headers_mut().insert(HOST, url.host_header());
     let exchange = async {
         let exchange = connection::send(&peer.settings, url, request).await;
         let mut exchange = exchange.map_err(|error| PostError::Failed(go::error_text(&error)))?;
         // Borrow the body, because the connection is closed when `exchange` is dropped.
-        check_response(exchange.response.status(), exchange.response.body_mut()).await
+        check_response(peer, &mut exchange.response).await
     };
     tokio::select! {
         result = exchange => result,
@@ -182,7 +183,7 @@ mod tests {
     #[tokio::test]
     async fn failed_snapshots_are_reported() {
         let raft = Arc::<NullRaft>::default();
-        let response = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n";
+        let response = "HTTP/1.1 403 Forbidden\r\nX-Etcd-Cluster-ID: 1\r\nContent-Length: 14\r\n\r\nremoved member";
         let (rejecting, _) = member_with_response(&raft, response);
         let without_urls = member_for(Arc::clone(&raft), Vec::new());
         for (member, removals) in [(without_urls, 0), (rejecting, 1)] {

@@ -6,12 +6,13 @@ use crate::codec::{is_link_heartbeat, msgappv2};
 use crate::connection::{self, ResponseWithConnection};
 use crate::local::{CLUSTER_ID, CLUSTER_ID_MISMATCH, RAFT_TO, header_value, serves_streams};
 use crate::peer_state::PeerState;
+use crate::pipeline::error_body;
 use crate::raft::Traffic;
 use crate::receive::RaftQueues;
 use crate::url::PeerUrl;
 use bytes::{Bytes, BytesMut};
 use go::error_text;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Empty};
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use identity::format_id;
@@ -67,6 +68,7 @@ async fn request_stream(
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.uri_mut() = path.parse().expect("names and ids are valid in a path");
     *request.headers_mut() = local.request_headers();
+    peer.greet(request.headers_mut());
     request.headers_mut().insert(RAFT_TO, header_value(&format_id(peer.id)));
     request.headers_mut().insert(HOST, url.host_header());
     let mut connection = connection::send(&peer.settings, url, request).await.map_err(|error| {
@@ -76,21 +78,21 @@ async fn request_stream(
         }
         error_text(&error)
     })?;
-    if !serves_streams(connection.response.headers()) {
-        return Err("the peer is too old to serve streams".to_owned());
+    peer.check_greeting(connection.response.headers())?;
+    let status = connection.response.status();
+    if status == StatusCode::OK {
+        if !serves_streams(connection.response.headers()) {
+            return Err("the peer is too old to serve streams".to_owned());
+        }
+        return Ok(connection);
     }
-    match connection.response.status() {
-        StatusCode::OK => Ok(connection),
-        StatusCode::GONE => {
-            // The peer replies that the local member was removed. Report this to the server, which then stops.
+    let why = error_body(connection.response.body_mut()).await;
+    match status {
+        _ if local.is_removal(status, connection.response.headers(), &why) => {
             peer.raft.removed();
             Err("this member was removed from the cluster".to_owned())
         }
         StatusCode::PRECONDITION_FAILED => {
-            // The body is a short error text. One of more than 1024 bytes is treated as empty.
-            let body = Limited::new(connection.response.body_mut(), 1024).collect().await;
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            let why = String::from_utf8_lossy(&body).trim().to_owned();
             if why == CLUSTER_ID_MISMATCH {
                 let remote = connection.response.headers().get(CLUSTER_ID);
                 let remote = remote.and_then(|id| id.to_str().ok()).unwrap_or_default();
