@@ -79,6 +79,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-mishaps",
+        property: "20,000 simulated clusters with lost disks, clones and restores: no histories are merged",
+        duration: "15 min",
+        steps: &[
+            "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test mishaps -- --nocapture",
+            "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test mishaps -- --nocapture",
+        ],
+    },
+    Long {
         name: "hours",
         property: "eight clusters, of Quorate and mixed with etcd, have faults for an hour each and \
                  lose nothing; two of etcd run next to them",
@@ -200,6 +209,7 @@ pub const TESTS: &[Long] = &[
             "cargo xtask fuzz snap 600",
             "cargo xtask fuzz peer-message 600",
             "cargo xtask fuzz peer-msgappv2 600",
+            "cargo xtask fuzz peer-greeting 600",
             "cargo xtask fuzz backend 600",
             "cargo xtask fuzz bolt 600",
             "cargo xtask fuzz certificates 600",

@@ -6,6 +6,7 @@
 
 use crate::Config;
 use crate::boot::bootstrap::Booted;
+use crate::guard::gate::Gate;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::rejected_requests::RejectedRequests;
@@ -29,10 +30,11 @@ use crate::users::{Passwords, Tokens};
 use crate::watches::{self, HubStage, Watches};
 use api::etcdserverpb::AlarmType;
 use lease::Expiry;
+use lineage::{Guard, Record};
 use member::Member;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The stages of a member, their channels, and the state that they share.
 pub(crate) struct Parts<P: Peers> {
@@ -60,7 +62,7 @@ pub(crate) struct Parts<P: Peers> {
 /// which request ids are derived. `connect` creates the connections to the other members.
 pub(crate) fn assemble<P: Peers>(
     config: Config,
-    booted: Booted,
+    (booted, record): (Booted, Record),
     metrics: Arc<Metrics>,
     (clock, unix_millis): (Clock, u64),
     connect: impl FnOnce(&Arc<Shared>) -> P,
@@ -69,7 +71,8 @@ pub(crate) fn assemble<P: Peers>(
     // Each `*_nudge` wakes a stage for background work. `terms` reports that a leader's term has started.
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
     let ids = IdGenerator::new(booted.id, unix_millis);
-    let shared = shared_state(config, &booted, metrics, (clock, ids), (inbox, apply));
+    let (gate, guard) = Gate::open(&config, record, &booted.raw);
+    let shared = shared_state(config, &booted, guard, metrics, (clock, ids), (inbox, apply));
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
@@ -106,7 +109,8 @@ pub(crate) fn assemble<P: Peers>(
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.reopen(restored.flusher, restored.compactor);
     let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
-    let output_handler = DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable);
+    let output_handler =
+        DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable, gate);
     shared.last_snapshot.index.store(booted.snapshot_index, Ordering::Relaxed);
     Parts {
         watches,
@@ -127,6 +131,7 @@ pub(crate) fn assemble<P: Peers>(
 fn shared_state(
     config: Config,
     booted: &Booted,
+    guard: Guard,
     metrics: Arc<Metrics>,
     (clock, ids): (Clock, IdGenerator),
     (inbox, apply): (Inbox, WakingSender<ApplyRequest>),
@@ -174,6 +179,9 @@ fn shared_state(
         auth: RwLock::new(Arc::clone(machine.auth())),
         tokens: Tokens::new(config.auth_token_ttl),
         passwords: Passwords::default(),
+        guard: Mutex::new(guard),
+        guard_has_work: Notify::new(),
+        is_directory_closed: Mutex::new(false),
         clock,
         is_removal_confirmed: false.into(),
         own_removals: Mutex::new(Vec::new()),

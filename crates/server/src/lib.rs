@@ -19,6 +19,7 @@ mod config;
 mod corruption;
 pub mod describe;
 mod error;
+mod guard;
 mod headers;
 mod inline_task;
 // A small replacement for `join_all`, which waits for a few futures.

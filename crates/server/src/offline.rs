@@ -22,6 +22,8 @@ pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
 pub use member::Version;
+#[cfg(any(test, feature = "stages"))]
+pub(crate) use restore::write_member;
 pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};
 pub use stopped::StoppedMember;
 pub use unfinished::clean_up_on_signals;

@@ -66,5 +66,9 @@ failpoint::planted_bugs! {
         EventsBeforeStart,
         /// The database of a received snapshot is removed before its installation if a newer one arrives (18055).
         SnapshotDatabaseRemovedEarly,
+        /// A member without data joins any cluster that replies at an address of `--initial-cluster`.
+        JoinsWithoutProof,
+        /// A member with another history than its peers sets its data aside, as if the cluster had that data too.
+        OtherHistorySetAside,
     }
 }

@@ -2,7 +2,6 @@
 //! it.
 
 use crate::Fatal;
-use crate::boot::removed_data;
 use crate::requests::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;
@@ -13,7 +12,6 @@ use crate::watches::Watches;
 use net::{Boxed, boxed};
 use peer::Transport;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -122,11 +120,7 @@ impl Server {
                     tracing::error!("a thread of the member panicked");
                 }
             }
-            // If a voter has confirmed the removal of this member, rename its data directories (`set_aside`). The
-            // next start then finds no data, and can join as a new member.
-            if shared.config.auto_join && shared.is_removal_confirmed.load(Ordering::Acquire) {
-                removed_data::set_aside(&*shared.dirs.fs, &shared.config);
-            }
+            shared.close_directory();
         });
         // An error means that the runtime is shutting down, or that the closure has panicked. Both are ignored.
         let _ = joined.await;

@@ -94,6 +94,12 @@ pub(crate) struct Shared {
     pub tokens: Tokens,
     /// The queue of password checks, and a cache of correct passwords.
     pub passwords: Passwords,
+    /// Decides with which peers the member exchanges raft messages.
+    pub guard: Mutex<lineage::Guard>,
+    /// Wakes the task of the guard.
+    pub guard_has_work: Notify,
+    /// Whether the member has made its last change to the data directory. Locked while the guard's record is written.
+    pub is_directory_closed: Mutex<bool>,
     pub clock: Clock,
     /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,

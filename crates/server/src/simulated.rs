@@ -3,16 +3,13 @@
 //! The caller selects the next [`Stage`] to run, provides the time, and delivers the messages. The stages are connected
 //! as in [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
 
-use crate::assemble::{Parts, assemble};
-use crate::boot::bootstrap::boot;
-use crate::boot::dirs::Dirs;
+use crate::assemble::Parts;
 use crate::boot::install;
-use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
 use crate::requests::image;
 use crate::requests::propose::waiter;
 use crate::requests::waiters::Outcome;
-use crate::shared::{Clock, Shared};
+use crate::shared::Shared;
 use crate::stages::apply::ApplyStage;
 use crate::stages::driver::Input;
 use crate::stages::driver_loop::Turn;
@@ -23,8 +20,7 @@ use crate::stages::stage::{Stage as _, lock};
 use crate::stages::store::{OpenNext, StoreHandle, StoreStage};
 use crate::sync::{Mutex, MutexGuard};
 use crate::{
-    Config, Credentials, Error, Fatal, Identity, RequestResult, Waiter, WatchHandle, WatchOutbox,
-    tasks,
+    Credentials, Error, Fatal, Identity, RequestResult, Waiter, WatchHandle, WatchOutbox, tasks,
 };
 use api::etcdserverpb::InternalRaftRequest;
 use apply::{Image, Reply, StateMachine};
@@ -34,27 +30,18 @@ use mvcc::View;
 use raftpb::{Entry, Message, MessageType, Snapshot};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
-use vfs::Fs;
 
+mod history;
 mod members;
+mod starts;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub use crate::boot::decisions::{Decision, Findings, KnownCluster, Reply as StartReply, Start};
 use members::Mailbox;
 pub use members::{Change, JoinResponse};
-
-/// The location of a member's files, and their options.
-#[derive(Debug, Clone)]
-pub struct Disk {
-    /// The file system.
-    pub fs: Arc<dyn Fs>,
-    /// Options of the log.
-    pub wal: wal::Options,
-    /// Options of the store.
-    pub store: backend::Options,
-}
+pub use starts::{Disk, Launch};
 
 /// A unit of a member's work that the caller schedules. It is not the trait `Stage` of the module `stages`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,48 +177,6 @@ impl StoreHandle for StoreCell {
 }
 
 impl Member {
-    /// Opens the files of a member, or creates them. `millis` is the member's clock in milliseconds. `join_response` is
-    /// the response of an existing member to a member that joins its cluster.
-    ///
-    /// # Errors
-    /// [`Fatal`].
-    pub fn start(
-        config: Config,
-        disk: &Disk,
-        millis: Arc<AtomicU64>,
-        join_response: Option<JoinResponse>,
-    ) -> Result<Self, Fatal> {
-        let metrics = Arc::default();
-        let dirs = Self::dirs(&config, disk, &metrics);
-        let joining = Self::joining(&config, &dirs, join_response)?;
-        let booted = boot(&config, dirs, joining)?;
-        let start_millis = millis.load(Ordering::Relaxed);
-        let mailbox = Mailbox::default();
-        // All stages run on one thread, which cannot wait for space in a queue. So the queues get more capacity than a
-        // simulation can fill. This requires debug assertions: without them, limits are constants.
-        #[cfg(debug_assertions)]
-        let _watch_inputs = crate::watches::inbox::WATCH_INPUTS_MAX.set(1 << 16);
-        // Unit tests set the next two limits themselves.
-        #[cfg(all(debug_assertions, not(test)))]
-        let _queues = (
-            crate::stages::channels::APPLY_REQUESTS_MAX.set(1 << 16),
-            crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
-        );
-        let clock = (Clock::Simulated(millis), start_millis);
-        Ok(Self::from_parts(assemble(config, booted, metrics, clock, |_shared| mailbox)))
-    }
-
-    fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {
-        Dirs {
-            fs: Arc::clone(&disk.fs),
-            store_fs: Arc::clone(&disk.fs),
-            snap_fs: Arc::clone(&disk.fs),
-            wal_options: disk.wal,
-            store_options: disk.store,
-            ..Dirs::new(config, metrics)
-        }
-    }
-
     fn from_parts(mut parts: Parts<Mailbox>) -> Self {
         let store = StoreCell(Arc::new(Mutex::new(parts.store.take())));
         let mut apply = lock(&parts.stages.apply);

@@ -4,10 +4,12 @@
 //! [`Server::stop`] stops the threads and tasks of the member.
 
 use crate::assemble::{Parts, assemble};
-use crate::boot::auto_join;
-use crate::boot::bootstrap::{Booted, boot, check_for_log, has_log};
+use crate::boot::auto_join::{self, EmptyMember};
+use crate::boot::bootstrap::{Booted, check_for_log, has_log};
+use crate::boot::checked::boot;
 use crate::boot::dirs::Dirs;
 use crate::boot::join::{self, JoinedCluster};
+use crate::boot::quorum_check;
 use crate::corruption::{self, InitialCheck};
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
@@ -19,7 +21,8 @@ use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
 use crate::stages::stage::lock;
 use crate::stages::threads::{self, FailureReporter};
-use crate::{Config, Fatal, Server, no_space, tasks, watches};
+use crate::{Config, Fatal, Server, guard, no_space, tasks, watches};
+use lineage::Record;
 use member::Version;
 use net::{Boxed, Dialer, Listener, boxed};
 use peer::FallbackHandler;
@@ -38,15 +41,21 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime, or if the system cannot start a thread.
     pub async fn start(config: Config) -> Result<Server, Fatal> {
-        Self::start_boxed(config).await
+        let empty = EmptyMember::of(&config).await?;
+        Self::start_with(config, empty).await
     }
 
-    /// Boxes the future, so that callers of [`Server::start`] in other crates do not compile it again.
-    fn start_boxed(config: Config) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(config))
+    /// Like [`Server::start`], for a caller that serves the peer port with `empty` until the member has started. The
+    /// future is boxed, so that other crates do not compile it again.
+    #[doc(hidden)]
+    pub fn start_with(
+        config: Config,
+        empty: Option<EmptyMember>,
+    ) -> Boxed<'static, Result<Server, Fatal>> {
+        boxed(Self::start_inner(config, empty))
     }
 
-    async fn start_inner(config: Config) -> Result<Server, Fatal> {
+    async fn start_inner(config: Config, empty: Option<EmptyMember>) -> Result<Server, Fatal> {
         let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
             field: "peer-cert-file",
             reason: go::error_text(&error),
@@ -63,7 +72,11 @@ impl Server {
         // `Some` if this member starts for the first time and joins an existing cluster: its identity in that cluster.
         let joined = match (is_restart, config.new_cluster) {
             (true, _) => None,
-            (false, true) if config.auto_join => auto_join::find_cluster(&config, &dialer).await?,
+            (false, true) if config.auto_join => match &empty {
+                Some(empty) => auto_join::find_cluster(&config, &dialer, empty).await,
+                // The member has a store without a log.
+                None => None,
+            },
             (false, true) => {
                 // Fails if other members report that this member has run before, which means that it has lost its data.
                 join::check_new(&config, &dialer).await?;
@@ -72,16 +85,20 @@ impl Server {
             (false, false) => Some(JoinedCluster::request(&config, &dialer).await?),
         };
         let joined_version = joined.as_ref().and_then(|joined| joined.version);
+        let random = getrandom::u64().expect("the system has a source of random numbers");
+        if config.force_new_cluster && joined.is_none() && empty.is_none() {
+            quorum_check::check_force(&config, &dirs, &dialer, random).await?;
+        }
         let booted = tokio::task::spawn_blocking({
             let config = config.clone();
-            move || boot(&config, dirs, joined)
+            move || boot(&config, dirs, joined, random)
         });
-        let booted = booted.await.map_err(Fatal::ended("start"))??;
+        let (booted, record) = booted.await.map_err(Fatal::ended("start"))??;
         if is_restart && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;
         }
-        Ok(Self::run(config, booted, dialer, metrics, joined_version))
+        Ok(Self::run(config, (booted, record), dialer, metrics, joined_version))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -96,7 +113,7 @@ impl Server {
     /// just joined it and the version is known.
     fn run(
         config: Config,
-        booted: Booted,
+        booted: (Booted, Record),
         dialer: Dialer,
         metrics: Arc<Metrics>,
         joined_version: Option<Version>,
@@ -154,6 +171,9 @@ impl Server {
         let mut tasks = server.start_tasks(joined_version, task_channels.terms);
         tasks.spawn(boxed(snapshots.run()));
         tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
+        let (guarding, guard_reporter) =
+            (guard::task::run(server.clone_for_task()), reporter.clone());
+        tasks.spawn(boxed(async move { guard_reporter.report("history", Err(guarding.await)) }));
         // The first version of the Quorate server did not check permissions. A store that it wrote is "unchecked": it
         // can contain writes that the other members rejected. So the keys of such a store are compared with theirs
         // (`corruption/unchecked.rs`). If they differ, the error stops the member. "keys" names this task in the log.
@@ -187,6 +207,7 @@ impl Server {
         tasks.spawn(boxed(tasks::cluster_version::end_downgrade(server())));
         if config.new_cluster && config.auto_join {
             tasks.spawn(boxed(auto_join::promote_itself(server())));
+            tasks.spawn(boxed(guard::task::delete_superseded_data(server())));
         }
         if let Some(keep) = config.auto_compaction {
             tasks.spawn(boxed(tasks::compact(server(), keep)));

@@ -12,6 +12,7 @@
 mod backend_files;
 mod bolt_files;
 mod certificates;
+mod greetings;
 mod http2_clients;
 mod input;
 mod peer_streams;
@@ -22,11 +23,12 @@ mod wal_files;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 10] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("wal", wal_files::run),
     ("snap", snap_files::run),
     ("peer-message", peer_streams::message),
     ("peer-msgappv2", peer_streams::msgappv2),
+    ("peer-greeting", greetings::run),
     ("backend", backend_files::run),
     ("bolt", bolt_files::run),
     ("certificates", certificates::run),

@@ -17,6 +17,7 @@ mod durable;
 mod faults;
 mod invariants;
 mod kv;
+pub mod mishaps;
 mod network;
 mod node;
 mod oracle;

@@ -4,7 +4,7 @@
 //! this seed may not show the bug any more, and all seeds are tried. `QUORATE_REWRITE=1` saves the seeds that were
 //! found, and `QUORATE_PLANTED=SnapshotNotSynced` searches for a single bug.
 
-use quorate_sim::{run, servers};
+use quorate_sim::{mishaps, run, servers};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
@@ -26,6 +26,7 @@ enum Planted {
     Backend(backend::planted::Bug),
     Mvcc(mvcc::planted::Bug),
     Apply(apply::planted::Bug),
+    Lineage(lineage::planted::Bug),
     Server(server::planted::Bug),
 }
 
@@ -38,6 +39,7 @@ impl Debug for Planted {
             Planted::Backend(bug) => write!(f, "backend {bug:?}"),
             Planted::Mvcc(bug) => write!(f, "mvcc {bug:?}"),
             Planted::Apply(bug) => write!(f, "apply {bug:?}"),
+            Planted::Lineage(bug) => write!(f, "lineage {bug:?}"),
             Planted::Server(bug) => write!(f, "server {bug:?}"),
         }
     }
@@ -51,17 +53,15 @@ impl Planted {
         let mvcc = mvcc::planted::Bug::ALL.into_iter().map(Planted::Mvcc);
         let apply = apply::planted::Bug::ALL.into_iter().map(Planted::Apply);
         let server = server::planted::Bug::ALL.into_iter().map(Planted::Server);
+        let lineage = lineage::planted::Bug::ALL.into_iter().map(Planted::Lineage);
         let raft = raft.chain([Planted::RaftInServers(raft::planted::Bug::LearnerCounted)]);
-        raft.chain(wal).chain(backend).chain(mvcc).chain(apply).chain(server).collect()
-    }
-
-    /// Returns true if only whole servers can show the bug.
-    fn needs_servers(self) -> bool {
-        match self {
-            Planted::Raft(_) | Planted::Wal(_) => false,
-            Planted::Backend(_) | Planted::Mvcc(_) | Planted::Apply(_) => true,
-            Planted::Server(_) | Planted::RaftInServers(_) => true,
-        }
+        raft.chain(wal)
+            .chain(backend)
+            .chain(mvcc)
+            .chain(apply)
+            .chain(server)
+            .chain(lineage)
+            .collect()
     }
 }
 
@@ -72,6 +72,7 @@ fn plant(bug: Option<Planted>) {
     backend::planted::plant(None);
     mvcc::planted::plant(None);
     apply::planted::plant(None);
+    lineage::planted::plant(None);
     server::planted::plant(None);
     match bug {
         Some(Planted::Raft(bug) | Planted::RaftInServers(bug)) => raft::planted::plant(Some(bug)),
@@ -79,6 +80,7 @@ fn plant(bug: Option<Planted>) {
         Some(Planted::Backend(bug)) => backend::planted::plant(Some(bug)),
         Some(Planted::Mvcc(bug)) => mvcc::planted::plant(Some(bug)),
         Some(Planted::Apply(bug)) => apply::planted::plant(Some(bug)),
+        Some(Planted::Lineage(bug)) => lineage::planted::plant(Some(bug)),
         Some(Planted::Server(bug)) => server::planted::plant(Some(bug)),
         None => {}
     }
@@ -86,9 +88,13 @@ fn plant(bug: Option<Planted>) {
 
 /// Returns the property that a seed violates.
 fn violation(bug: Planted, seed: u64) -> Option<&'static str> {
-    let violation = match bug.needs_servers() {
-        true => servers::run(seed, false).violation,
-        false => run(seed, false).violation,
+    use server::planted::Bug::{JoinsWithoutProof, OtherHistorySetAside};
+    let violation = match bug {
+        Planted::Raft(_) | Planted::Wal(_) => run(seed, false).violation,
+        Planted::Lineage(_) | Planted::Server(JoinsWithoutProof | OtherHistorySetAside) => {
+            mishaps::run(seed, false).violation
+        }
+        _ => servers::run(seed, false).violation,
     };
     Some(violation?.property)
 }

@@ -37,6 +37,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("quorate-member", 4),
     ("quorate-mvcc", 4),
     ("quorate-apply", 5),
+    ("quorate-lineage", 5),
     ("quorate-server", 6),
     ("quorate-config", 7),
     ("quorate-ctl", 7),

@@ -1,10 +1,11 @@
 //! Start of a member from its data directory, or with an empty one. `start.rs` calls [`check_for_log`], determines
-//! whether the member joins a cluster, and then calls [`boot`].
+//! whether the member joins a cluster, and then calls [`open`] through `checked.rs`.
 //!
 //! ```text
 //! <data-dir>/member/wal/    the log           (etcd's format)
 //! <data-dir>/member/snap/   *.snap            (etcd's format)
 //! <data-dir>/member/store/  segments          (Quorate's format: docs/formats/segment.md)
+//! <data-dir>/member/history                   (Quorate's format: docs/formats/history.md)
 //! ```
 //! Invariants:
 //! - the log determines the identity of the member. Flags for a new cluster apply only if there is no log;
@@ -67,7 +68,7 @@ pub(crate) fn has_log(dirs: &Dirs) -> Result<bool, Fatal> {
 /// has specified the wrong directory, the start fails before this member sends requests to other members.
 ///
 /// With `config.new_cluster`, other data is not an error yet, because the member may be able to continue from its store
-/// without a log. [`boot`] decides that after it has opened the store.
+/// without a log. [`open`] decides that after it has opened the store.
 ///
 /// If a removed member was killed while it renamed its directories (`removed_data.rs`), completes the renaming.
 pub(crate) fn check_for_log(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
@@ -89,7 +90,7 @@ pub(crate) fn is_empty(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
 
 /// Opens a member's directories, or creates them. `joined` describes the cluster that a new member joins. It is `None`
 /// for a restarted member, and for a member of a new cluster.
-pub(crate) fn boot(
+pub(crate) fn open(
     config: &Config,
     dirs: Dirs,
     joined: Option<JoinedCluster>,

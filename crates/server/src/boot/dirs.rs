@@ -4,7 +4,10 @@ use crate::Config;
 use crate::metrics::{Metrics, Part, measured};
 use std::path::PathBuf;
 use std::sync::Arc;
-use vfs::Fs;
+use vfs::{Fs, OsFs};
+
+/// The name of the file with a member's history, in the directory `member`.
+pub(crate) const HISTORY: &str = "history";
 
 /// The directories of a member, and the options of their files. `fs`, `store_fs` and `snap_fs` can each access any
 /// path, and differ only in the metrics that they record.
@@ -16,6 +19,10 @@ pub(crate) struct Dirs {
     pub store_fs: Arc<dyn Fs>,
     /// File access for snapshots and received databases.
     pub snap_fs: Arc<dyn Fs>,
+    /// File access for `history`, which has no metrics.
+    pub history_fs: Arc<dyn Fs>,
+    /// The file with the member's `lineage::Record`.
+    pub history: PathBuf,
     pub wal: PathBuf,
     /// Contains raft's snapshot files, the databases that a leader has sent with snapshots, and etcd's own database if
     /// etcd has used the data directory.
@@ -37,6 +44,8 @@ impl Dirs {
             fs: measured(metrics, Part::Log),
             store_fs: measured(metrics, Part::Store),
             snap_fs: measured(metrics, Part::Snapshots),
+            history_fs: Arc::new(OsFs),
+            history: member.join(HISTORY),
             wal: config.wal_dir.clone().unwrap_or_else(|| member.join("wal")),
             snap: member.join("snap"),
             store: member.join("store"),

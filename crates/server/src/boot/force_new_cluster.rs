@@ -112,6 +112,17 @@ fn advance_commit_while_in_every_quorum(
     commit
 }
 
+/// Returns the members that the last entries of a log remove.
+pub(crate) fn removed_members(entries: &[Entry]) -> Vec<u64> {
+    let last =
+        entries.iter().rev().take_while(|entry| entry.r#type() == EntryType::EntryConfChange);
+    let changes = last.filter_map(|entry| ConfChange::decode(entry.data()).ok());
+    changes
+        .filter(|change| change.r#type() == ConfChangeType::ConfChangeRemoveNode)
+        .map(|change| change.node_id())
+        .collect()
+}
+
 /// Returns the members after all entries up to `commit` are applied, and whether each is a learner. This function does
 /// not validate the changes, so the result can contain a member whose addition will be rejected when it is applied.
 /// This is harmless: `remove_others` appends an entry that removes such a member, and that entry has no effect.

@@ -93,7 +93,7 @@ pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> b
 /// cluster's version. The version can be misleading: if the other members were restored from a backup and this one was
 /// not, the cluster has a version although this member has never started. As a result, the check misses an earlier
 /// start without client URLs if the flags now have some.
-fn check_never_active(
+pub(crate) fn check_never_active(
     config: &Config,
     id: u64,
     members: &[Member],
@@ -166,7 +166,7 @@ impl JoinedCluster {
     }
 
     /// Returns the identity of member `id`. Fails if the cluster's major and minor version is newer than this server's.
-    pub(super) fn new(
+    pub(crate) fn new(
         id: u64,
         cluster_id: u64,
         version: Option<Version>,

@@ -1,4 +1,4 @@
-//! Sets the data of a removed member aside when the member stops: its directories get the suffix `.removed`. This
+//! Sets the data of a removed or rolled-back member aside when it stops: its directories get the suffix `.removed`. This
 //! applies only to a member that can join a cluster by itself (`auto_join`). At its next start, the member has no data,
 //! and joins the cluster again.
 //!
@@ -10,16 +10,20 @@
 //! data without a log, and fail.
 
 use crate::Config;
+use crate::boot::dirs::HISTORY;
+use crate::boot::history_file;
+use lineage::Record;
 use std::io;
 use std::path::{Path, PathBuf};
 use vfs::{Fs, Operation, Result};
 
-/// Renames the directories with the data of a removed member. Deletes the directories that an earlier removal has
-/// renamed. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data is
+/// Renames the directories with the data of a removed member. The directories of an earlier removal get a
+/// number, as in `member.removed-2`. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data is
 /// not renamed either. Errors are logged.
 pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
     let log = config.wal_dir.as_deref();
-    let renamed = log.map_or(Ok(()), |log| rename(fs, log, &temporary_path(log)));
+    let renamed = number_previous(fs, config)
+        .and_then(|()| log.map_or(Ok(()), |log| rename(fs, log, &temporary_path(log))));
     if let Err(error) = renamed.and_then(|()| rename_all(fs, config)) {
         tracing::error!(
             path = %error.path.display(),
@@ -28,6 +32,61 @@ pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
             "cannot set the data of the removed member aside; delete it to let the member join again"
         );
     }
+}
+
+/// Returns true if the member has data that was set aside.
+pub(crate) fn exists(fs: &dyn Fs, config: &Config) -> Result<bool> {
+    fs.exists(&final_path(&config.data_dir.join("member")))
+}
+
+/// Deletes the numbered directories whose records satisfy `is_superseded`. The latest data always stays.
+pub(crate) fn delete_superseded(
+    fs: &dyn Fs,
+    config: &Config,
+    is_superseded: impl Fn(&Record) -> bool,
+) -> Result<()> {
+    for name in fs.read_dir(&config.data_dir)? {
+        let Some(number) =
+            name.strip_prefix("member.removed-").and_then(|number| number.parse().ok())
+        else {
+            continue;
+        };
+        let record = history_file::read(fs, &config.data_dir.join(&name).join(HISTORY));
+        if !matches!(record, Ok(Some(record)) if is_superseded(&record)) {
+            continue;
+        }
+        for path in directories(config).map(|path| numbered_path(&path, number)) {
+            if fs.exists(&path)? {
+                fs.remove_dir_all(&path)?;
+                tracing::info!(path = %path.display(), "deleted old data that was set aside: this member has all of it");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Gives the data and the log of the previous removal the same unused number.
+fn number_previous(fs: &dyn Fs, config: &Config) -> Result<()> {
+    let is_used = |number| {
+        directories(config).any(|path| matches!(fs.exists(&numbered_path(&path, number)), Ok(true)))
+    };
+    let number = (1..u32::MAX).find(|number| !is_used(*number)).unwrap_or_default();
+    for path in directories(config) {
+        if fs.exists(&final_path(&path))? {
+            rename(fs, &final_path(&path), &numbered_path(&path, number))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the directories of a member. A path without a name at its end cannot get a suffix, and is omitted.
+fn directories(config: &Config) -> impl Iterator<Item = PathBuf> {
+    let log = config.wal_dir.clone().filter(|log| log.file_name().is_some());
+    log.into_iter().chain([config.data_dir.join("member")])
+}
+
+fn numbered_path(path: &Path, number: u32) -> PathBuf {
+    path.with_added_extension(format!("removed-{number}"))
 }
 
 /// Completes [`set_aside`] if the process was killed during it. Call this only if the member has no log.
@@ -60,16 +119,15 @@ fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Renames the directory `path` to `target`. If `target` exists, deletes it first.
+/// Renames the directory `path` to `target`. If `target` exists, it first gets another name.
 fn rename(fs: &dyn Fs, path: &Path, target: &Path) -> Result<()> {
     if target == path {
-        // The removal below would delete the data.
         let error =
             io::Error::new(io::ErrorKind::InvalidInput, "the path does not end with a name");
         return Err(vfs::Error::new(Operation::Rename, path, error));
     }
     if fs.exists(target)? {
-        fs.remove_dir_all(target)?;
+        fs.rename(target, &vfs::unused_name(fs, &target.with_added_extension("old"))?)?;
     }
     fs.rename(path, target)
 }
@@ -97,7 +155,7 @@ mod tests {
     use vfs::{MemFs, OpenMode, OsFs};
 
     #[test]
-    fn each_removal_replaces_the_data_that_was_set_aside_before() {
+    fn data_that_was_set_aside_is_deleted_only_if_it_is_superseded() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (data, log) = (dir.path().join("data/member"), dir.path().join("log"));
         let config = Config {
@@ -121,9 +179,20 @@ mod tests {
             for path in [&data, &log] {
                 assert!(!path.exists(), "{removal}: the member would not join again");
                 let kept = OsFs.read_dir(&final_path(path)).expect("the data is set aside");
-                assert_eq!(kept, [removal], "only the latest data is kept");
+                assert_eq!(kept, [removal], "the latest data has no number");
             }
         }
+        let first = || [&data, &log].map(|path| numbered_path(path, 1).join("first").exists());
+        delete_superseded(&OsFs, &config, |_| true).unwrap();
+        assert_eq!(first(), [true; 2], "data without a record has no proof");
+        for path in [numbered_path(&data, 1), final_path(&data)] {
+            fs::write(path.join(HISTORY), Record::default().to_file()).unwrap();
+        }
+        for is_superseded in [false, true] {
+            delete_superseded(&OsFs, &config, |_| is_superseded).unwrap();
+            assert_eq!(first(), [!is_superseded; 2]);
+        }
+        assert!(final_path(&data).join("second").exists());
         // The log cannot be renamed, because it does not exist.
         write(&data, "third");
         set_aside(&OsFs, &config);

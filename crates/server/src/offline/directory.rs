@@ -66,7 +66,17 @@ impl NewMember<'_> {
         bytes: u64,
         report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
-        let fs: Arc<dyn Fs> = Arc::new(OsFs);
+        self.write_on((Arc::new(OsFs), wal::Options::default()), database, bytes, report_progress)
+    }
+
+    /// Like [`Self::write`], on any file system.
+    pub(super) fn write_on(
+        &self,
+        (fs, log_options): (Arc<dyn Fs>, wal::Options),
+        database: &mut impl Source,
+        bytes: u64,
+        report_progress: &mut ProgressCallback<'_>,
+    ) -> Result<(), Fatal> {
         check_new(&*fs, self.data_dir, self.wal_dir)?;
         let partial = self.data_dir.join(PARTIAL);
         let log = self.partial_log(&partial);
@@ -78,7 +88,13 @@ impl NewMember<'_> {
         remove()?;
         // If a signal ends the process, its handler first removes these directories.
         let _unfinished = Unfinished::new(vec![partial.clone(), log.clone()]);
-        let written = self.write_parts(&fs, (&partial, &log), database, bytes, report_progress);
+        let written = self.write_parts(
+            (&fs, log_options),
+            (&partial, &log),
+            database,
+            bytes,
+            report_progress,
+        );
         if written.is_err()
             && let Err(error) = remove()
         {
@@ -104,7 +120,7 @@ impl NewMember<'_> {
     /// Writes all files into the directories `partial` and `log`, and then gives them their final names.
     fn write_parts(
         &self,
-        fs: &Arc<dyn Fs>,
+        (fs, log_options): (&Arc<dyn Fs>, wal::Options),
         (partial, log): (&Path, &Path),
         database: &mut impl Source,
         bytes: u64,
@@ -115,7 +131,7 @@ impl NewMember<'_> {
         write_database(&**fs, &snap.join("db"), database, bytes, report_progress)?;
         Snapshotter::new(Arc::clone(fs), &snap).save_snap(&self.snapshot)?;
         let metadata = self.snapshot.metadata.clone().unwrap_or_default();
-        let mut wal = Wal::create(Arc::clone(fs), log, self.metadata, wal::Options::default())?;
+        let mut wal = Wal::create(Arc::clone(fs), log, self.metadata, log_options)?;
         wal.save_snapshot(&raftpb::wal::Snapshot {
             index: metadata.index,
             term: metadata.term,
@@ -371,7 +387,13 @@ mod tests {
             let single = SingleMember::start(crate::Config::default());
             let mut image = single.member.with_machine(|machine| machine.image());
             let fs: Arc<dyn Fs> = Arc::new(OsFs);
-            new.write_parts(&fs, (&partial, &log), &mut image, 0, &mut |_| ())
+            new.write_parts(
+                (&fs, wal::Options::default()),
+                (&partial, &log),
+                &mut image,
+                0,
+                &mut |_| (),
+            )
         };
         // The last step fails, because it would replace a directory with content.
         std::fs::create_dir_all(data_dir.join("member/other")).expect("the directory is writable");

@@ -19,7 +19,8 @@ use prost::Message as _;
 use raftpb::{HardState, Snapshot, SnapshotMetadata};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use vfs::{File, Fs as _, OpenMode, OsFs};
+use std::sync::Arc;
+use vfs::{File, Fs, OpenMode, OsFs};
 
 /// The options of a restore. Each string has the format of the `etcdutl snapshot restore` flag with the same name.
 #[derive(Debug, Clone)]
@@ -86,7 +87,17 @@ pub fn restore(
     let initial = InitialMembers::of_config(&config(restore)?)?;
     check_new(&OsFs, &restore.data_dir, restore.wal_dir.as_deref())?;
     check_file(restore, report_progress)?;
-    let reader = open_database(&OsFs, restore.snapshot)?;
+    write_member((Arc::new(OsFs), wal::Options::default()), restore, &initial, report_progress)
+}
+
+/// Writes the data directory, after the flags and the file have been checked.
+pub(crate) fn write_member(
+    (fs, log_options): (Arc<dyn Fs>, wal::Options),
+    restore: &Restore<'_>,
+    initial: &InitialMembers,
+    report_progress: &mut ProgressCallback<'_>,
+) -> Result<RestoredMember, Fatal> {
+    let reader = open_database(&*fs, restore.snapshot)?;
     // Every database of etcd has the bucket `key`. `Fatal::image` converts an error from reading the database.
     if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
         let reason = format!("{} is not an etcd database", restore.snapshot.display());
@@ -118,7 +129,7 @@ pub fn restore(
         bump: i64::try_from(restore.bump_revision).unwrap_or(i64::MAX),
         last: Revision::default(),
     };
-    new.write(&mut database, bytes, report_progress)?;
+    new.write_on((fs, log_options), &mut database, bytes, report_progress)?;
     // A store without keys has revision 1.
     let (member_id, revision) = (format_id(initial.own_member().id), database.last.main.max(1));
     Ok(RestoredMember { member_id, revision, members })

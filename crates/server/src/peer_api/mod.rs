@@ -75,11 +75,13 @@ pub(crate) enum Path {
     Join,
     /// Returns the id of the cluster that a member without data would create.
     NewCluster,
+    /// The token and the history of the cluster. Only members that run Quorate support this request.
+    Identity,
 }
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 10] = [
+    const FIXED: [(&str, Path); 11] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -90,6 +92,7 @@ impl Path {
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),
         (NEW_CLUSTER_PATH, Path::NewCluster),
+        ("/quorate/identity", Path::Identity),
     ];
 
     /// Parses the path of a request. Returns `None` if it is not one of these paths.

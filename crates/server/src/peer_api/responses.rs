@@ -10,6 +10,7 @@ use mvcc::Read as _;
 use peer::{
     BoxFuture, FallbackHandler, ResponseBody, http_error, http_response, method_not_allowed,
 };
+use prost::Message as _;
 
 limits::limit! {
     /// Maximum size in bytes of another member's request for the hash of all keys. It contains one number.
@@ -53,6 +54,13 @@ async fn respond(
     match path {
         Path::Version => get_only(&request, || json(server.versions_json())),
         Path::Members => get_only(&request, || members(server)),
+        Path::Identity => get_only(&request, || {
+            http_response(
+                StatusCode::OK,
+                "application/protobuf",
+                server.shared.cluster_identity().encode_to_vec(),
+            )
+        }),
         Path::HashKv => hash_kv(server, request).await,
         Path::DowngradeEnabled => downgrade_enabled(server, &request).await,
         Path::Renew => leader::renew(server, request).await,
@@ -205,7 +213,6 @@ mod tests {
     use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
     use net::{Dialer, Endpoint, Listener, Security, SocketOptions};
     use peer::{PeerRequest, PeerUrl};
-    use prost::Message as _;
     use std::time::Duration;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;

@@ -7,6 +7,7 @@ use crate::shared::Shared;
 use crate::stages::driver::Input;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use lineage::{Channel, Greeting};
 use peer::{BoxFuture, ProcessError, SnapshotBody, SnapshotOutcome, Traffic};
 use raft::SnapshotStatus;
 use raftpb::{Message, Snapshot};
@@ -20,6 +21,18 @@ pub(crate) struct RaftHandler {
 }
 
 impl RaftHandler {
+    fn receive_greeting(
+        &self,
+        from: u64,
+        header: Option<&[u8]>,
+        channel: Channel,
+    ) -> Result<(), &'static str> {
+        let shared = self.shared.upgrade().ok_or("the member is stopping")?;
+        let greeting =
+            header.map(|header| Greeting::from_header(header).ok_or("invalid X-Quorate-Greeting"));
+        shared.receive_greeting(from, greeting.transpose()?, channel)
+    }
+
     /// Passes a report to the driver.
     fn report(&self, input: Input) {
         if let Some(shared) = self.shared.upgrade() {
@@ -150,6 +163,23 @@ impl peer::Raft for RaftHandler {
         if let Some(shared) = self.shared.upgrade() {
             shared.own_removal_confirmed();
         }
+    }
+
+    fn greeting(&self, to: u64) -> Option<String> {
+        Some(self.shared.upgrade()?.greeting(to).to_header())
+    }
+
+    fn check_request(
+        &self,
+        from: u64,
+        greeting: Option<&[u8]>,
+        is_connected: bool,
+    ) -> Result<(), &'static str> {
+        self.receive_greeting(from, greeting, Channel::Request { is_connected })
+    }
+
+    fn check_response(&self, from: u64, greeting: Option<&[u8]>) -> Result<(), &'static str> {
+        self.receive_greeting(from, greeting, Channel::Response)
     }
 
     /// Records traffic with a peer in the metrics.

@@ -5,7 +5,7 @@
 
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
-use crate::boot::bootstrap::boot;
+use crate::boot::checked::boot;
 use crate::peers::Peers;
 use crate::shared::Clock;
 use crate::stages::inputs::StoreRequest;
@@ -214,7 +214,7 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
     };
     let metrics = Arc::default();
     let dirs = Member::dirs(&config, &disk, &metrics);
-    let booted = boot(&config, dirs, None).expect("the disk works");
+    let booted = boot(&config, dirs, None, 1).expect("the disk works");
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1)));
     // The 1 next to the clock is the member's start time in Unix milliseconds, from which request ids are derived.
     assemble(config, booted, metrics, (clock, 1), |_| peers)

@@ -74,7 +74,7 @@ limits::limit! {
 #[derive(Debug)]
 pub(crate) struct Driver {
     id: u64,
-    raw: RawNode<MemoryStorage>,
+    pub(super) raw: RawNode<MemoryStorage>,
     /// Proposals not yet passed to raft, with their request ids. A leader can delay them (`proposal_groups.rs`).
     proposals: Vec<(u64, Bytes)>,
     /// Membership changes that wait for a leader.

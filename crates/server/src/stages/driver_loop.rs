@@ -40,6 +40,11 @@ pub(crate) trait OutputHandler {
     /// Returns the present time on the member's clock.
     fn now(&self) -> Duration;
 
+    /// Runs a step of the driver. An implementation can drop inputs and outputs.
+    fn step(&mut self, driver: &mut Driver, inputs: &mut Vec<Input>, out: &mut Outbox) {
+        driver.step(inputs, out);
+    }
+
     /// Handles messages to peers, results of requests, and changes of leadership.
     fn handle(&mut self, out: &mut Outbox, state: RaftState);
 }
@@ -212,7 +217,7 @@ impl<O: OutputHandler> DriverLoop<O> {
     ) -> Result<Turn, Fatal> {
         let Self { driver, output_handler, batch, out } = self;
         driver.set_time(output_handler.now());
-        driver.step(batch, out);
+        output_handler.step(driver, batch, out);
         let (mut appends, mut applies) =
             (std::mem::take(&mut out.appends), std::mem::take(&mut out.applies));
         let state = driver.raft_state();

@@ -1,10 +1,11 @@
 //! Handlers for the output of the driver and the apply stage. They publish the state of the member in [`Shared`], and
 //! pass messages to the peers, results to the clients, and changes to the watches.
 
+use crate::guard::gate::Gate;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::stages::apply::EventHandler;
-use crate::stages::driver::{Outbox, RaftState};
+use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::driver_loop::OutputHandler;
 use crate::{RequestResult, watches};
 use go::format_duration;
@@ -23,11 +24,12 @@ pub(crate) struct DriverOutputHandler<P> {
     pub durable: Arc<AtomicU64>,
     /// Time at which the last heartbeat was sent to each member, by member id.
     heartbeats: FxHashMap<u64, Instant>,
+    gate: Gate,
 }
 
 impl<P> DriverOutputHandler<P> {
-    pub(crate) fn new(shared: Arc<Shared>, peers: P, durable: Arc<AtomicU64>) -> Self {
-        Self { shared, peers, durable, heartbeats: FxHashMap::default() }
+    pub(crate) fn new(shared: Arc<Shared>, peers: P, durable: Arc<AtomicU64>, gate: Gate) -> Self {
+        Self { shared, peers, durable, heartbeats: FxHashMap::default(), gate }
     }
 
     /// Records that a heartbeat is sent to the member `to`. Warns if more than two heartbeat intervals have passed
@@ -55,6 +57,12 @@ impl<P> DriverOutputHandler<P> {
 impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
     fn now(&self) -> Duration {
         self.shared.now()
+    }
+
+    fn step(&mut self, driver: &mut Driver, inputs: &mut Vec<Input>, out: &mut Outbox) {
+        self.gate.before_step(&self.shared, &driver.raw, inputs);
+        driver.step(inputs, out);
+        self.gate.after_step(&self.shared, &driver.raw, out);
     }
 
     fn handle(&mut self, out: &mut Outbox, state: RaftState) {

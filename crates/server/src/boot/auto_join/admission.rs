@@ -12,10 +12,11 @@
 //! ```
 
 use super::client_api;
-use super::search::{KnownCluster, Search};
-use super::shares_url;
+use super::search::Search;
+use crate::boot::decisions::{KnownCluster, shares_url};
 use crate::boot::join::{JoinedCluster, MEMBERS_REPLY_BYTES_MAX, was_active};
 use crate::peer_api::Path;
+use crate::shared::Shared;
 use crate::stages::driver::Input;
 use crate::{AutomaticChange, Error, Server};
 use member::{Cluster, Member};
@@ -74,6 +75,14 @@ pub(super) async fn request(
                 let leader = members.filter(|member| Some(member.id) == leader_id);
                 leader.flat_map(|leader| &leader.peer_urls).for_each(|url| urls.push_front(url));
             }
+            Ok(Reply::Unsupported)
+                if clusters
+                    .iter()
+                    .any(|cluster| cluster.url == url && cluster.identity.is_some()) =>
+            {
+                refusal =
+                    Refusal::Other(format!("{url}: a proxy has responded with the status 404"));
+            }
             // An initial member that has never started needs no admission, so skip this receiver. For such a member,
             // the caller does not treat `NoLeader` as a failure: it starts the member with the initial configuration.
             Ok(Reply::Unsupported) if never_started => {}
@@ -96,7 +105,7 @@ fn own_identity(
     clusters: &[&KnownCluster],
     members: Vec<Member>,
 ) -> Result<JoinedCluster, String> {
-    let own = members.iter().find(|member| search.is_own(member));
+    let own = members.iter().find(|member| search.start.is_own(member));
     let id = own.ok_or("the member list does not contain this member")?.id;
     let version = clusters.iter().find_map(|cluster| cluster.version);
     JoinedCluster::new(id, clusters[0].id, version, members).map_err(|error| go::error_text(&error))
@@ -104,7 +113,7 @@ fn own_identity(
 
 async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<Reply, String> {
     let (peer, config) =
-        (PeerUrl::parse(url).map_err(|error| go::error_text(&error))?, search.config);
+        (PeerUrl::parse(url).map_err(|error| go::error_text(&error))?, search.start.config);
     let own = Member {
         peer_urls: config.advertise_peer_urls.clone(),
         client_urls: config.advertise_client_urls.clone(),
@@ -129,7 +138,7 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
             members.map(Reply::Members).map_err(|error| go::error_text(&error))
         }
         404 => Ok(Reply::Unsupported),
-        421 => Ok(Reply::NotLeader(member::parse_id(text.trim()))),
+        421 if reply.quorate => Ok(Reply::NotLeader(member::parse_id(text.trim()))),
         status => Err(format!("{status} {}", text.trim())),
     }
 }
@@ -152,7 +161,7 @@ impl Server {
         let cluster = self.cluster();
         let old = cluster.members().find(|member| shares_url(member, &new.peer_urls));
         if let Some(old) = old {
-            if !self.has_been_active(old, &cluster, new).await? {
+            if !self.has_been_active(old, new).await? {
                 return Ok(cluster);
             }
             let id = member::format_id(old.id);
@@ -183,30 +192,31 @@ impl Server {
         Ok(self.cluster())
     }
 
-    /// Returns true if `old` may have acknowledged entries or voted. `new` is the same member without its data.
-    async fn has_been_active(
-        &self,
-        old: &Member,
-        cluster: &Cluster,
-        new: &Member,
-    ) -> Result<bool, Error> {
+    /// Calls [`Shared::has_been_active`] with the progress that raft has recorded.
+    async fn has_been_active(&self, old: &Member, new: &Member) -> Result<bool, Error> {
+        let (reply, positions) = oneshot::channel();
+        self.send_to_driver(Input::LogPositions { id: old.id, reply })?;
+        let (matched, _) =
+            positions.await.map_err(|_| api::Error::Stopped)?.ok_or(api::Error::NotLeader)?;
+        Ok(self.shared.has_been_active(old, new, matched))
+    }
+}
+
+impl Shared {
+    /// Returns true if `old` may have acknowledged entries or voted. `new` is the same member without its data, and
+    /// `matched` is the last index that `old` has acknowledged to this leader.
+    pub(crate) fn has_been_active(&self, old: &Member, new: &Member, matched: Option<u64>) -> bool {
         // `was_active` has two checks for an earlier start:
         // - `old` has client URLs, which a member publishes at its first start.
         // - `old` has a name, and the cluster's version has risen, which happens only after all initial members have
         //   started. Passing `None` as the version disables this check.
         //
-        // The second check can be wrong after a restore from a backup (see `Search::was_active`). So it is used only if
+        // The second check can be wrong after a restore from a backup (see `Start::was_active`). So it is used only if
         // `new` has no client URLs, because the first check cannot detect the start of such a member.
-        let version = cluster.version().filter(|_| new.client_urls.is_empty());
-        if was_active(old, version) {
-            return Ok(true);
-        }
-        // A member publishes its name and URLs a moment after it has acknowledged its first log entries. So also check
-        // the leader's record of acknowledged entries.
-        let (reply, positions) = oneshot::channel();
-        self.send_to_driver(Input::LogPositions { id: old.id, reply })?;
-        let (matched, _) =
-            positions.await.map_err(|_| api::Error::Stopped)?.ok_or(api::Error::NotLeader)?;
-        Ok(matched.is_some_and(|matched| matched > 0))
+        let version = self.cluster().version().filter(|_| new.client_urls.is_empty());
+        // A member publishes its name and URLs only after it has connected and acknowledged its first log entries.
+        was_active(old, version)
+            || matched.is_some_and(|matched| matched > 0)
+            || self.guard().has_met(old.id)
     }
 }

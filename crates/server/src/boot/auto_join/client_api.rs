@@ -7,7 +7,8 @@
 //! this member's peer certificate, if the CA for peers has not signed that URL's certificate, or if authentication is
 //! enabled.
 
-use super::search::{KnownCluster, Search};
+use super::search::Search;
+use crate::boot::decisions::KnownCluster;
 use hyper::Method;
 use member::Member;
 use peer::{PeerRequest, PeerUrl};
@@ -34,8 +35,8 @@ pub(super) async fn admission(
     clusters: &[&KnownCluster],
 ) -> Result<Vec<Member>, String> {
     let own_entry = |cluster: &&KnownCluster| {
-        let own = cluster.members.iter().find(|member| search.is_own(member));
-        own.map(|own| (own.id, search.was_active(own, cluster.version)))
+        let own = cluster.members.iter().find(|member| search.start.is_own(member));
+        own.map(|own| (own.id, search.start.was_active(own, cluster.version)))
     };
     // Each element is the (id, was active) of this member in a report, or `None` if a report lacks this member. So the
     // set has a single element if all reports agree.
@@ -48,7 +49,7 @@ pub(super) async fn admission(
         return Err("some members do not know the newest list of members yet".to_owned());
     }
     if entries.contains(&None) {
-        let urls = &search.config.advertise_peer_urls;
+        let urls = &search.start.config.advertise_peer_urls;
         change(search, clusters, "add", &json!({ "peerURLs": urls, "isLearner": true })).await?;
         return Err("added this member as a learner".to_owned());
     }
@@ -63,7 +64,7 @@ async fn change(
     kind: &str,
     body: &Value,
 ) -> Result<(), String> {
-    let others = clusters[0].members.iter().filter(|member| !search.is_own(member));
+    let others = clusters[0].members.iter().filter(|member| !search.start.is_own(member));
     let mut failures = Vec::new();
     for url in others.flat_map(|member| &member.client_urls) {
         match send(search, clusters[0].id, url, kind, body).await {

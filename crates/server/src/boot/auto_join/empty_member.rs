@@ -1,28 +1,31 @@
 //! Serves the peer port of a member without data until the member starts (`--initial-cluster-state auto`).
 //!
 //! The only supported request is `GET /quorate/new-cluster`. From the response, the other members learn that this
-//! member has no data. The body is the id of the cluster that this member would create, or empty if `--initial-cluster`
-//! does not list this member.
+//! member has no data. The body is the id of the cluster that this member would create, or empty if it may create
+//! none. Other requests show that a cluster counts on this member, even if its flags do not list their senders.
 
 use crate::boot::bootstrap::is_empty;
+use crate::boot::decisions::Findings;
 use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
+use crate::boot::removed_data;
 use crate::peer_api::Path;
 use crate::{Config, Fatal};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use net::{Boxed, boxed};
 use peer::{ResponseBody, http_response};
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Time limit for a request to a member that has no data yet. The response is short, and needs no computation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,11 +33,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections that a member without data serves at the same time.
 const CONNECTIONS_MAX: usize = 256;
 
+/// Maximum number of callers that a member without data sends requests to.
+const CALLERS_MAX: usize = 16;
+
+/// Time after which a member without data stops waiting for a caller that is silent.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A member that has no data yet, and has not decided whether to create a cluster or to join one.
 #[derive(Debug, Clone)]
 pub struct EmptyMember {
     /// The id of the cluster that the member would create, if `--initial-cluster` lists the member.
     new_cluster_id: Option<u64>,
+    has_set_aside_data: bool,
+    /// The members that have sent requests of the peer protocol, each with the time of its last request.
+    callers: Arc<Mutex<BTreeMap<Caller, Instant>>>,
     /// Limits the number of concurrent connections to `CONNECTIONS_MAX`.
     pub(super) connections: Arc<Semaphore>,
 }
@@ -43,26 +55,51 @@ impl EmptyMember {
     /// Reads the data directory on a blocking thread, and returns an `EmptyMember` if the member has no data.
     ///
     /// Returns `None` if the member has data, or if the configuration leaves no choice between a new and an existing
-    /// cluster: [`Config::auto_join`] or [`Config::new_cluster`] is off, or [`Config::force_new_cluster`] is on.
+    /// cluster: [`Config::auto_join`] or [`Config::new_cluster`] is off.
     ///
     /// # Errors
     /// [`Fatal::Config`] if the flags do not describe a cluster; errors of the data directory.
     pub async fn of(config: &Config) -> Result<Option<Self>, Fatal> {
-        if !(config.auto_join && config.new_cluster) || config.force_new_cluster {
+        if !(config.auto_join && config.new_cluster) {
             return Ok(None);
         }
         let config = config.clone();
-        let state = spawn_blocking(move || check_empty(&config)).await;
+        let state =
+            spawn_blocking(move || findings_on_disk(&config, &Dirs::new(&config, &Arc::default())))
+                .await;
         // The outer error means that the blocking task has panicked or was canceled. "start" is its name in the error.
         let state = state.map_err(Fatal::ended("start"))??;
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        Ok(state.map(|Empty { new_cluster_id }| Self { new_cluster_id, connections }))
+        Ok(state.map(|Findings { new_cluster_id, has_set_aside_data, .. }| Self {
+            new_cluster_id,
+            has_set_aside_data,
+            callers: Arc::default(),
+            connections,
+        }))
     }
 
-    /// Returns the id of the cluster that the member would create. It is the same on all members with the same
-    /// `--initial-cluster` and `--initial-cluster-token`. `None` if `--initial-cluster` does not list the member.
-    pub(super) fn new_cluster_id(&self) -> Option<u64> {
-        self.new_cluster_id
+    /// Returns the findings before any request.
+    pub(super) fn findings(&self) -> Findings {
+        let &Self { new_cluster_id, has_set_aside_data, .. } = self;
+        Findings { new_cluster_id, has_set_aside_data, ..Findings::default() }
+    }
+
+    /// Returns the members that have recently tried to connect.
+    pub(super) fn callers(&self) -> Vec<Caller> {
+        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        callers.retain(|_, time| time.elapsed() < CALLER_TIMEOUT);
+        callers.keys().cloned().collect()
+    }
+
+    fn record_caller(&self, headers: &HeaderMap) {
+        let header = |name| headers.get(name)?.to_str().ok();
+        let cluster_id = header("x-etcd-cluster-id").and_then(member::parse_id);
+        let Some((cluster_id, urls)) = cluster_id.zip(header("x-peerurls")) else { return };
+        let caller = Caller { cluster_id, urls: urls.split(',').map(str::to_owned).collect() };
+        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        if callers.len() < CALLERS_MAX || callers.contains_key(&caller) {
+            callers.insert(caller, Instant::now());
+        }
     }
 
     /// Responds to the request on a connection to the peer port, and closes the connection. Requests for other paths
@@ -90,27 +127,32 @@ impl EmptyMember {
         if request.method() != Method::GET
             || Path::parse(request.uri().path()) != Some(Path::NewCluster)
         {
+            self.record_caller(request.headers());
             // After an error of the service, hyper closes the connection without a response.
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        let id = self.new_cluster_id.map(member::format_id).unwrap_or_default();
+        let id = self.findings().offer().map(member::format_id).unwrap_or_default();
         Ok(http_response(StatusCode::OK, "text/plain", id))
     }
 }
 
-/// The state of a member without data.
-struct Empty {
-    new_cluster_id: Option<u64>,
+/// A running member that has tried to connect to this one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Caller {
+    pub cluster_id: u64,
+    pub urls: Vec<String>,
 }
 
-/// Returns `None` if the member has data.
-fn check_empty(config: &Config) -> Result<Option<Empty>, Fatal> {
-    if !is_empty(config, &Dirs::new(config, &Arc::default()))? {
+/// Returns the findings that need no request, or `None` if the member has data.
+pub(crate) fn findings_on_disk(config: &Config, dirs: &Dirs) -> Result<Option<Findings>, Fatal> {
+    if !is_empty(config, dirs)? {
         return Ok(None);
     }
-    if !config.initial_cluster.urls.contains_key(&config.name) {
-        return Ok(Some(Empty { new_cluster_id: None }));
+    let has_set_aside_data =
+        removed_data::exists(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
+    let mut findings = Findings { has_set_aside_data, ..Findings::default() };
+    if config.initial_cluster.urls.contains_key(&config.name) {
+        findings.new_cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
     }
-    let new_cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
-    Ok(Some(Empty { new_cluster_id }))
+    Ok(Some(findings))
 }

@@ -27,15 +27,17 @@ mod search;
 mod waiting;
 
 pub use empty_member::EmptyMember;
+#[cfg(any(test, feature = "stages"))]
+pub(crate) use empty_member::findings_on_disk;
 pub(crate) use promotion::promote_itself;
 
+use crate::Config;
+use crate::boot::decisions::{Findings, Start};
 use crate::boot::join::JoinedCluster;
-use crate::{Config, Fatal};
-use member::Member;
 use net::Dialer;
 use search::Search;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use waiting::WaitingLog;
 
 /// Time between two rounds of requests to the other members.
@@ -43,32 +45,23 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Waits until a member without data can join its cluster or create it.
 ///
-/// Returns `None` without a search if the member has data, or if the configuration disables the search. Also returns
-/// `None` if the caller must start the member as an initial member of a new cluster, which other initial members may
-/// have created already.
-///
-/// # Errors
-/// The errors of [`EmptyMember::of`].
+/// Returns `None` if the caller must start the member as an initial member of a new cluster, which other initial members
+/// may have created already.
 pub(crate) async fn find_cluster(
     config: &Config,
     dialer: &Dialer,
-) -> Result<Option<JoinedCluster>, Fatal> {
-    let Some(empty) = EmptyMember::of(config).await? else { return Ok(None) };
-    let search = Search { config, dialer, new_cluster_id: empty.new_cluster_id() };
+    empty: &EmptyMember,
+) -> Option<JoinedCluster> {
+    let (search, started) = (Search { start: Start { config }, dialer }, Instant::now());
     let mut log = WaitingLog::default();
     loop {
-        match search.run().await {
-            Ok(joined) => return Ok(joined),
+        let findings = Findings { listened: started.elapsed(), ..empty.findings() };
+        match search.run(findings, &empty.callers()).await {
+            Ok(joined) => return joined,
             Err(obstacle) => log.record(&obstacle),
         }
         sleep(PAUSE).await;
     }
-}
-
-/// Returns true if two members have a peer URL in common. A cluster accepts only one of them. Host names are not looked
-/// up, because the names of several members can resolve to the address of one proxy.
-fn shares_url(member: &Member, peer_urls: &[String]) -> bool {
-    member.peer_urls.iter().any(|url| peer_urls.contains(url))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! One round of `--initial-cluster-state auto`: a member without data requests the state of the other initial members
-//! (those in `--initial-cluster`). The replies decide whether it joins a cluster, creates one, or waits.
+//! (those in `--initial-cluster`). `decisions.rs` evaluates the replies.
 
 use super::admission::{self, Refusal};
-use super::search::{KnownCluster, Search};
-use crate::boot::join::{JoinedCluster, request_members, request_version};
+use super::empty_member::Caller;
+use super::search::Search;
+use crate::boot::decisions::{Decision, Findings, Reply};
+use crate::boot::join::JoinedCluster;
+use crate::boot::quorum_check::request_cluster;
 use crate::join_all_small::join_all_small;
 use crate::peer_api::Path;
 use peer::{GetError, PeerUrl};
@@ -18,18 +21,6 @@ limits::limit! {
 /// Maximum size in bytes of a reply with the id of a cluster.
 const ID_BYTES_MAX: usize = 64;
 
-/// The state of another initial member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Reply {
-    /// The member has no data. Contains the id of the cluster that the member would create, or `None` if its
-    /// `--initial-cluster` does not list the member itself.
-    Empty(Option<u64>),
-    /// The member runs, and belongs to this cluster.
-    Cluster(KnownCluster),
-    /// No URL of the member has sent a valid reply. Contains the errors.
-    Failed(String),
-}
-
 /// The reason why a member without data has to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Obstacle {
@@ -40,42 +31,37 @@ pub(super) enum Obstacle {
     Other { reason: String, details: String },
 }
 
-impl Obstacle {
-    fn new(reason: impl Into<String>) -> Self {
-        Self::Other { reason: reason.into(), details: String::new() }
-    }
-}
-
 impl Search<'_> {
-    /// Runs one round: requests the state of each other initial member, and requests admission if a cluster exists.
+    /// Runs one round: adds the replies of the other members to `findings`, and requests admission if a cluster exists.
     /// Returns the joined cluster, or `None` if this member must start as a member of a new cluster, from its flags.
-    pub(super) async fn run(&self) -> Result<Option<JoinedCluster>, Obstacle> {
-        let others = self.config.initial_cluster.urls.iter().filter(|(name, urls)| {
-            // Skip this member. DNS discovery can list it under another name, so also compare the URLs.
-            **name != self.config.name
-                && !urls.iter().any(|url| self.config.advertise_peer_urls.contains(url))
+    pub(super) async fn run(
+        &self,
+        mut findings: Findings,
+        callers: &[Caller],
+    ) -> Result<Option<JoinedCluster>, Obstacle> {
+        let others = self.start.other_members();
+        let requests = others
+            .map(|(name, urls)| async move { (name.clone(), self.request_state(urls).await) });
+        findings.listed = join_all_small(requests).await;
+        let is_unlisted =
+            |caller: &&Caller| self.start.other_members().all(|(_, urls)| *urls != caller.urls);
+        let requests = callers.iter().filter(is_unlisted).map(|caller| async move {
+            let reply = self.request_state(&caller.urls).await;
+            // A member of another cluster can have an outdated address of one of its peers.
+            let matters = Some(caller.cluster_id) == findings.new_cluster_id
+                || !matches!(reply, Reply::Failed(_));
+            matters.then(|| (caller.urls.join(","), reply))
         });
-        let requests =
-            others.map(|(name, urls)| async move { (&**name, self.request_state(urls).await) });
-        let replies = join_all_small(requests).await;
-        let clusters: Vec<&KnownCluster> =
-            replies.iter().filter_map(|(_, reply)| reported_cluster(reply)).collect();
-        let Some(first) = clusters.first() else {
-            return self.check_all_empty(&replies).map(|()| None);
+        findings.callers = join_all_small(requests).await.into_iter().flatten().collect();
+        let (clusters, never_started) = match self.start.without_data(&findings) {
+            Decision::Found => return Ok(None),
+            Decision::Wait { reason, details } => return Err(Obstacle::Other { reason, details }),
+            Decision::Join { reports, may_found } => (reports, may_found),
         };
-        if let Some(other) = clusters.iter().find(|other| other.id != first.id) {
-            return Err(Obstacle::new(format!(
-                "{} and {} belong to different clusters: remove one of them from --initial-cluster, or delete its data",
-                first.url, other.url
-            )));
-        }
-        let never_started = self.never_started(&replies);
         match admission::request(self, &clusters, never_started).await {
             Ok(joined) => Ok(Some(joined)),
-            // The other members have just created the cluster, and may need this member's vote to elect their first
-            // leader. So this member starts as an initial member too.
             Err(Refusal::NoLeader) if never_started => Ok(None),
-            Err(Refusal::NoLeader) => Err(Obstacle::NoLeader { cluster: first.id }),
+            Err(Refusal::NoLeader) => Err(Obstacle::NoLeader { cluster: clusters[0].id }),
             Err(Refusal::Other(details)) => {
                 let reason = "the cluster does not accept this member yet".to_owned();
                 Err(Obstacle::Other { reason, details })
@@ -105,68 +91,9 @@ impl Search<'_> {
             }
             // Only a member without data serves this path, so 404 means that the member runs in a cluster.
             Err(GetError::Status(404)) => {
-                let (id, members) = request_members(self.dialer, url, timeout).await?;
-                let version = request_version(self.dialer, url, timeout).await;
-                Ok(Reply::Cluster(KnownCluster { url: url.to_owned(), id, members, version }))
+                request_cluster(self.dialer, url, timeout).await.map(Reply::Cluster)
             }
             Err(error) => Err(go::error_text(&error)),
         }
-    }
-
-    /// Checks that this member may create a cluster: `--initial-cluster` lists it, and all other members have no data
-    /// and would create the same cluster.
-    fn check_all_empty(&self, replies: &[(&str, Reply)]) -> Result<(), Obstacle> {
-        let without_reply = replies.iter().filter_map(|(name, reply)| match reply {
-            Reply::Failed(reason) => Some((*name, &**reason)),
-            _ => None,
-        });
-        let (names, details): (Vec<_>, Vec<_>) = without_reply.unzip();
-        if !names.is_empty() {
-            let reason = format!("no reply from {}, which may have data", names.join(", "));
-            return Err(Obstacle::Other { reason, details: details.join("; ") });
-        }
-        if self.new_cluster_id.is_none() {
-            return Err(Obstacle::new(format!(
-                "no other member has data, and --initial-cluster does not list {}, so it cannot create the cluster",
-                self.config.name
-            )));
-        }
-        let same = Reply::Empty(self.new_cluster_id);
-        let different = replies.iter().filter(|(_, reply)| *reply != same);
-        let different: Vec<&str> = different.map(|(name, _)| *name).collect();
-        if different.is_empty() {
-            return Ok(());
-        }
-        Err(Obstacle::new(format!(
-            "--initial-cluster or --initial-cluster-token of {} differ: start all members with the same values",
-            different.join(", ")
-        )))
-    }
-
-    /// Returns true if this member is an initial member that has never started. Each other initial member must have
-    /// sent one of two replies:
-    ///
-    /// - It has no data, and would create the same cluster as this member.
-    /// - It already belongs to that cluster. Its member list must have the initial number of members, and must show
-    ///   this member as never active.
-    fn never_started(&self, replies: &[(&str, Reply)]) -> bool {
-        let Some(new_cluster_id) = self.new_cluster_id else { return false };
-        replies.iter().all(|(_, reply)| match reply {
-            Reply::Empty(id) => *id == Some(new_cluster_id),
-            Reply::Cluster(cluster) => {
-                let own = cluster.members.iter().find(|member| self.is_own(member));
-                cluster.id == new_cluster_id
-                    && cluster.members.len() == self.config.initial_cluster.urls.len()
-                    && own.is_some_and(|own| !self.was_active(own, cluster.version))
-            }
-            Reply::Failed(_) => false,
-        })
-    }
-}
-
-fn reported_cluster(reply: &Reply) -> Option<&KnownCluster> {
-    match reply {
-        Reply::Cluster(cluster) => Some(cluster),
-        _ => None,
     }
 }

@@ -10,6 +10,7 @@ use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, Obstacle};
 use super::search::Search;
 use super::waiting::WaitingLog;
 use super::{EmptyMember, find_cluster, promote_itself};
+use crate::boot::decisions::{Findings, Start};
 use crate::boot::join::JoinedCluster;
 use crate::peer_api::mock::MockMember;
 use crate::test_clock::assert_takes;
@@ -59,7 +60,8 @@ async fn search_as(
     others: &str,
 ) -> Result<Option<JoinedCluster>, Obstacle> {
     let (config, dialer) = (config(others), Dialer::plain());
-    Search { config: &config, dialer: &dialer, new_cluster_id }.run().await
+    let findings = Findings { new_cluster_id, ..Findings::default() };
+    Search { start: Start { config: &config }, dialer: &dialer }.run(findings, &[]).await
 }
 
 /// Like [`search_as`], for a member that would create the cluster 7. Returns only the reason of a failure.
@@ -70,9 +72,9 @@ async fn search(others: &str) -> Result<Option<JoinedCluster>, String> {
     })
 }
 
-/// Like [`search`], but returns the details of the failure.
+/// Like [`search_as`], for a member that would create the cluster of the mocks. Returns the details of the failure.
 async fn failure_details(others: &str) -> String {
-    match search_as(Some(7), others).await {
+    match search_as(Some(0xc1), others).await {
         Err(Obstacle::Other { details, .. }) => details,
         other => panic!("unexpected result: {other:?}"),
     }
@@ -133,7 +135,7 @@ async fn a_member_without_a_leader_prevents_a_new_cluster() {
 async fn members_of_different_clusters_prevent_a_start() {
     let [one, other] = ["c1", "c2"].map(|cluster_id| {
         MockMember::start_in(cluster_id, |path, _| match path {
-            "/members" => (200, br#"[{"id":1,"peerURLs":["http://h:3"]}]"#.to_vec()),
+            "/members" => (200, format!(r#"[{{"id":1,"peerURLs":["{OWN_URL}"]}}]"#).into_bytes()),
             _ => (404, Vec::new()),
         })
     });
@@ -228,8 +230,9 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
                     ),
                 });
                 let entry = entry.unwrap_or_default();
-                let list =
-                    format!(r#"[{{"id":1,"peerURLs":["{url}"],"clientURLs":["{url}"]}}{entry}]"#);
+                let list = format!(
+                    r#"[{{"id":1,"name":"b","peerURLs":["{url}"],"clientURLs":["{url}"]}}{entry}]"#
+                );
                 (200, list.into_bytes())
             }
             "/v3/cluster/member/remove" => {
@@ -246,7 +249,9 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     etcd_url.lock().expect("the lock is not poisoned").clone_from(&etcd.url);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
-    let joined = find_cluster(&config, &Dialer::plain()).await.expect("the flags are valid");
+    let empty =
+        EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
+    let joined = find_cluster(&config, &Dialer::plain(), &empty).await;
     let joined = joined.expect("the cluster exists");
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
@@ -320,12 +325,10 @@ async fn a_member_with_data_does_not_look_for_its_cluster() {
     assert!(server.ready().await);
     server.stop().await;
     assert!(EmptyMember::of(&alone).await.expect("the flags are valid").is_none());
-    let dialer = Dialer::plain();
-    assert_eq!(find_cluster(&alone, &dialer).await.expect("the flags are valid"), None);
     // Without data, the member validates its flags before it sends a request.
     let same_url = config(&format!("b={OWN_URL}"));
     let same_url = Config { data_dir: dir.path().join("new"), ..same_url };
-    let error = find_cluster(&same_url, &dialer).await.expect_err("two members have one URL");
+    let error = EmptyMember::of(&same_url).await.expect_err("two members have one URL");
     assert!(error.to_string().contains("duplicate url"), "{error}");
 }
 
@@ -342,7 +345,7 @@ async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     let port = port.expect("a free port");
     let url = format!("http://{}", port.local_address().expect("the listener is bound"));
     let url = peer::PeerUrl::parse(&url).expect("the URL is valid");
-    let id = empty.new_cluster_id().expect("the flags list the member");
+    let id = empty.findings().new_cluster_id.expect("the flags list the member");
     let connections = Arc::clone(&empty.connections);
     tokio::spawn(async move {
         while let Ok(incoming) = port.accept().await {

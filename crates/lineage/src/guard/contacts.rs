@@ -1,0 +1,310 @@
+//! Writes this member's greetings, and judges those of its peers.
+
+use super::{Channel, Contact, Exit, Guard, Verdict};
+use crate::greeting::{Greeting, Memory};
+use crate::history::Relation;
+use member::{Cluster, format_id};
+use std::time::Duration;
+
+/// Maximum number of contacts beyond which unknown senders are rejected. Any process that knows the cluster's id can
+/// send greetings.
+const CONTACTS_MAX: usize = 1024;
+
+/// Number of election timeouts for which an event counts as recent: the start of this process, or the greeting of a
+/// process that is not a member.
+const RECENT_TIMEOUTS: u32 = 60;
+
+impl Guard {
+    /// Returns the greeting for the peer `to`.
+    #[must_use]
+    pub fn greeting(&self, to: u64, cluster: &Cluster, now: Duration) -> Greeting {
+        let contact = self.contacts.get(&to);
+        // After a restart, the previous process can still have a response on its way. So only a later response proves
+        // that two processes run.
+        let duplicate = contact.and_then(|contact| {
+            let (process, since) = contact.second_process?;
+            (contact.responded_at? >= since + self.election_timeout).then_some(process)
+        });
+        Greeting {
+            from: self.record.id,
+            to,
+            history: self.record.history.clone(),
+            run: self.record.run,
+            is_run_saved: self.saved.is_some(),
+            at_start: self.at_start,
+            current: self.log.current,
+            durable: self.log.durable,
+            lead: if self.takes_part() { self.log.lead } else { 0 },
+            voters: cluster.voters().map(|voter| voter.id).collect(),
+            uptime: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
+            has_forgotten: self.record.has_forgotten,
+            recovery_term: self.record.recovery.term,
+            memory: self.record.peers.get(&to).copied(),
+            receiver_was_active: cluster.member(to).is_some_and(|to| !to.client_urls.is_empty()),
+            receiver_is_removed: cluster.is_removed(to),
+            duplicate,
+            responder: contact
+                .and_then(|contact| contact.responded_at.map(|_| contact.greeting.run.process)),
+        }
+    }
+
+    /// Judges a request or response of the peer `from`. It has no greeting if the peer runs etcd or an earlier release.
+    ///
+    /// # Errors
+    /// The reason why the request or response must not be used.
+    pub fn receive(
+        &mut self,
+        from: u64,
+        greeting: Option<Greeting>,
+        channel: Channel,
+        cluster: &Cluster,
+        now: Duration,
+    ) -> Result<(), &'static str> {
+        if greeting.as_ref().is_some_and(|peer| (peer.from, peer.to) != (from, self.record.id)) {
+            return Err("the address leads to another member");
+        }
+        if channel == (Channel::Request { is_connected: true }) {
+            self.check_process(from, greeting.as_ref().map_or(0, |peer| peer.run.process), now)?;
+        }
+        let Some(peer) = greeting else {
+            self.contacts.remove(&from);
+            return Ok(());
+        };
+        if self.contacts.len() >= CONTACTS_MAX && cluster.member(from).is_none() {
+            return Err("too many unknown members");
+        }
+        let own = self.greeting(from, cluster, now);
+        let is_removal = own.receiver_is_removed || peer.receiver_is_removed;
+        let verdict = if self.has_other_history(&own, &peer, cluster) {
+            Verdict::OtherHistory
+        } else if !is_removal && (peer.has_forgotten || peer.lacks_promises(&own)) {
+            Verdict::HasForgotten
+        } else {
+            Verdict::Accepted
+        };
+        self.update_contact(&peer, verdict, channel, now);
+        if verdict == Verdict::OtherHistory {
+            self.stop_if_outsider(&own, &peer, now);
+            return Err("the members have different histories");
+        }
+        if peer.duplicate == Some(own.run.process) {
+            self.stop(Exit::Duplicate(from));
+        } else if !is_removal {
+            self.learn_from(&own, &peer, now);
+        }
+        if verdict == Verdict::HasForgotten {
+            return Err("the member has lost votes or entries");
+        }
+        Ok(())
+    }
+
+    /// Rejects the request of a process, if another one with the same id responds at the member's URL.
+    fn check_process(
+        &mut self,
+        from: u64,
+        process: u64,
+        now: Duration,
+    ) -> Result<(), &'static str> {
+        let Some(contact) = self.contacts.get_mut(&from) else { return Ok(()) };
+        if contact.responded_at.is_none() || contact.greeting.run.process == process {
+            return Ok(());
+        }
+        let is_replaced = |(known, since): (u64, Duration)| {
+            // Each of several further processes gets the time that the proof needs.
+            known != process && now >= since + self.election_timeout * 3
+        };
+        if contact.second_process.is_none_or(is_replaced) {
+            contact.second_process = Some((process, now));
+            // The member may simply have restarted. The next response shows which process has its URL.
+            self.is_urgent = true;
+        }
+        Err("another process with this member id is connected")
+    }
+
+    fn has_other_history(&self, own: &Greeting, peer: &Greeting, cluster: &Cluster) -> bool {
+        if has_expelled(own, peer) || has_expelled(peer, own) {
+            return true;
+        }
+        match own.history.relation(&peer.history) {
+            Relation::Same => false,
+            Relation::Different => true,
+            Relation::Unknown => {
+                // The memory of a member that this founder does not list is from an earlier cluster with these ids.
+                let is_stranger = own.has_new_directory(peer)
+                    && own.history.origin.is_some()
+                    && cluster.member(peer.from).is_none();
+                // No member of a cluster has committed entries of a later term than that of its leader.
+                let was_other =
+                    self.contacts.get(&peer.from).is_some_and(Contact::has_other_history);
+                let is_ahead_of_leader = |ahead: &Greeting, other: &Greeting| {
+                    ahead.at_start.entry.term.min(ahead.durable.entry.term) > other.current.term
+                        && other.history.has_mark()
+                        && (other.lead != 0 || was_other)
+                };
+                has_started_over(own, peer)
+                    || has_started_over(peer, own)
+                    || is_stranger
+                    || exceeds_log_of_leader(own, peer)
+                    || exceeds_log_of_leader(peer, own)
+                    || is_ahead_of_leader(peer, own)
+                    || is_ahead_of_leader(own, peer)
+            }
+        }
+    }
+
+    fn update_contact(
+        &mut self,
+        peer: &Greeting,
+        verdict: Verdict,
+        channel: Channel,
+        now: Duration,
+    ) {
+        let previous = self.contacts.remove(&peer.from);
+        let previous = previous.filter(|old| old.greeting.run.process == peer.run.process);
+        let unchanged = previous.as_ref().filter(|old| old.verdict == verdict);
+        if unchanged.is_none() {
+            self.is_urgent = true;
+            log_verdict(peer, verdict);
+        }
+        let responded_before = previous.as_ref().and_then(|old| old.responded_at);
+        let contact = Contact {
+            greeting: peer.clone(),
+            received_at: now,
+            verdict,
+            verdict_since: unchanged.map_or(now, |old| old.verdict_since),
+            responded_at: if channel == Channel::Response { Some(now) } else { responded_before },
+            second_process: previous.and_then(|old| old.second_process),
+        };
+        self.contacts.insert(peer.from, contact);
+    }
+
+    /// Uses the greeting of a peer with the same history.
+    fn learn_from(&mut self, own: &Greeting, peer: &Greeting, now: Duration) {
+        // A process goes back in time if its virtual machine is restored with its memory.
+        let is_rewound = peer.memory.is_some_and(|memory| {
+            memory.run == own.run
+                && own.current.is_before(memory.durable)
+                && own.recovery_term <= memory.durable.term
+        });
+        if own.lacks_promises(peer) || is_rewound {
+            self.enter_quarantine(peer.from, now);
+        }
+        if peer.lead == peer.from {
+            self.leader_seen(now);
+        }
+        // The origin of an emptied member comes from its flags, and is no fact about this history.
+        if !peer.has_new_directory(own) && peer.history.has_mark() {
+            self.record.history.merge(&peer.history);
+        }
+        let contact = &self.contacts[&peer.from];
+        // A clone can send requests too. If its start were remembered, the original would look like an old copy.
+        if contact.verdict == Verdict::Accepted
+            && contact.responded_at.is_some()
+            && peer.is_run_saved
+        {
+            let memory = self.record.peers.entry(peer.from).or_default();
+            if memory.run != peer.run || memory.durable.is_before(peer.durable) {
+                self.is_urgent |=
+                    (memory.run, memory.durable.term) != (peer.run, peer.durable.term);
+                *memory = Memory { run: peer.run, durable: peer.durable };
+            }
+        }
+    }
+
+    /// Stops this member if it is the one that does not belong. `peer` has another history. If neither side can be
+    /// preferred, both only reject each other.
+    fn stop_if_outsider(&mut self, own: &Greeting, peer: &Greeting, now: Duration) {
+        let is_missed = peer.voters.contains(&own.from);
+        // A learner never forgets its leader, and a voter can still name this member's previous process.
+        let has_leader = peer.voters.contains(&peer.from)
+            && peer.lead != 0
+            && (peer.lead != own.from || !self.log.is_only_voter);
+        if self.log.is_only_voter {
+            // A single voter needs no peer to start, so it can learn only now that its cluster has grown. After a long
+            // time, it is more likely that the peer has an old volume.
+            let is_deliberate = own.history.forced_at > peer.history.forced_at;
+            let has_lost_data = if own.has_new_directory(peer) {
+                own.run.number == 1 && !own.history.is_restored() && peer.uptime > own.uptime
+            } else {
+                own.has_old_directory(peer)
+            };
+            let is_recent = now < self.election_timeout * RECENT_TIMEOUTS;
+            if is_missed && is_recent && (has_leader || (has_lost_data && !is_deliberate)) {
+                self.split_from(peer.from);
+            }
+        } else if exceeds_log_of_leader(own, peer) && peer.voters.len() > 1 && is_missed {
+            self.stop(Exit::OtherHistory(peer.from));
+        } else if has_leader && (own.lead == 0 || !own.voters.contains(&own.from)) {
+            let is_lost = |id: &&u64| {
+                let contact = self.contacts.get(id).filter(|contact| contact.has_other_history());
+                contact.is_some_and(|contact| {
+                    contact.received_at >= contact.verdict_since + self.election_timeout
+                })
+            };
+            let lost = own.voters.iter().filter(is_lost).count();
+            if self.is_empty() && is_missed {
+                self.enter_quarantine(peer.from, now);
+            } else if (lost > 0 && lost * 2 >= own.voters.len())
+                || (has_expelled(peer, own) && !self.has_had_leader)
+            {
+                self.stop(Exit::OtherHistory(peer.from));
+            }
+        }
+    }
+
+    /// Stops a single voter for good. Otherwise, it would acknowledge writes again after each restart.
+    pub(super) fn split_from(&mut self, peer: u64) {
+        self.record.split_from = Some(peer);
+        self.stop(Exit::OtherHistory(peer));
+    }
+
+    pub(super) fn drop_outdated_contacts(&mut self, cluster: &Cluster, now: Duration) {
+        let is_recent = |time| now < time + self.election_timeout * RECENT_TIMEOUTS;
+        self.contacts.retain(|id, contact| {
+            contact.second_process.take_if(|(_, since)| !is_recent(*since));
+            cluster.member(*id).is_some() || is_recent(contact.received_at)
+        });
+    }
+}
+
+impl Contact {
+    pub(super) fn has_other_history(&self) -> bool {
+        self.verdict == Verdict::OtherHistory
+    }
+}
+
+/// Returns true if `--force-new-cluster` has removed `other` from the cluster of `member`. Unlike after an ordinary
+/// removal, `other` can have writes that this cluster lacks.
+fn has_expelled(member: &Greeting, other: &Greeting) -> bool {
+    (member.receiver_is_removed || member.history.expelled.contains(&other.from))
+        && member.history.forced_at > other.history.forced_at
+        && other.current.entry.index > 0
+}
+
+/// Returns true if `member` has data of its own in a directory that has replaced the one that `witness` knows.
+fn has_started_over(member: &Greeting, witness: &Greeting) -> bool {
+    member.has_new_directory(witness) && (member.history.has_mark() || member.history.is_restored())
+}
+
+/// Returns true if `leader` leads a term, and `member` has started with entries of that term that the leader never wrote.
+fn exceeds_log_of_leader(member: &Greeting, leader: &Greeting) -> bool {
+    let (end, leader_end) = (member.at_start.entry, leader.current.entry);
+    leader.lead == leader.from && end.term == leader.current.term && end > leader_end
+}
+
+fn log_verdict(peer: &Greeting, verdict: Verdict) {
+    let remote_peer_id = format_id(peer.from);
+    match verdict {
+        Verdict::Accepted => {}
+        Verdict::HasForgotten => tracing::warn!(
+            remote_peer_id,
+            "a peer has an emptied disk or an old copy of its disk: it does not count for the quorum"
+        ),
+        Verdict::OtherHistory => tracing::error!(
+            remote_peer_id,
+            "a peer has the same cluster id, but a different history: exchanging no entries or votes with it. One of \
+             the two has another backup, an old volume, or was started with --force-new-cluster. Stop the one whose \
+             data you do not want, and replace it"
+        ),
+    }
+}

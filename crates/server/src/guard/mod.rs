@@ -1,0 +1,85 @@
+//! Connects the member's [`lineage::Guard`] to the transport and the disk. `gate.rs` connects it to raft, and `task.rs`
+//! does its work in the background.
+
+pub(crate) mod gate;
+pub(crate) mod task;
+
+use crate::Fatal;
+use crate::boot::decisions::{ClusterIdentity, Start};
+use crate::boot::{history_file, removed_data};
+use crate::shared::Shared;
+use crate::sync::MutexGuard;
+use lineage::{Channel, Greeting, Guard, Record};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+impl Shared {
+    /// Locks the guard. The driver waits for this lock, so do no I/O while it is held.
+    pub(crate) fn guard(&self) -> MutexGuard<'_, Guard> {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the guard, and wakes its task if there is urgent work.
+    pub(crate) fn update_guard<T>(&self, update: impl FnOnce(&mut Guard) -> T) -> T {
+        let mut guard = self.guard();
+        let result = update(&mut guard);
+        if guard.is_urgent() {
+            self.guard_has_work.notify_one();
+        }
+        result
+    }
+
+    pub(crate) fn greeting(&self, to: u64) -> Greeting {
+        let cluster = self.cluster();
+        self.guard().greeting(to, &cluster, self.now())
+    }
+
+    /// See [`Guard::receive`].
+    pub(crate) fn receive_greeting(
+        &self,
+        from: u64,
+        greeting: Option<Greeting>,
+        channel: Channel,
+    ) -> Result<(), &'static str> {
+        let cluster = self.cluster();
+        self.update_guard(|guard| guard.receive(from, greeting, channel, &cluster, self.now()))
+    }
+
+    pub(crate) fn cluster_identity(&self) -> ClusterIdentity {
+        let history = self.guard().record().history.clone();
+        ClusterIdentity { token: Start { config: &self.config }.token(), history }
+    }
+
+    /// Writes the guard's record, unless the member has stopped. Blocks.
+    pub(crate) fn save_record(&self, record: Record) -> Result<(), Fatal> {
+        let is_closed = self.is_directory_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_closed {
+            history_file::write(&self.dirs, &record)?;
+            self.update_guard(|guard| guard.saved(record, self.now()));
+        }
+        Ok(())
+    }
+
+    /// Deletes old data that was set aside, if this member has all of it. The member must be a healthy voter. Blocks.
+    pub(crate) fn delete_superseded_data(&self) -> vfs::Result<()> {
+        removed_data::delete_superseded(&*self.dirs.history_fs, &self.config, |old| {
+            self.guard().supersedes(old)
+        })
+    }
+
+    /// Saves the record for the last time, after the stages have stopped. Then sets the data aside, if the member must
+    /// join its cluster again. Blocks.
+    pub(crate) fn close_directory(&self) {
+        let mut is_closed = self.is_directory_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        *is_closed = true;
+        let (record, exit) = self.update_guard(|guard| (guard.record().clone(), guard.exit()));
+        if let Err(error) = history_file::write(&self.dirs, &record) {
+            tracing::warn!(error = go::error_text(&error), "failed to save the member's history");
+        }
+        if (Start { config: &self.config })
+            .sets_aside(self.is_removal_confirmed.load(Ordering::Acquire), exit)
+        {
+            removed_data::set_aside(&*self.dirs.fs, &self.config);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! A machine, with its volume and its process. Both also carry the facts that the checks need.
+
+use super::coverage::Point;
+use server::Config;
+use server::simulated::{Disk, Findings, Member};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use vfs::MemFs;
+
+/// The time of the world, in ticks.
+pub(super) type Ticks = u64;
+
+/// The numbers of the writes that a member has applied, in order.
+pub(super) type Writes = Vec<u64>;
+
+pub(super) struct Host {
+    pub config: Config,
+    pub volume: Volume,
+    /// Earlier copies of the volume.
+    pub copies: Vec<Volume>,
+    /// The host's own volume, while it has that of another host.
+    pub unmounted: Option<Volume>,
+    pub process: Option<Process>,
+    pub search: Option<Search>,
+    /// The time at which the service manager starts the next process.
+    pub start_at: Ticks,
+    /// Whether the last process has refused to run.
+    pub is_refused: bool,
+    pub isolated_until: Ticks,
+    /// The time until which a proxy responds in place of the peer port.
+    pub proxy_fails_until: Ticks,
+    /// The time until which the host's address leads to the other cluster.
+    pub misdirected_until: Ticks,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Volume {
+    pub fs: MemFs,
+    /// The id of the last process.
+    pub id: u64,
+    /// The processes that have run on this volume, or on those from which it was copied.
+    pub processes: BTreeSet<u64>,
+    /// The last process of each peer that has worked with this member long enough to be remembered.
+    pub witnessed: BTreeMap<u64, u64>,
+    /// If the volume lacks data of its member: the counter for a write that is lost as a result.
+    pub loss: Option<Point>,
+    pub had_force_flag: bool,
+    /// The voters that the last process knew.
+    pub voters: Vec<u64>,
+    /// The content of each directory that was set aside, by its name.
+    pub set_aside: BTreeMap<String, Writes>,
+}
+
+pub(super) struct Process {
+    pub member: Member,
+    pub random: u64,
+    pub started: Ticks,
+    pub clock: Arc<AtomicU64>,
+    /// The streams that this process has opened: for each peer id, the host, and the ticks for which both had a leader.
+    pub streams: BTreeMap<u64, (usize, Ticks)>,
+    /// The hosts that have opened streams here, by their member ids.
+    pub attached: BTreeMap<u64, usize>,
+    /// The URLs of members that are known only from their requests, or from the reply to a join.
+    pub remotes: BTreeMap<u64, String>,
+    pub writes: Writes,
+    pub revision: i64,
+    pub is_published: bool,
+    /// Whether a peer that remembers the lost data has greeted this process before it took part in raft.
+    pub has_met_witness: bool,
+}
+
+/// A process without data that looks for its cluster.
+pub(super) struct Search {
+    pub findings: Findings,
+    pub started: Ticks,
+    pub callers: BTreeSet<String>,
+}
+
+impl Host {
+    pub(super) fn new(config: Config, start_at: Ticks) -> Self {
+        Self {
+            config,
+            volume: Volume::default(),
+            copies: Vec::new(),
+            unmounted: None,
+            process: None,
+            search: None,
+            start_at,
+            is_refused: false,
+            isolated_until: 0,
+            proxy_fails_until: 0,
+            misdirected_until: 0,
+        }
+    }
+
+    pub(super) fn url(&self) -> &String {
+        &self.config.advertise_peer_urls[0]
+    }
+}
+
+impl Volume {
+    /// Returns a copy without the data that is not synced.
+    pub(super) fn copy(&self, seed: u64) -> Self {
+        Self { fs: self.fs.crash(seed), ..self.clone() }
+    }
+
+    pub(super) fn disk(&self) -> Disk {
+        Disk {
+            fs: Arc::new(self.fs.clone()),
+            wal: wal::Options { segment_bytes: 8192, sync: true },
+            store: backend::Options {
+                segment_bytes: 8192,
+                commit_part_bytes: 8192,
+                rewrite_percent: 30,
+            },
+        }
+    }
+}
