@@ -37,6 +37,9 @@ pub struct Guard {
     /// The last appended entry that has no data, and that only entries without data precede in its term.
     last_blank: Position,
     has_had_leader: bool,
+    /// Whether the member has become the leader without all committed entries. If its outdated list of members has no
+    /// other voter, its election needs no message that the guard could drop.
+    has_led_without_entries: bool,
     contacts: BTreeMap<u64, Contact>,
     /// The time at which this process has learned that the member has forgotten something.
     forgotten_at: Duration,
@@ -130,9 +133,10 @@ impl Guard {
             saved: None,
             election_timeout,
             at_start: log.current,
-            log: LogState::default(),
+            log: LogState { current: log.current, ..LogState::default() },
             last_blank: Position::default(),
             has_had_leader: false,
+            has_led_without_entries: false,
             contacts: BTreeMap::new(),
             forgotten_at: Duration::ZERO,
             is_urgent: true,
@@ -187,6 +191,11 @@ impl Guard {
 
     /// Records the state of raft. Call this after each step, before its messages are sent.
     pub fn set_log(&mut self, log: LogState) {
+        if log.lead != self.log.lead && log.lead != 0 {
+            let lacks_entries =
+                self.has_led_without_entries || self.log.current.entry < self.required_entry();
+            self.has_led_without_entries = log.lead == self.record.id && lacks_entries;
+        }
         if log.committed != self.log.committed {
             self.record.history.add_committed(log.committed);
         }
@@ -195,7 +204,8 @@ impl Guard {
         self.has_had_leader |= log.lead != 0;
         self.record.term = log.durable.term;
         self.log = log;
-        if log.is_only_voter && self.record.has_forgotten && self.exit.is_none() {
+        let has_lost_data = self.record.has_forgotten || self.has_led_without_entries;
+        if log.is_only_voter && has_lost_data && self.exit.is_none() {
             self.split_from(self.contacts.keys().next().copied().unwrap_or_default());
         }
     }

@@ -228,6 +228,10 @@ impl Guard {
             } else {
                 own.has_old_directory(peer)
             };
+            // A follower names a leader that has died for up to two election timeouts.
+            let is_lasting =
+                now >= self.contacts[&peer.from].verdict_since + self.election_timeout * 2;
+            let has_leader = has_leader && (peer.lead == peer.from || is_lasting);
             let is_recent = now < self.election_timeout * RECENT_TIMEOUTS;
             if is_missed && is_recent && (has_leader || (has_lost_data && !is_deliberate)) {
                 self.split_from(peer.from);

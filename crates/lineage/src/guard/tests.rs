@@ -205,7 +205,7 @@ fn a_volume_without_a_history_is_recognized_by_its_position() {
 
 #[test]
 fn a_forced_member_yields_only_to_another_leader() {
-    for (lead, expected) in [(0, None), (1, None), (3, Some(Exit::OtherHistory(2)))] {
+    for (lead, expected) in [(0, None), (1, None), (3, None), (2, Some(Exit::OtherHistory(2)))] {
         let [a, mut b, _] = founded("x");
         let mut record = a.record;
         record.force(12, vec![2, 3]);
@@ -213,5 +213,17 @@ fn a_forced_member_yields_only_to_another_leader() {
         b.set_log(log(2, 10, lead));
         assert!(!request(&mut b, &mut forced, false, 0));
         assert_eq!([exit(&mut forced), exit(&mut restart(&forced))], [expected; 2]);
+    }
+}
+
+#[test]
+fn a_single_voter_does_not_lead_without_entries_that_a_peer_has_committed() {
+    for (peer_index, expected) in [(10, None), (20, Some(Exit::OtherHistory(2)))] {
+        let [a, mut b, _] = founded("x");
+        let mut a = restart(&a);
+        b.set_log(log(2, peer_index, 0));
+        assert!(meet(&mut a, &mut b, 0));
+        a.set_log(LogState { is_only_voter: true, ..log(3, 11, 1) });
+        assert_eq!(exit(&mut a), expected);
     }
 }

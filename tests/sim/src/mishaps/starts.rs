@@ -186,9 +186,12 @@ impl World {
                     Exit::Duplicate(_) => Point::DuplicatesStopped,
                 });
                 self.refused(n);
-                if matches!(exit, Exit::OtherHistory(_)) && self.excuse != Some(Point::LostByForce)
+                let others_lead =
+                    (0..self.size).filter_map(|n| self.member(n)).any(|other| other.raft().leads);
+                if matches!(exit, Exit::OtherHistory(_))
+                    && (others_lead || self.excuse != Some(Point::LostByForce))
                 {
-                    // The others have continued without its data, after a loss of their own.
+                    // The others have continued without its data.
                     self.damaged.insert(process.member.id());
                 }
             }
