@@ -73,7 +73,10 @@ impl Shared {
         let mut is_closed = self.is_directory_closed.lock().unwrap_or_else(PoisonError::into_inner);
         *is_closed = true;
         let (record, exit) = self.update_guard(|guard| (guard.record().clone(), guard.exit()));
-        if let Err(error) = history_file::write(&self.dirs, &record) {
+        // A member without peers has nothing that its log cannot supply again. Tests of other programs delete its
+        // directory while it stops, and fail if a new file appears.
+        let has_peers = !record.peers.is_empty() || record.has_forgotten || exit.is_some();
+        if has_peers && let Err(error) = history_file::write(&self.dirs, &record) {
             tracing::warn!(error = go::error_text(&error), "failed to save the member's history");
         }
         if (Start { config: &self.config })
