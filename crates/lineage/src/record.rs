@@ -29,7 +29,7 @@ pub struct Record {
     /// The conditions under which the member votes again after such a loss.
     #[prost(message, required, tag = "7")]
     pub recovery: Recovery,
-    /// The id of a peer, if this member has continued alone although that peer's cluster still counts on it.
+    /// The id of a peer, if this member must not run, because it has entries that the peer's cluster lacks.
     #[prost(fixed64, optional, tag = "8")]
     pub split_from: Option<u64>,
     /// Whether the latest start had `--force-new-cluster`.

@@ -192,8 +192,13 @@ impl Guard {
         if peer.lead == peer.from {
             self.leader_seen(now);
         }
+        // Copied facts make two histories look the same. So without a common entry, only a member that has no
+        // identity of its own and is not ahead takes them.
+        let may_adopt =
+            !own.history.has_mark() && own.history.committed() <= peer.history.committed();
+        let is_related = may_adopt || own.history.relation(&peer.history) == Relation::Same;
         // The origin of an emptied member comes from its flags, and is no fact about this history.
-        if !peer.has_new_directory(own) && peer.history.has_mark() {
+        if is_related && !peer.has_new_directory(own) && peer.history.has_mark() {
             self.record.history.merge(&peer.history);
         }
         let contact = &self.contacts[&peer.from];
@@ -237,7 +242,7 @@ impl Guard {
                 self.split_from(peer.from);
             }
         } else if exceeds_log_of_leader(own, peer) && peer.voters.len() > 1 && is_missed {
-            self.stop(Exit::OtherHistory(peer.from));
+            self.split_from(peer.from);
         } else if has_leader && (own.lead == 0 || !own.voters.contains(&own.from)) {
             let is_lost = |id: &&u64| {
                 let contact = self.contacts.get(id).filter(|contact| contact.has_other_history());
@@ -256,7 +261,8 @@ impl Guard {
         }
     }
 
-    /// Stops a single voter for good. Otherwise, it would acknowledge writes again after each restart.
+    /// Stops the member for good. Otherwise, a single voter would acknowledge writes again after each restart, and a
+    /// log that is too long would be accepted once the leader's has grown.
     pub(super) fn split_from(&mut self, peer: u64) {
         self.record.split_from = Some(peer);
         self.stop(Exit::OtherHistory(peer));

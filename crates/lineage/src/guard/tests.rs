@@ -198,7 +198,10 @@ fn a_quiet_member_neither_greets_nor_saves() {
 fn a_volume_without_a_history_is_recognized_by_its_position() {
     for (term, index, is_accepted) in [(2, 9, false), (2, 10, true), (2, 11, false), (3, 11, false)]
     {
-        let ([mut leader, ..], mut old) = (founded("x"), start(3, None, log(term, index, 0)));
+        let ([mut leader, mut follower, _], mut old) =
+            (founded("x"), start(3, None, log(term, index, 0)));
+        meet(&mut follower, &mut old, 0);
+        assert_eq!(follower.record.history, leader.record.history, "{term} {index}");
         assert_eq!(meet(&mut leader, &mut old, 0), is_accepted, "{term} {index}");
     }
 }
