@@ -204,12 +204,7 @@ impl World {
         self.note(format_args!("no more faults"));
         self.hosts.truncate(self.size + 1);
         for n in 0..self.size {
-            if let Some(mut own) = self.hosts[n].unmounted.take() {
-                if self.hosts[n].volume.id == own.id {
-                    // The member has joined from the other volume, so its own one is now an old copy.
-                    own.loss = Some(Point::LostByRollback);
-                    self.damaged.insert(own.id);
-                }
+            if let Some(own) = self.hosts[n].unmounted.take() {
                 self.crash(n, 0);
                 (self.hosts[n].volume, self.hosts[n].is_refused) = (own, false);
             }

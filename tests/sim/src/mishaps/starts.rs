@@ -144,6 +144,11 @@ impl World {
         if is_joining && !self.damaged.contains(&id) {
             host.volume.loss = None;
         }
+        if let Some(own) = host.unmounted.as_mut().filter(|own| own.id == id) {
+            // The member has joined from another volume, so its own one is now an old copy.
+            own.loss = Some(Point::LostByRollback);
+            self.damaged.insert(id);
+        }
         (host.volume.id, host.is_refused) = (id, false);
         host.volume.processes.insert(random);
         host.process = Some(Process {
