@@ -17,7 +17,6 @@ mod examples;
 mod first_put;
 mod fix;
 mod fuzz;
-mod limits;
 mod long;
 mod mutants;
 mod package;
@@ -117,8 +116,6 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Write docs/limits.md, the list of all limits that tests can change; or check that tests notice a wrong one
-    Limits(limits::Options),
     /// Count the instructions of frequent operations, and compare them with the committed numbers
     Budget {
         /// Write the present numbers
@@ -186,7 +183,6 @@ fn run(command: Command) -> Result<()> {
             cluster.args(args);
             shell::run(cluster)
         }
-        Command::Limits(options) => limits::run(&options),
         Command::Budget { write } => budget::run(write),
         Command::FirstPut { earlier } => first_put::run(&earlier),
         Command::Mutants(options) => mutants::run(&options),

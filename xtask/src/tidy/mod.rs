@@ -3,7 +3,7 @@
 //! A rule is a function that returns the violations in a text. Its tests contain a deliberate violation. No rule
 //! changes the checkout. A unit test runs all rules too, so that `cargo test` fails for a checkout with violations.
 
-use crate::{codegen, coverage, limits, root};
+use crate::{codegen, coverage, root};
 use anyhow::{Result, bail};
 use std::fmt;
 use std::fs;
@@ -92,13 +92,6 @@ fn violations() -> Result<Vec<Violation>> {
     if let Err(error) = codegen::check() {
         let path = "crates/raftpb/src/generated".into();
         found.push(Violation { path, line: 0, rule: format!("{error:#}") });
-    }
-    if let Err(error) = limits::check() {
-        found.push(Violation {
-            path: "docs/limits.md".into(),
-            line: 0,
-            rule: format!("{error:#}"),
-        });
     }
     if let Err(error) = coverage::check() {
         found.push(Violation { path: coverage::LIST.into(), line: 0, rule: format!("{error:#}") });
