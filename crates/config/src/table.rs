@@ -280,6 +280,8 @@ flags! {
         "Authentication tokens: 'simple', or 'jwt' with its options";
     BcryptCost: Uint, "bcrypt-cost" = "10", "Cost of hashing passwords with bcrypt, 4 to 31";
     AuthTokenTtl: Uint, "auth-token-ttl" = "300", "Idle time after which a token expires, in seconds";
+    RootPasswordFile: Path, "root-password-file" = "",
+        "Enable authentication with this password for root (not in etcd)";
     AuthRecheckWatches: Switch, "auth-recheck-watches" = "false",
         "Cancel watches whose user loses read permission (not in etcd)";
 }

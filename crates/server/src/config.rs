@@ -108,6 +108,9 @@ pub struct Config {
     pub audit_leases: bool,
     /// Whether the name in a client's certificate identifies the user.
     pub client_cert_auth: bool,
+    /// A file with the password for the user `root`. If it is set and authentication is disabled at the start, the member
+    /// enables authentication before it serves clients.
+    pub root_password_file: Option<PathBuf>,
     /// The bcrypt cost of password hashes, from 4 to 31.
     pub bcrypt_cost: u32,
     /// The kind of token that a login returns.
@@ -190,6 +193,7 @@ impl Default for Config {
             lease_checkpoints: false,
             audit_leases: false,
             client_cert_auth: false,
+            root_password_file: None,
             bcrypt_cost: 10,
             auth_token: AuthToken::Simple,
             auth_token_ttl: Duration::from_secs(300),

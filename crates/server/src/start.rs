@@ -21,6 +21,7 @@ use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
 use crate::stages::stage::lock;
 use crate::stages::threads::{self, FailureReporter};
+use crate::users::RootPassword;
 use crate::{Config, Fatal, Server, guard, no_space, tasks, watches};
 use lineage::Record;
 use member::Version;
@@ -56,6 +57,8 @@ impl Server {
     }
 
     async fn start_inner(config: Config, empty: Option<EmptyMember>) -> Result<Server, Fatal> {
+        let root_password =
+            config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
         let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
             field: "peer-cert-file",
             reason: go::error_text(&error),
@@ -98,7 +101,7 @@ impl Server {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;
         }
-        Ok(Self::run(config, (booted, record), dialer, metrics, joined_version))
+        Ok(Self::run(config, (booted, record), dialer, metrics, joined_version, root_password))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -117,6 +120,7 @@ impl Server {
         dialer: Dialer,
         metrics: Arc<Metrics>,
         joined_version: Option<Version>,
+        root_password: Option<RootPassword>,
     ) -> Server {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
@@ -168,7 +172,12 @@ impl Server {
             store: task_channels.store.clone(),
             wal: task_channels.wal,
         };
-        let mut tasks = server.start_tasks(joined_version, task_channels.terms);
+        let mut tasks = server.start_tasks(task_channels.terms);
+        tasks.spawn(boxed(tasks::publish::run(
+            server.clone_for_task(),
+            joined_version,
+            root_password,
+        )));
         tasks.spawn(boxed(snapshots.run()));
         tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
         let (guarding, guard_reporter) =
@@ -192,16 +201,11 @@ impl Server {
 
     /// Starts the background tasks that only need the [`Server`]. `term_starts` receives a notification when this
     /// member applies the first entry of a new term, regardless of which member leads.
-    fn start_tasks(
-        &self,
-        joined_version: Option<Version>,
-        term_starts: mpsc::Receiver<()>,
-    ) -> JoinSet<()> {
+    fn start_tasks(&self, term_starts: mpsc::Receiver<()>) -> JoinSet<()> {
         let config = &self.shared.config;
         let server = || self.clone_for_task();
         let mut tasks = JoinSet::new();
         tasks.spawn(boxed(tasks::advance_ticks(server())));
-        tasks.spawn(boxed(tasks::publish::run(server(), joined_version)));
         tasks.spawn(boxed(tasks::moved_members::run(server())));
         tasks.spawn(boxed(tasks::cluster_version::decide(server())));
         tasks.spawn(boxed(tasks::cluster_version::end_downgrade(server())));

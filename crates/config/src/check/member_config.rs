@@ -111,6 +111,9 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         audit_leases: !raw.get(Flag::AuditLog).is_empty(),
         client_cert_auth: raw.get(Flag::ClientCertAuth) == "true",
         auth_token,
+        root_password_file: Some(raw.get(Flag::RootPasswordFile))
+            .filter(|path| !path.is_empty())
+            .map(Into::into),
         bcrypt_cost: bcrypt_cost(raw)?,
         // Compat: a lifetime of 0 selects the default (etcd `server/auth/simple_token.go`).
         auth_token_ttl: Duration::from_secs(

@@ -242,6 +242,7 @@ fn all_flags_are_applied() {
     });
     // An unsupported cost and a lifetime of 0 select the defaults.
     sets("--bcrypt-cost=3 --auth-token-ttl=0", &|_| {});
+    sets("--root-password-file=a", &|c| c.root_password_file = Some("a".into()));
     sets("--client-cert-auth", &|c| c.client_cert_auth = true);
     sets("--downgrade-check-time=10s", &|_| {});
     sets("--auto-compaction-retention=", &|_| {});

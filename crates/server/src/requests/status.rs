@@ -192,7 +192,7 @@ impl Server {
     ///
     /// A new member of an existing cluster must not respond as if the store were empty, so it waits until it has
     /// received the data. A restarted member that has served clients before only applies its log again, and needs no
-    /// other member for that.
+    /// other member for that, unless it must enable authentication first.
     ///
     /// Compat: etcd does not respond to clients before [`Server::ready`]. A member of Quorate responds earlier, so that
     /// even the last remaining member of a cluster can provide a backup after a restart.
@@ -210,6 +210,7 @@ impl Server {
             !*shared.unchecked.borrow()
                 && *applied >= shared.raft.committed.load(Ordering::Acquire)
                 && has_started(&shared.cluster())
+                && (shared.config.root_password_file.is_none() || self.is_auth_enabled())
         };
         tokio::select! {
             ready = self.ready() => ready,

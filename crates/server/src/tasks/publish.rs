@@ -3,6 +3,7 @@
 
 use crate::requests::older_members;
 use crate::shared::Shared;
+use crate::users::RootPassword;
 use crate::{Error, Server};
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
@@ -28,7 +29,11 @@ limits::limit! {
 /// The entry is normally a `ClusterMemberAttrSetRequest`, but a member of etcd 3.4 panics if it applies one. So while
 /// the cluster may have such a member, the task proposes a request of the v2 API instead. It then keeps running, and
 /// proposes a `ClusterMemberAttrSetRequest` after the upgrade.
-pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
+pub(crate) async fn run(
+    server: Server,
+    joined_version: Option<Version>,
+    root_password: Option<RootPassword>,
+) {
     let mut applied = server.shared.applied.subscribe();
     failpoint::hit("beforePublishing");
     let must_publish_again = loop {
@@ -68,6 +73,9 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
     // Quorate applied such writes, while the other members rejected them. To detect this, `corruption/unchecked.rs`
     // compares the keys with those of the other members, and then clears the flag. Serve no clients before that.
     let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
+    if let Some(password) = root_password {
+        password.require_authentication(&server).await;
+    }
     server.shared.published.send_replace(true);
     let config = &server.shared.config;
     tracing::info!(
@@ -211,7 +219,7 @@ mod tests {
         for version_in_snapshot in ["3.4.0", "3.7.0"] {
             set_cluster_version(&server, version_in_snapshot).await;
             let before = request_count();
-            tokio::join!(run(server.clone(), None), set_cluster_version(&server, "3.7.0"));
+            tokio::join!(run(server.clone(), None, None), set_cluster_version(&server, "3.7.0"));
             assert_eq!(request_count(), before + 1, "{version_in_snapshot}");
         }
         server.stop().await;
@@ -248,7 +256,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         tokio::time::pause();
-        assert_waits(retry, run(server.clone(), Some(member::SERVER_VERSION))).await;
+        assert_waits(retry, run(server.clone(), Some(member::SERVER_VERSION), None)).await;
         assert_waits(upgrade, publish_again(&server)).await;
         tokio::time::resume();
         server.stop().await;

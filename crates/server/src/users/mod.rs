@@ -10,6 +10,7 @@ mod jwt_error;
 mod keys;
 mod logins;
 mod passwords;
+mod root_password;
 mod shards;
 mod tokens;
 
@@ -25,6 +26,7 @@ pub use jwt::{Jwt, JwtOptions};
 pub use jwt_error::JwtError;
 pub(crate) use passwords::Passwords;
 use prost::Message as _;
+pub(crate) use root_password::RootPassword;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 pub(crate) use tokens::Tokens;

@@ -35,6 +35,7 @@ mod recipes;
 mod rejoin;
 mod released;
 mod restore;
+mod root_password;
 mod settings;
 mod stopping;
 mod terminal;
