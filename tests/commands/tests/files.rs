@@ -121,9 +121,6 @@ snapshot --nothing
 fn output_equals_etcdutl() {
     let Some(etcd) = Program::current_etcd() else { return };
     let reference = etcd.path.with_file_name("etcdutl");
-    if !reference.exists() {
-        return;
-    }
     let (_server, folder) = create_files(&etcd);
     let quorate = folder.join("etcdutl");
     symlink(&subject().path, &quorate).expect("the link can be created");

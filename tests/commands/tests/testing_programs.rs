@@ -7,7 +7,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
-use testkit::figures;
 
 /// The time limit of each program, in seconds. It includes the Go compiler.
 const SECONDS: &str = "240";
@@ -19,10 +18,8 @@ fn root() -> PathBuf {
 /// Writes the page's code in a language into a file in a new directory. Returns `None` if the server under test is not
 /// Quorate, or if `library` is missing.
 fn snippet(language: &str, file: &str, library: &str) -> Option<TempDir> {
-    let library = root().join("target/peers").join(library);
-    if !subject().is_quorate() || !library.exists() {
-        let reason = format!("skipped: it needs Quorate and {}", library.display());
-        figures::note(&format!("testing-{language}"), reason);
+    testkit::installed::peer(library)?;
+    if !subject().is_quorate() {
         return None;
     }
     let page =

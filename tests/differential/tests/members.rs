@@ -8,7 +8,6 @@ use api::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest, PutRequest,
 };
-use api::version::VERSION;
 use process::{Options, Program, Server, fold, subject};
 use testkit::figures;
 use tonic::Status;
@@ -126,7 +125,7 @@ async fn run_changes(server: &Server) -> Vec<String> {
 fn membership_changes_have_equal_responses() {
     let reference = Program::newest_etcd();
     if reference.is_older() {
-        return figures::note("members", format!("skipped: etcd {VERSION} is not installed"));
+        return;
     }
     let servers =
         [reference, subject()].map(|program| Server::start(&program, Options::without_sync()));

@@ -202,7 +202,6 @@ fn random_programs_have_equal_responses() {
 #[test]
 fn a_known_difference_is_found_and_reduced() {
     let (Some(reference), Some(other)) = (Program::current_etcd(), Program::etcd("3.5.1")) else {
-        figures::note("differential-finds", "skipped: two releases of etcd are not installed");
         return;
     };
     let report_text = run(&reference, &other, 1, 50_000).expect_err("3.5.1 has no RangeStream");

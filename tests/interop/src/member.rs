@@ -35,9 +35,7 @@ pub fn etcd_home() -> PathBuf {
 /// Returns the directory with the programs of a release, if they are installed.
 #[must_use]
 pub fn etcd_home_of(version: &str) -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
-    let peers = root.expect("the crate is two directories below the root").join("target/peers");
-    Some(peers.join(format!("etcd-{version}"))).filter(|home| home.join("etcd").exists())
+    testkit::installed::peer(&format!("etcd-{version}"))
 }
 
 /// Returns the installed releases of [`VERSIONS`]. The first must be installed.

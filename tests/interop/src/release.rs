@@ -23,17 +23,10 @@ pub struct Release {
 /// If 3.5.1 is missing: run `cargo xtask peers`.
 #[must_use]
 pub fn releases() -> Vec<Release> {
-    let first = crate::etcd_home();
-    let second = first.with_file_name(format!("etcd-{}", crate::VERSIONS[1]));
-    let installed = [first, second].into_iter().filter(|home| home.join("etcd").exists());
-    installed
-        .map(|home| {
-            let name = home.file_name().and_then(|name| name.to_str());
-            let version = name.and_then(|name| name.strip_prefix("etcd-"));
-            let version = version.expect("the directory is named etcd-<version>").to_owned();
-            Release { home, version }
-        })
-        .collect()
+    let release = |version: &str| {
+        Some(Release { home: crate::etcd_home_of(version)?, version: version.to_owned() })
+    };
+    crate::versions().into_iter().filter_map(release).collect()
 }
 
 impl Release {

@@ -20,11 +20,11 @@ pub struct Program {
 }
 
 impl Program {
-    /// Returns an etcd release, if `cargo xtask peers` has installed it.
+    /// Returns an etcd release, if `cargo xtask peers` has installed it. Otherwise reports the test as skipped.
     #[must_use]
     pub fn etcd(version: &str) -> Option<Self> {
-        let path = root().join(format!("target/peers/etcd-{version}/etcd"));
-        path.exists().then(|| Self { path, name: format!("etcd {version}") })
+        let path = testkit::installed::peer(&format!("etcd-{version}/etcd"))?;
+        Some(Self { path, name: format!("etcd {version}") })
     }
 
     /// Returns the etcd release with which Quorate is compatible, if it is installed.

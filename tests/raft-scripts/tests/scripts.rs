@@ -14,7 +14,7 @@ fn own_scripts() {
 #[test]
 fn upstream_scripts() {
     let Some(folder) = std::env::var_os("QUORATE_RAFT_SCRIPTS") else {
-        testkit::figures::note("raft-scripts", "QUORATE_RAFT_SCRIPTS is not set, so none were run");
+        testkit::installed::report_skipped("etcd's raft scripts in QUORATE_RAFT_SCRIPTS");
         return;
     };
     run_folder(&PathBuf::from(folder), Mode::Compare, "raft-scripts");

@@ -20,8 +20,9 @@ pub fn note(name: &str, figures: impl std::fmt::Display) {
 }
 
 /// Returns `target/figures` in the target directory of the build under test, next to the directory of its profile.
-fn folder() -> PathBuf {
+pub(crate) fn folder() -> PathBuf {
     let program = std::env::current_exe().expect("the path of the test program is known");
-    let profile = program.ancestors().nth(2).expect("the test program is in target/<profile>/deps");
+    let profile = program.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
+    let profile = profile.expect("the program is below target/<profile>");
     profile.parent().expect("the profile's directory is in the target directory").join("figures")
 }

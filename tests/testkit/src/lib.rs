@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod figures;
+pub mod installed;
 mod logs;
 pub mod ports;
 mod rng;

@@ -8,7 +8,7 @@ use process::subject;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
@@ -146,11 +146,7 @@ fn check(page: &str) {
 fn check_page(page: &str, with_quorate_tools: bool) {
     let suffix = if with_quorate_tools { "-ours" } else { "" };
     let figure = format!("manual-{}{suffix}", page.replace('/', "-"));
-    let etcd: PathBuf = root().join("target/peers/etcd-3.7.4");
-    if !etcd.exists() {
-        figures::note(&figure, "left out: no etcdctl 3.7.4 here".to_owned());
-        return;
-    }
+    let Some(etcd) = testkit::installed::peer("etcd-3.7.4") else { return };
     let mut ports = BTreeMap::new();
     let text = replace_ports(&fs::read_to_string(root().join(page)).expect("a page"), &mut ports);
     let folder = tempfile::tempdir().expect("a folder");

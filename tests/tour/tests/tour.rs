@@ -16,16 +16,13 @@ fn outputs(client: &Path, program: &Program, steps: &[Step]) -> Vec<String> {
 
 /// Returns the path of a client, if `cargo xtask peers` has installed it.
 fn client(release: &str, name: &str) -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
-    let peers = root.expect("this crate lies two folders deep").join("target/peers");
-    Some(peers.join(release).join(name)).filter(|path| path.exists())
+    testkit::installed::peer(&format!("{release}/{name}"))
 }
 
 #[track_caller]
 fn check(release: &str, name: &str, steps: &[Step]) -> Vec<String> {
     let figure = format!("tour-{release}");
     let Some(client) = client(release, name) else {
-        figures::note(&figure, format!("left out: no {name} of {release} here"));
         return Vec::new();
     };
     let (subject, judge) = (subject(), Program::newest_etcd());

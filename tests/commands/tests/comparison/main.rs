@@ -25,7 +25,7 @@ use testkit::figures;
 fn real_etcdctl() -> Option<(PathBuf, Program)> {
     let etcd = Program::current_etcd()?;
     let etcdctl = etcd.path.with_file_name("etcdctl");
-    etcdctl.exists().then_some((etcdctl, etcd))
+    Some((etcdctl, etcd))
 }
 
 fn lines() -> Vec<&'static str> {
@@ -106,7 +106,7 @@ impl Comparison {
 fn output_equals_etcdctl() {
     let start = Instant::now();
     let Some((etcdctl, etcd)) = real_etcdctl() else {
-        return figures::note("commands", "skipped: etcdctl is not installed".to_owned());
+        return;
     };
     let options = || Options::without_sync().flag("--bcrypt-cost=4");
     let mut servers = [(), ()].map(|()| Server::prepare(&etcd, options()));

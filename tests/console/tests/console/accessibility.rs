@@ -2,8 +2,6 @@
 
 use quorate_console_tests::{Browser, Console, Key, base64};
 use serde_json::{Value, json};
-use std::path::Path;
-use testkit::figures;
 
 #[test]
 fn the_keyboard_is_enough() {
@@ -72,17 +70,9 @@ fn the_shortcut_for_the_history_needs_a_key() {
 
 #[test]
 fn an_automatic_checker_finds_no_error() {
-    let file = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../target/peers/libraries/axe/node_modules/axe-core/axe.min.js"
-    );
-    let Ok(checker) = std::fs::read_to_string(Path::new(file)) else {
-        figures::note(
-            "console-accessibility",
-            "skipped: axe-core is missing, see `cargo xtask peers`",
-        );
-        return;
-    };
+    let file = testkit::installed::peer("libraries/axe/node_modules/axe-core/axe.min.js");
+    let Some(file) = file else { return };
+    let checker = std::fs::read_to_string(file).expect("the checker can be read");
     let console = Console::start();
     console.put("/app/config", "{\"a\": 1}");
     console.put("/app/config", "{\"a\": 2}");

@@ -6,7 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
-use api::version::VERSION;
 use process::{Options, Program, Server, subject};
 use quorate_differential::permissions::{Matrix, Selection, compare, methods_without_row};
 use std::path::Path;
@@ -40,7 +39,7 @@ fn compare_permissions(
     connect: fn(&Server) -> Channel,
 ) {
     let Some(reference) = Program::current_etcd() else {
-        return figures::note(name, format!("skipped: etcd {VERSION} is not installed"));
+        return;
     };
     let variable = |name: &str| std::env::var(name).ok();
     let seed = variable("QUORATE_RIGHTS_SEED")

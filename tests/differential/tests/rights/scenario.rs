@@ -4,11 +4,9 @@ use api::authpb::{Permission, permission::Type};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::kv_client::KvClient;
-use api::version::VERSION;
 use process::{Options, Program, Server, fold, subject};
 use std::fmt::Debug;
 use std::time::Duration;
-use testkit::figures;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
@@ -31,7 +29,7 @@ pub fn compare_servers(
     scenario: impl AsyncFn(Scenario, &mut Server) -> Vec<String>,
 ) {
     let Some(reference) = Program::current_etcd() else {
-        return figures::note("rights", format!("{name} skipped: etcd {VERSION} is not installed"));
+        return;
     };
     let lines = [reference, subject()].map(|program| {
         let mut server = Server::start(&program, options.clone().flag("--bcrypt-cost=4"));

@@ -6,7 +6,6 @@
 //! `new` has applied a write that `a` has rejected. In `same`, there was no such write. In `alone`, `a` was removed.
 //! Next to each data directory is a file with the member's peer URL.
 
-use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::version::VERSION;
@@ -62,7 +61,7 @@ async fn assert_auth_enabled(member: &Server) {
 
 #[test]
 fn a_diverged_member_does_not_serve_clients() {
-    let Some(etcd) = installed_etcd(VERSION, module_path!()) else { return };
+    let Some(etcd) = Program::etcd(VERSION) else { return };
     let folder = unpack();
     let cluster = folder.path().join("differs");
     let _other = start(&etcd, &cluster, "a");
@@ -77,7 +76,7 @@ fn a_diverged_member_does_not_serve_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_equal_data_serves_users() {
-    let Some(etcd) = installed_etcd(VERSION, module_path!()) else { return };
+    let Some(etcd) = Program::etcd(VERSION) else { return };
     let folder = unpack();
     let cluster = folder.path().join("same");
     let other = start(&etcd, &cluster, "a");

@@ -13,11 +13,8 @@ const ETCD_STARTS: usize = 1;
 
 #[test]
 fn envtest_starts_and_stops_quorate_a_hundred_times() {
-    let program = quorate_interop::etcd_home().with_file_name("libraries").join("envtest");
-    if !program.exists() {
-        return testkit::figures::note("envtest", "skipped: Go is not installed");
-    }
-    let Some(etcd) = crate::installed_etcd("3.7.4", "envtest") else { return };
+    let Some(program) = testkit::installed::peer("libraries/envtest") else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let (mut quorate_times, mut etcd_times) = (Vec::new(), Vec::new());
     for _ in 0..TURNS {
         quorate_times.extend(run(&program, &subject(), QUORATE_STARTS));

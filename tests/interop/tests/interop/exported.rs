@@ -2,8 +2,7 @@
 //! again.
 
 use crate::content::{Content, fill, past, put};
-use crate::installed_etcd;
-use process::{Cluster, Options, Server, equal_hashes, fold, subject};
+use process::{Cluster, Options, Program, Server, equal_hashes, fold, subject};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -15,7 +14,7 @@ fn export(from: &Path, to: &Path, release: &str) -> Output {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_exported_and_imported() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let mut member = past(&subject()).start().await;
     fill(&member.server).await;
     let before = Content::read(&member.server).await;
@@ -31,7 +30,7 @@ async fn a_member_is_exported_and_imported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_exported_to_etcd_while_the_others_continue() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let mut cluster =
         Cluster::start(&vec![subject(); 3], &Options::default().with_rare_elections());
     fill(&cluster.members[0]).await;

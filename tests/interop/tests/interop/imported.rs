@@ -7,7 +7,6 @@
 //! import is killed, and `QUORATE_MOVE_KILLS` the number of kills.
 
 use crate::content::{Content, fill, past, put, put_many};
-use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -109,7 +108,7 @@ fn rename_back(member: &Server) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_import_loses_no_data() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let mib: usize = setting("QUORATE_MOVE_MIB").unwrap_or(24);
     let kills: usize = setting("QUORATE_MOVE_KILLS").unwrap_or(5);
     let options = Options::without_sync().flag("--quota-backend-bytes=17179869184");
@@ -166,7 +165,7 @@ async fn a_killed_import_loses_no_data() {
 /// the log no longer contains all of them, it must import the database again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_that_continued_with_a_shorter_log_is_imported_again() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     for events in [
         &[Event::Removal, Event::ShortenedLog][..],
         &[Event::ShortenedLog, Event::UserChanges, Event::Revocation, Event::Compaction],

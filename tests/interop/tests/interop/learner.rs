@@ -163,7 +163,7 @@ impl Fixture {
 fn a_learner_has_the_data_of_etcd_members() {
     let version = VERSIONS[1];
     if !versions().contains(&version) {
-        return figures::note("learner", format!("skipped: etcd {version} is not installed"));
+        return;
     }
     let (entries, seed) =
         (number("QUORATE_LEARNER_ENTRIES", 5000), number("QUORATE_LEARNER_SEED", 1));

@@ -3,8 +3,8 @@
 //! member runs on its data directory, the Quorate member returns, and is removed.
 
 use quorate_interop::{
-    Cluster, Fault, Member, Proxy, RequestKind, Rule, StartOptions, StorelessMember, VERSIONS,
-    digest_of, read_log, until, versions,
+    Cluster, Fault, Member, Proxy, RequestKind, Rule, StartOptions, StorelessMember, digest_of,
+    read_log, until, versions,
 };
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -102,13 +102,8 @@ impl Fixture {
 
 #[test]
 fn a_storeless_member_joins_votes_and_leaves() {
-    for version in VERSIONS {
-        if versions().contains(&version) {
-            run(version);
-        } else {
-            let figure = format!("skipped: etcd {version} is not installed");
-            testkit::figures::note(&format!("interop-live-{version}"), figure);
-        }
+    for version in versions() {
+        run(version);
     }
 }
 

@@ -24,15 +24,3 @@ mod tokens;
 mod users;
 mod wal;
 mod with_3_4;
-
-use process::Program;
-
-/// Returns an etcd release. If it is not installed, notes that tests of `module` are skipped.
-fn installed_etcd(version: &str, module: &str) -> Option<Program> {
-    let etcd = Program::etcd(version);
-    if etcd.is_none() {
-        let figure = format!("skipped: etcd {version} is not installed");
-        testkit::figures::note(&module.replace("::", "-"), figure);
-    }
-    etcd
-}

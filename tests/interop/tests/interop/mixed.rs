@@ -10,7 +10,6 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::request_op::Request as Op;
-use api::version::VERSION;
 use bytes::Bytes;
 use differential::generator::generate;
 use differential::{Load, Request, Step};
@@ -334,7 +333,7 @@ fn median_and_maximum(mut gaps: Vec<u128>) -> String {
 /// Runs the test in a cluster with `etcd_members` etcd members.
 async fn run_mixed(etcd_members: usize) {
     let Some(etcd) = Program::current_etcd() else {
-        return figures::note("mixed", format!("skipped: etcd {VERSION} is not installed"));
+        return;
     };
     let time = std::env::var("QUORATE_MIXED_SECONDS").map_or(0, |text| text.parse().unwrap());
     let (started, time) = (Instant::now(), Duration::from_secs(time));

@@ -1,7 +1,6 @@
 //! The command lines of old etcd releases, used with a server of Quorate.
 
-use crate::installed_etcd;
-use process::{Options, Server, subject};
+use process::{Options, Program, Server, subject};
 use std::process::Command;
 
 /// Commands that call one endpoint. For them, etcdctl 3.4 sends its endpoint as the authority of the request.
@@ -21,7 +20,7 @@ fn old_command_lines_accept_endpoints_with_and_without_a_scheme() {
     let server = Server::start(&subject(), Options::without_sync());
     let address = server.client_address().to_string();
     for version in ["3.4.23", "3.5.1"] {
-        let Some(etcd) = installed_etcd(version, module_path!()) else { continue };
+        let Some(etcd) = Program::etcd(version) else { continue };
         for endpoint in [format!("http://{address}"), address.clone()] {
             for command in COMMANDS {
                 let mut etcdctl = Command::new(etcd.path.with_file_name("etcdctl"));

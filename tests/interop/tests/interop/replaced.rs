@@ -1,20 +1,17 @@
 //! Replaces all members of a running etcd cluster with Quorate, one by one, and then with etcd again, while clients
 //! write, read, watch and keep a lease alive. `cargo xtask cluster --replace` does the same interactively.
 
-use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
-use process::{Cluster, ConsistencyLoad, Options, Watchers, subject};
+use process::{Cluster, ConsistencyLoad, Options, Program, Watchers, subject};
 use testkit::figures;
 
 const LEASE: i64 = 77;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_replaced_under_load_in_both_directions() {
-    let (Some(old), Some(new)) =
-        (installed_etcd("3.5.1", module_path!()), installed_etcd("3.7.4", module_path!()))
-    else {
+    let (Some(old), Some(new)) = (Program::etcd("3.5.1"), Program::etcd("3.7.4")) else {
         return;
     };
     let mut cluster = Cluster::start(&[old.clone(), old.clone(), old], &Options::default());

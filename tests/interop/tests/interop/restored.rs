@@ -2,14 +2,13 @@
 //! directories.
 
 use crate::content::{past, put};
-use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use futures_util::StreamExt as _;
 use history::Event;
 use history::backup::{restore, restore_command, save};
-use process::{Cluster, Options, Server, subject};
+use process::{Cluster, Options, Program, Server, subject};
 use std::process::Command;
 use tonic::Request;
 
@@ -30,7 +29,7 @@ async fn must_list_again(member: &Server, key: &'static str, start_revision: i64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_are_restored_by_both_tools() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let quorate = subject();
     for (source, tool, server, bump) in [
         (&quorate, &etcd, &quorate, 0),
@@ -58,7 +57,7 @@ async fn backups_are_restored_by_both_tools() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_backup_starts_a_mixed_cluster() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let old = past(&subject()).start().await;
     let backup = old.save_backup().await;
     let options = Options::without_sync().with_rare_elections();
@@ -77,7 +76,7 @@ async fn one_backup_starts_a_mixed_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_tools_restore_the_same_database() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let old = past(&etcd).start().await;
     let backup = old.save_backup().await;
     let utl = old.server.folder().join("quorateutl");

@@ -1,7 +1,6 @@
 //! Signed tokens in a cluster with one etcd and one Quorate member: each member accepts the tokens of the other, and
 //! both return the same errors for invalid tokens.
 
-use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::cluster_client::ClusterClient;
@@ -12,7 +11,7 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use process::users::{ROOT_PASSWORD, add_user, enable, log_in, permit, with_token};
-use process::{Cluster, Options, Server, subject};
+use process::{Cluster, Options, Program, Server, subject};
 use std::path::Path;
 use testkit::certificates::rcgen::{KeyPair, PKCS_ED25519, PKCS_RSA_SHA256};
 use tonic::Status;
@@ -41,7 +40,7 @@ async fn call(member: &Server, token: &str) -> [String; 3] {
 /// Starts a cluster with one Quorate and one etcd member, with this flag for tokens.
 fn start(flag: &str) -> Option<Cluster> {
     let options = Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4").flag(flag);
-    Some(Cluster::start(&[subject(), installed_etcd(VERSION, module_path!())?], &options))
+    Some(Cluster::start(&[subject(), Program::etcd(VERSION)?], &options))
 }
 
 /// Waits until all members have enabled authentication. Until then, a member ignores the tokens of requests.
@@ -189,7 +188,7 @@ async fn a_public_key_alone_cannot_sign() {
     let flag = |option: &str, file: &Path| {
         format!("--auth-token=jwt,{option}={},sign-method=EdDSA", file.display())
     };
-    let Some(etcd) = installed_etcd(VERSION, module_path!()) else { return };
+    let Some(etcd) = Program::etcd(VERSION) else { return };
     let options = Options::without_sync().flag("--bcrypt-cost=4");
     let signer = Server::start(&subject(), options.clone().flag(&flag("priv-key", &private)));
     let root = enable(&signer).await;

@@ -1,6 +1,5 @@
 //! Users and roles in mixed clusters: all members grant a user the same access, and store the same data.
 
-use crate::installed_etcd;
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
@@ -12,7 +11,7 @@ use differential::Load;
 use differential::generator::with_users;
 use futures_util::future::join_all;
 use process::users::{ROOT_PASSWORD, enable};
-use process::{Cluster, Options, Rng, Server, TIMEOUT, subject};
+use process::{Cluster, Options, Program, Rng, Server, TIMEOUT, subject};
 use std::time::{Duration, Instant};
 use tonic::{Request, Status};
 
@@ -129,7 +128,7 @@ async fn call_all(member: &Server, token: &str, key: &str, range_end: &str) -> [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_members_enforce_the_same_permissions() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let cluster = Cluster::start(&programs, &Options::without_sync().with_rare_elections());
     let (quorate, etcd) = (&cluster.members[QUORATE], &cluster.members[ETCD]);
@@ -212,7 +211,7 @@ fn nested(levels: usize) -> pb::TxnRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusual_requests_of_older_members_are_applied_by_all_members() {
-    let Some(etcd) = installed_etcd("3.5.1", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let cluster = Cluster::start(
         &programs,
@@ -238,7 +237,7 @@ async fn unusual_requests_of_older_members_are_applied_by_all_members() {
 /// Members of etcd 3.5 check no permissions while an alarm is active.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_without_permission_changes_no_member_during_an_alarm() {
-    let Some(etcd) = installed_etcd("3.5.1", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let cluster = Cluster::start(
         &programs,
@@ -270,7 +269,7 @@ const PROGRAMS: u64 = 3;
 /// Each member has its own client, and all of them change the same users and roles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permission_changes_under_load_reach_all_members() {
-    let Some(etcd) = installed_etcd("3.7.4", module_path!()) else { return };
+    let Some(etcd) = Program::etcd("3.7.4") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let options = Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4");
     let cluster = Cluster::start(&programs, &options);

@@ -18,7 +18,6 @@ use api::version::VERSION;
 use futures_util::future::join_all;
 use process::{Cluster, Options, Program, TIMEOUT, equal_hashes, status, subject};
 use std::time::{Duration, Instant};
-use testkit::figures;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
@@ -32,11 +31,7 @@ const MISSED_ENTRIES: usize = 5200;
 const CONCURRENT_PUTS: usize = 100;
 
 fn old_etcd() -> Option<Program> {
-    let etcd = Program::etcd("3.4.23");
-    if etcd.is_none() {
-        figures::note("with_3_4", "skipped: etcd 3.4.23 is not installed".to_owned());
-    }
-    etcd
+    Program::etcd("3.4.23")
 }
 
 fn options() -> Options {

@@ -4,7 +4,6 @@ use serde_json::Value;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use testkit::figures;
 
 /// The name and the namespace of the release.
 pub const NAME: &str = "quorate";
@@ -17,12 +16,7 @@ pub fn root() -> PathBuf {
 /// Returns the folder with `helm` and the other tools, or `None` if `cargo xtask peers` could not build them because
 /// Go is missing.
 pub fn tools() -> Option<PathBuf> {
-    let tools = root().join("target/peers/kubernetes");
-    if tools.join("schemas").exists() {
-        return Some(tools);
-    }
-    figures::note("kubernetes", "skipped: helm is missing, see `cargo xtask peers`");
-    None
+    testkit::installed::peer("kubernetes/schemas")?.parent().map(Path::to_owned)
 }
 
 /// Runs `helm` in the folder of the chart.

@@ -42,7 +42,7 @@ const NAMESPACES: [&str; 6] =
 #[test]
 fn the_image_accepts_the_commands_of_etcds_image_and_of_earlier_ones() {
     if let Some(missing) = missing() {
-        return figures::note("image", format!("skipped: {missing} is missing"));
+        return testkit::installed::report_missing(&missing);
     }
     let image = Image::build();
     for server in &SERVERS {

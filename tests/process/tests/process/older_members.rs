@@ -7,27 +7,17 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::request_op::Request as Op;
 use quorate_process::users::{ROOT_PASSWORD, add_user, enable, log_in, permit, with_token};
 use quorate_process::{Cluster, Options, Program, subject};
-use testkit::figures;
-
-/// Returns an etcd release. If it is not installed, notes that a test is skipped.
-pub(crate) fn etcd(version: &str) -> Option<Program> {
-    let etcd = Program::etcd(version);
-    if etcd.is_none() {
-        figures::note("older_members", format!("skipped: etcd {version} is not installed"));
-    }
-    etcd
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_with_etcd_3_4_causes_a_warning() {
-    let Some(etcd) = etcd("3.4.23") else { return };
+    let Some(etcd) = Program::etcd("3.4.23") else { return };
     let cluster = Cluster::start(&[etcd, subject()], &Options::default());
     wait_for_log(&cluster.members[1], "this new cluster has a member of etcd 3.4").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_3_5_stays_equal_while_users_share_a_lease() {
-    let Some(etcd) = etcd("3.5.1") else { return };
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
     let options = Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4");
     let mut cluster = Cluster::start(&[subject(), etcd], &options);
     let quorate = &mut cluster.members[0];

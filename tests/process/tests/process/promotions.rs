@@ -6,7 +6,7 @@ use crate::tls::Files;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::{MemberAddRequest, MemberPromoteRequest};
 use quorate_process::users::{add_user, enable, log_in, with_token};
-use quorate_process::{Cluster, Options, Server, free_address, subject, wait_for_status};
+use quorate_process::{Cluster, Options, Program, Server, free_address, subject, wait_for_status};
 
 fn options() -> Options {
     Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4")
@@ -76,7 +76,7 @@ async fn an_admitted_learner_needs_no_confirmation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_certificate_replaces_the_token_that_older_etcd_omits() {
-    let Some(etcd) = crate::older_members::etcd("3.5.1") else { return };
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
     let (files, mut options) = (Files::new(), Options { peer_scheme: "https", ..options() });
     options.flags.extend(files.peer_flags());
     let cluster = Cluster::start(&[subject(), etcd], &options);

@@ -30,7 +30,7 @@ struct Pair {
 impl Pair {
     /// Starts both servers. Returns `None` if the etcd release with which Quorate is compatible is not installed.
     fn start(flags: impl Fn() -> Options) -> Option<Self> {
-        let reference = current_etcd()?;
+        let reference = Program::current_etcd()?;
         let reference = Server::start(&reference, flags());
         let pair = Self { reference, tested: Server::start(&subject(), flags()) };
         // etcd serves clients before the cluster version and the storage version are set.
@@ -66,15 +66,6 @@ impl Pair {
             Err(format!("etcd: {reference:?}\ntested: {tested:?}"))
         });
     }
-}
-
-/// Returns the etcd with which Quorate is compatible. If it is not installed, notes that the tests are skipped.
-fn current_etcd() -> Option<Program> {
-    let etcd = Program::current_etcd();
-    if etcd.is_none() {
-        figures::note("http", format!("skipped: etcd {VERSION} is not installed"));
-    }
-    etcd
 }
 
 /// Polls until `attempt` succeeds.
@@ -455,7 +446,7 @@ fn compare_metrics(pair: &Pair, kind: &str) {
 /// An etcd leader and a Quorate learner in one cluster have the same metrics about their connection.
 #[test]
 fn peer_metrics_equal_etcds() {
-    let Some(reference) = current_etcd() else { return };
+    let Some(reference) = Program::current_etcd() else { return };
     let leader = Server::start(&reference, Options::without_sync());
     let existing_cluster = format!("leader=http://{}", leader.peer_address());
     let mut learner =
