@@ -42,8 +42,8 @@ impl Client {
     /// transactions, and the call can take longer than the client's default timeout. `Config::timeout` changes it.
     ///
     /// # Errors
-    /// Returns an error with the code `Aborted` if another client has changed a key during the call. Can also return
-    /// any error of a transaction.
+    /// Returns an error with the code `Aborted` if another client has changed a key during the call, unless
+    /// `busy_keys` selects another treatment. Can also return any error of a transaction.
     ///
     /// An undo is not atomic: keys that were restored before an error or a timeout stay restored. If there are any, an
     /// error message from the server contains the number of these keys.

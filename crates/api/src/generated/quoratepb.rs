@@ -147,10 +147,61 @@ pub struct UndoRequest {
     /// Return the changes without making them.
     #[prost(bool, tag = "4")]
     pub dry_run: bool,
-    /// Reject the request if a key has changed after this revision; 0 means no check. Use the revision of a dry run's
+    /// Keys that have changed after this revision are busy; 0 means the start of the call. Use the revision of a dry run's
     /// header.
     #[prost(int64, tag = "5")]
     pub unchanged_since: i64,
+    #[prost(enumeration = "undo_request::BusyKeys", tag = "6")]
+    pub busy_keys: i32,
+    /// Also restore and delete the locks in a range. Two clients can then hold the same lock.
+    #[prost(bool, tag = "7")]
+    pub include_locks: bool,
+}
+/// Nested message and enum types in `UndoRequest`.
+pub mod undo_request {
+    /// The treatment of busy keys: those that another client changes during the call, or after `unchanged_since`.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum BusyKeys {
+        /// The call fails with the code `Aborted`.
+        Fail = 0,
+        /// The call leaves them out, and restores all other keys.
+        Skip = 1,
+        /// The call restores them too. It only leaves out a key that is deleted and created faster than it can be written.
+        Overwrite = 2,
+    }
+    impl BusyKeys {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Fail => "FAIL",
+                Self::Skip => "SKIP",
+                Self::Overwrite => "OVERWRITE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "FAIL" => Some(Self::Fail),
+                "SKIP" => Some(Self::Skip),
+                "OVERWRITE" => Some(Self::Overwrite),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UndoResponse {
@@ -164,6 +215,25 @@ pub struct UndoResponse {
     pub puts: i64,
     #[prost(int64, tag = "4")]
     pub deletes: i64,
+    /// Keys that were left out because they are busy.
+    #[prost(message, optional, tag = "5")]
+    pub busy: ::core::option::Option<SkippedKeys>,
+    /// Keys that were left out because they can be locks: their name ends with the id of their lease, as in etcd's locks and
+    /// elections, or they have a lease and were created after the revision.
+    #[prost(message, optional, tag = "6")]
+    pub locks: ::core::option::Option<SkippedKeys>,
+    /// Deleted keys that were left out because their lease has ended.
+    #[prost(message, optional, tag = "7")]
+    pub expired: ::core::option::Option<SkippedKeys>,
+}
+/// Keys that an undo has left out for the same reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkippedKeys {
+    /// The first 100 keys, or fewer if they have long names.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(int64, tag = "2")]
+    pub count: i64,
 }
 /// Generated client implementations.
 #[cfg(feature = "tonic")]
@@ -315,8 +385,10 @@ pub mod explore_client {
         /// gets its lease back if the lease still exists. If it has expired, a key is restored without it, but not as a part of a
         /// range.
         ///
-        /// Each transaction changes as many keys as `--max-txn-ops` allows, and fails if another client has changed one of them
-        /// at the same time. Then the call fails, and its error says how many keys were restored before.
+        /// The undo of a range leaves out locks, unless `include_locks` is set.
+        ///
+        /// Each transaction changes as many keys as `--max-txn-ops` allows. If the call fails, its error says how many keys were
+        /// restored before.
         pub async fn undo(
             &mut self,
             request: impl tonic::IntoRequest<super::UndoRequest>,
@@ -376,8 +448,10 @@ pub mod explore_server {
         /// gets its lease back if the lease still exists. If it has expired, a key is restored without it, but not as a part of a
         /// range.
         ///
-        /// Each transaction changes as many keys as `--max-txn-ops` allows, and fails if another client has changed one of them
-        /// at the same time. Then the call fails, and its error says how many keys were restored before.
+        /// The undo of a range leaves out locks, unless `include_locks` is set.
+        ///
+        /// Each transaction changes as many keys as `--max-txn-ops` allows. If the call fails, its error says how many keys were
+        /// restored before.
         async fn undo(
             &self,
             request: tonic::Request<super::UndoRequest>,

@@ -639,6 +639,10 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 3, name: "searched", json_name: "searched", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
+    Message { name: "quoratepb.SkippedKeys", fields: &[
+        Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Bytes, repeated: true, oneof: None },
+        Field { number: 2, name: "count", json_name: "count", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
     Message { name: "quoratepb.Storage", fields: &[
         Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
         Field { number: 2, name: "keys", json_name: "keys", kind: Kind::Int64, repeated: false, oneof: None },
@@ -653,8 +657,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.StorageResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(136), repeated: true, oneof: None },
-        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(136), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(137), repeated: true, oneof: None },
+        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(137), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.UndoRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -662,12 +666,17 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "dry_run", json_name: "dryRun", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 5, name: "unchanged_since", json_name: "unchangedSince", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 6, name: "busy_keys", json_name: "busyKeys", kind: Kind::Enum(&[(0, "FAIL"), (1, "SKIP"), (2, "OVERWRITE")]), repeated: false, oneof: None },
+        Field { number: 7, name: "include_locks", json_name: "includeLocks", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.UndoResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
         Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(127), repeated: true, oneof: None },
         Field { number: 3, name: "puts", json_name: "puts", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "deletes", json_name: "deletes", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(136), repeated: false, oneof: None },
+        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(136), repeated: false, oneof: None },
+        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(136), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.CampaignRequest", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -676,7 +685,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -692,14 +701,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -770,15 +779,15 @@ pub static METHODS: &[Method] = &[
     Method { name: "quoratepb.Explore/History", request: 125, response: 126 },
     Method { name: "quoratepb.Explore/List", request: 131, response: 132 },
     Method { name: "quoratepb.Explore/Search", request: 134, response: 135 },
-    Method { name: "quoratepb.Explore/Undo", request: 139, response: 140 },
+    Method { name: "quoratepb.Explore/Undo", request: 140, response: 141 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
     Method { name: "quoratepb.Usage/LeaseClients", request: 129, response: 130 },
-    Method { name: "quoratepb.Usage/Storage", request: 137, response: 138 },
-    Method { name: "v3electionpb.Election/Campaign", request: 141, response: 142 },
-    Method { name: "v3electionpb.Election/Leader", request: 144, response: 145 },
-    Method { name: "v3electionpb.Election/Observe", request: 144, response: 145 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 146, response: 147 },
-    Method { name: "v3electionpb.Election/Resign", request: 148, response: 149 },
-    Method { name: "v3lockpb.Lock/Lock", request: 150, response: 151 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 152, response: 153 },
+    Method { name: "quoratepb.Usage/Storage", request: 138, response: 139 },
+    Method { name: "v3electionpb.Election/Campaign", request: 142, response: 143 },
+    Method { name: "v3electionpb.Election/Leader", request: 145, response: 146 },
+    Method { name: "v3electionpb.Election/Observe", request: 145, response: 146 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 147, response: 148 },
+    Method { name: "v3electionpb.Election/Resign", request: 149, response: 150 },
+    Method { name: "v3lockpb.Lock/Lock", request: 151, response: 152 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 153, response: 154 },
 ];

@@ -14,8 +14,10 @@ use api::etcdserverpb::{
     LeaseRevokeRequest, PutRequest, RangeRequest,
 };
 use api::mvccpb::KeyValue;
+use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
-    HistoryRequest, ListRequest, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
+    HistoryRequest, ListRequest, SearchRequest, SearchResponse, SkippedKeys, UndoRequest,
+    UndoResponse,
 };
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -138,6 +140,59 @@ async fn an_undo_is_rejected_if_it_is_invalid_or_a_key_is_newer_than_unchanged_s
     }
     let rejected = test.undo(undo_all(0)).await.expect_err("a revision is necessary");
     assert_eq!(rejected.code, Code::InvalidArgument);
+    test.member.server.stop().await;
+}
+
+fn skipped(keys: &[&'static str]) -> SkippedKeys {
+    let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from(*key)).collect();
+    SkippedKeys { count: signed(keys.len() as u64), keys }
+}
+
+#[tokio::test]
+async fn busy_keys_are_left_out_or_overwritten_on_request() {
+    let test = Test::start().await;
+    test.put("deleted", "old", 0).await;
+    let revision = test.put("quiet", "old", 0).await;
+    let before = values(test.all().await);
+    let unchanged_since = test.put("quiet", "new", 0).await;
+    test.put("created", "new", 0).await;
+    test.delete("deleted").await;
+    let request = |busy_keys: BusyKeys| UndoRequest {
+        unchanged_since,
+        busy_keys: busy_keys.into(),
+        ..undo_all(revision)
+    };
+    let undone = test.undo(request(BusyKeys::Skip)).await.expect("busy keys are no error");
+    assert_eq!((undone.puts, undone.deletes), (1, 0));
+    assert_eq!(undone.busy, Some(skipped(&["created", "deleted"])));
+    let undone = test.undo(request(BusyKeys::Overwrite)).await.expect("busy keys are no error");
+    assert_eq!((undone.busy, values(test.all().await)), (None, before));
+    test.member.server.stop().await;
+}
+
+#[tokio::test]
+async fn the_undo_of_a_range_changes_locks_only_on_request() {
+    let test = Test::start().await;
+    for id in [0xa, 0xb] {
+        let grant = LeaseGrantRequest { id, ttl: 1000 };
+        lease::grant(test.call().await, grant).await.expect("the lease is new");
+    }
+    test.put("lock/a", "", 0xa).await;
+    let revision = test.put("leader", "a", 0xa).await;
+    let old = values(test.all().await);
+    test.delete("lock/a").await;
+    test.delete("leader").await;
+    test.put("lock/b", "", 0xb).await;
+    test.put("leader", "b", 0xb).await;
+    let held = test.all().await;
+    for dry_run in [true, false] {
+        let undone = test.undo(UndoRequest { dry_run, ..undo_all(revision) }).await;
+        let locks = undone.expect("locks are no error").locks;
+        assert_eq!(locks, Some(skipped(&["leader", "lock/a", "lock/b"])));
+        assert_eq!(test.all().await, held);
+    }
+    let undone = test.undo(UndoRequest { include_locks: true, ..undo_all(revision) }).await;
+    assert_eq!((undone.map(|undone| undone.locks), values(test.all().await)), (Ok(None), old));
     test.member.server.stop().await;
 }
 

@@ -1,8 +1,8 @@
 //! Restores keys as they were at a revision.
 //!
 //! The changes are written in transactions of limited size, like those of a client: with the same checks, limits and
-//! permissions. Each transaction compares the revisions of its keys, so it never overwrites a concurrent change of
-//! another client. The undo as a whole is not atomic: after an error, the earlier transactions remain.
+//! permissions. Each transaction compares the revisions of its keys, so it overwrites a concurrent change of another
+//! client only on request. The undo as a whole is not atomic: after an error, the earlier transactions remain.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, Reader, signed};
 use crate::grpc::call::Call;
@@ -14,11 +14,13 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
-use api::quoratepb::{KeyEntry, UndoRequest, UndoResponse};
+use api::quoratepb::undo_request::BusyKeys;
+use api::quoratepb::{KeyEntry, SkippedKeys, UndoRequest, UndoResponse};
 use auth::AuthStore;
 use bytes::Bytes;
+use client::concurrency::steps::entry_key;
 use grpc::{Code, Status};
-use mvcc::{KeyRange, Read as _, Restoration, RestoredKey};
+use mvcc::{KeyRange, Read as _, Restoration, RestoredKey, View};
 use prost::Message as _;
 use std::collections::HashSet;
 
@@ -35,8 +37,12 @@ const TXN_HEADER_BYTES: usize = 4 << 10;
 /// Estimated bytes of an entry of the response, in addition to its key.
 const ENTRY_BYTES: u64 = 128;
 
-/// Maximum number of attempts to write a transaction. It is repeated only if one of its leases has just expired.
-const LEASE_ATTEMPTS_MAX: usize = 3;
+/// Maximum number of attempts to write a transaction in which a lease has just expired, or a key to overwrite has just
+/// been created or deleted.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Maximum number of keys that the response names for each reason to leave keys out.
+const SKIPPED_KEYS_MAX: usize = 100;
 
 pub(crate) async fn undo(
     call: Call<'_>,
@@ -62,8 +68,18 @@ pub(crate) async fn undo(
     let resources = call.resources().for_inner_requests();
     let call = Call::admit(&resources, call.caller(), Method::Txn, false).await?;
     let is_range = !request.range_end.is_empty();
-    let mut undo = Undo { call, reader, dry_run, is_range, response, changes_bytes: 0 };
-    match undo.run(request).await {
+    let view = server.view();
+    let policy = Policy {
+        revision: request.revision,
+        busy_after: match request.unchanged_since {
+            ..=0 => view.revision(),
+            revision => revision.min(view.revision()),
+        },
+        busy_keys: request.busy_keys(),
+        skips_locks: is_range && !request.include_locks,
+    };
+    let mut undo = Undo { call, reader, dry_run, is_range, policy, response, changes_bytes: 0 };
+    match undo.run(view, request).await {
         Ok(()) => Ok(BudgetedResponse { response: undo.response, share }),
         Err(status) => Err(undo.with_restored_count(status)),
     }
@@ -77,6 +93,7 @@ struct Undo<'a> {
     dry_run: bool,
     /// Whether the request has a range of keys, and not a single key.
     is_range: bool,
+    policy: Policy,
     /// The changes that were made so far or, in a dry run, that would be made.
     response: UndoResponse,
     /// Estimated bytes of the entries for all changes so far, including those that did not fit into
@@ -85,20 +102,17 @@ struct Undo<'a> {
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, request: UndoRequest) -> Result<(), Status> {
+    async fn run(&mut self, view: View, request: UndoRequest) -> Result<(), Status> {
         let config = self.call.server().config();
         let keys_max = config.max_txn_ops.max(1);
         let bytes_max = config.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
-        let view = self.call.server().view();
+        let Policy { busy_keys, busy_after, .. } = self.policy;
         let mut header = self.call.server().headers().at(view.revision());
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
             let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
-            // Reject the undo if a key has changed after `unchanged_since`. A value of 0 or less disables the check.
-            // For the current revision or a later one, the check is unnecessary.
-            let changed = (1..view.revision())
-                .contains(&unchanged_since)
-                .then(|| view.changed_after(KeyRange::new(&key, &range_end), unchanged_since));
+            let changed = (busy_keys == BusyKeys::Fail)
+                .then(|| view.changed_after(KeyRange::new(&key, &range_end), busy_after));
             if let Some(key) = changed.flatten() {
                 let key = go::quote(&key);
                 return Err(conflict(format!(
@@ -123,7 +137,7 @@ impl Undo<'_> {
             let Some(keys) = keys.map_err(|error| read_status(&error))? else { break };
             let mut changes = keys.into_iter().map(Change::new).collect::<Result<Vec<_>, _>>()?;
             if self.dry_run {
-                // Remove the keys that a real undo would omit because their leases no longer exist.
+                self.remove_skipped(&mut changes, self.policy).await?;
                 self.resolve_leases(&mut changes).await?;
             } else if let Some(revision) = self.write(&mut changes).await? {
                 header.revision = revision;
@@ -157,17 +171,18 @@ impl Undo<'_> {
         Ok(restoration)
     }
 
-    /// Writes changes in a single transaction, except for those that `resolve_leases` removes from `changes`. Returns
-    /// the revision of the transaction, or `None` if no changes remain.
-    async fn write(&self, changes: &mut Vec<Change>) -> Result<Option<i64>, Status> {
-        let mut attempts = 1;
+    /// Writes changes in a single transaction, and removes those from `changes` that are left out. Returns the revision
+    /// of the transaction, or `None` if no changes remain.
+    async fn write(&mut self, changes: &mut Vec<Change>) -> Result<Option<i64>, Status> {
+        let (mut policy, mut conflicts, mut attempts) = (self.policy, 0, 1);
         loop {
+            self.remove_skipped(changes, policy).await?;
             let leases = self.resolve_leases(changes).await?;
             if changes.is_empty() {
                 return Ok(None);
             }
             let txn = TxnRequest {
-                compare: changes.iter().map(Change::compare).collect(),
+                compare: changes.iter().map(|change| change.compare(policy.busy_keys)).collect(),
                 success: changes.iter().map(|change| change.op(&leases)).collect(),
                 failure: Vec::new(),
             };
@@ -175,16 +190,16 @@ impl Undo<'_> {
                 Ok(BudgetedResponse { response, .. }) if response.succeeded => {
                     return Ok(response.header.map(|header| header.revision));
                 }
+                // The next attempt finds the busy key. With `Skip`, each attempt has fewer keys, so the loop ends.
                 Ok(_) => {
-                    let key = go::quote(self.changed_key(changes));
-                    return Err(conflict(format!(
-                        "another client has changed {key} at the same time: repeat the request"
-                    )));
+                    conflicts += 1;
+                    if conflicts == ATTEMPTS_MAX && policy.busy_keys == BusyKeys::Overwrite {
+                        policy.busy_keys = BusyKeys::Skip;
+                    }
                 }
                 // A lease has expired since it was looked up.
                 Err(status)
-                    if status == api::Error::LeaseNotFound.into()
-                        && attempts < LEASE_ATTEMPTS_MAX =>
+                    if status == api::Error::LeaseNotFound.into() && attempts < ATTEMPTS_MAX =>
                 {
                     attempts += 1;
                 }
@@ -207,7 +222,7 @@ impl Undo<'_> {
     /// If a range is restored, also removes the deleted keys whose lease no longer exists from `changes`. Such a key,
     /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. If the
     /// request has a single key whose lease no longer exists, the key is restored without a lease.
-    async fn resolve_leases(&self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
+    async fn resolve_leases(&mut self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
         let needed: HashSet<i64> = changes.iter().filter_map(Change::old_lease).collect();
         if needed.is_empty() {
             return Ok(needed);
@@ -216,20 +231,44 @@ impl Undo<'_> {
         let leases: HashSet<i64> =
             leases.into_iter().filter(|lease| needed.contains(lease)).collect();
         if self.is_range {
-            let lease_exists = |lease| leases.contains(&lease);
-            changes.retain(|change| change.old_lease().is_none_or(lease_exists));
+            let has_ended = |lease| !leases.contains(&lease);
+            for change in changes.extract_if(.., |change| change.old_lease().is_some_and(has_ended))
+            {
+                record_skipped(&mut self.response.expired, change.key);
+            }
         }
         Ok(leases)
     }
 
-    /// Returns the first key that another client has changed, after a comparison has failed. Returns an empty key if no
-    /// change is visible.
-    fn changed_key<'a>(&self, changes: &'a [Change]) -> &'a [u8] {
-        let view = self.call.server().view();
-        let is_changed = |change: &&Change| {
-            view.meta(&change.key).map_or(0, |meta| meta.mod_revision) != change.present_revision
-        };
-        changes.iter().find(is_changed).map_or(b"", |change| &change.key)
+    /// Removes locks and busy keys from `changes`, and names them in the response. Fails at a busy key if `policy`
+    /// requires that.
+    async fn remove_skipped(
+        &mut self,
+        changes: &mut Vec<Change>,
+        policy: Policy,
+    ) -> Result<(), Status> {
+        let (server, all) = (self.call.server().clone(), std::mem::take(changes));
+        let classified = self.reader.in_turn(move || {
+            let view = server.view();
+            let classify = |mut change| Ok((policy.classify(&view, &mut change)?, change));
+            all.into_iter().map(classify).collect::<Result<Vec<_>, mvcc::Error>>()
+        });
+        for (class, change) in classified.await?.map_err(|error| read_status(&error))? {
+            match class {
+                KeyClass::Lock => record_skipped(&mut self.response.locks, change.key),
+                KeyClass::Busy if policy.busy_keys != BusyKeys::Fail => {
+                    record_skipped(&mut self.response.busy, change.key);
+                }
+                KeyClass::Busy if !self.dry_run => {
+                    let key = go::quote(&change.key);
+                    return Err(conflict(format!(
+                        "another client has changed {key} at the same time: repeat the request"
+                    )));
+                }
+                KeyClass::Busy | KeyClass::Restorable => changes.push(change),
+            }
+        }
+        Ok(())
     }
 
     /// Counts a change in the response, and lists it there unless the list has reached its limit of entries or bytes.
@@ -261,11 +300,81 @@ impl Undo<'_> {
     }
 }
 
+/// Counts a key that is left out, and names it unless the list has reached its limit of keys or bytes.
+fn record_skipped(skipped: &mut Option<SkippedKeys>, key: Bytes) {
+    let SkippedKeys { keys, count } = skipped.get_or_insert_default();
+    *count += 1;
+    let bytes: usize = keys.iter().map(Bytes::len).sum();
+    if keys.len() < SKIPPED_KEYS_MAX && (bytes as u64) < KEYS_PAGE_BYTES.get() {
+        keys.push(key);
+    }
+}
+
+/// The settings that determine which keys an undo leaves out.
+#[derive(Clone, Copy)]
+struct Policy {
+    /// The revision to restore.
+    revision: i64,
+    /// Keys that have changed after this revision are busy.
+    busy_after: i64,
+    busy_keys: BusyKeys,
+    skips_locks: bool,
+}
+
+/// Whether a key can be restored, or why not.
+enum KeyClass {
+    Restorable,
+    Busy,
+    Lock,
+}
+
+impl Policy {
+    /// Classifies a key by its state in `view`, and updates the revisions that the transaction compares.
+    fn classify(self, view: &View, change: &mut Change) -> Result<KeyClass, mvcc::Error> {
+        let present = view.meta(&change.key);
+        if self.skips_locks {
+            let is_queue_entry =
+                |old: &KeyValue| old.lease != 0 && old.key.ends_with(&entry_key(b"/", old.lease));
+            if change.old.as_ref().is_some_and(is_queue_entry) {
+                return Ok(KeyClass::Lock);
+            }
+            // Libraries name their locks differently, but all acquire one by creating a key with a lease.
+            if let Some(new) = present.filter(|meta| meta.create_revision > self.revision) {
+                let records = match view.gather(&[new.location]) {
+                    // A compaction only removes a record that a later change has replaced.
+                    Err(mvcc::Error::Compacted) => return Ok(KeyClass::Busy),
+                    records => records?,
+                };
+                if records.into_iter().flat_map(KeyValue::decode).any(|kv| kv.lease != 0) {
+                    return Ok(KeyClass::Lock);
+                }
+            }
+        }
+        let revision = present.map_or(0, |meta| meta.mod_revision);
+        let has_changed = revision != change.present_revision;
+        let is_busy = match self.busy_keys {
+            BusyKeys::Fail => has_changed,
+            BusyKeys::Skip => {
+                has_changed
+                    || view
+                        .changed_after(KeyRange::new(&change.key, b""), self.busy_after)
+                        .is_some()
+            }
+            BusyKeys::Overwrite => false,
+        };
+        change.present_revision = revision;
+        change.create_revision = present.map_or(0, |meta| meta.create_revision);
+        Ok(if is_busy { KeyClass::Busy } else { KeyClass::Restorable })
+    }
+}
+
 /// The change of a single key.
 struct Change {
     key: Bytes,
     /// The revision of the last put of the key, or 0 if it does not exist.
     present_revision: i64,
+    /// The revision that created the key, or 0 if it does not exist. [`Policy::classify`] sets it.
+    create_revision: i64,
     /// The value to restore, or `None` to delete the key.
     old: Option<KeyValue>,
 }
@@ -275,7 +384,7 @@ impl Change {
         let old = record.map(KeyValue::decode).transpose().map_err(|_| {
             Status::new(Code::DataLoss, format!("the old record of {} is damaged", go::quote(&key)))
         })?;
-        Ok(Self { key, present_revision, old })
+        Ok(Self { key, present_revision, create_revision: 0, old })
     }
 
     /// Returns the previous lease of a deleted key, if it had one. Returns `None` for a key that exists, because such a
@@ -285,13 +394,22 @@ impl Change {
         Some(old.lease).filter(|lease| *lease != 0)
     }
 
-    /// Returns the condition that no other client has changed the key.
-    fn compare(&self) -> Compare {
+    /// Returns the condition that no other client has changed the key. A key to overwrite may have a new value, but
+    /// must not have been created or deleted, because that affects its lease.
+    fn compare(&self, busy_keys: BusyKeys) -> Compare {
+        let (target, revision) = match busy_keys {
+            BusyKeys::Overwrite => {
+                (CompareTarget::Create, TargetUnion::CreateRevision(self.create_revision))
+            }
+            BusyKeys::Fail | BusyKeys::Skip => {
+                (CompareTarget::Mod, TargetUnion::ModRevision(self.present_revision))
+            }
+        };
         Compare {
             result: CompareResult::Equal.into(),
-            target: CompareTarget::Mod.into(),
+            target: target.into(),
             key: self.key.clone(),
-            target_union: Some(TargetUnion::ModRevision(self.present_revision)),
+            target_union: Some(revision),
             ..Compare::default()
         }
     }
@@ -345,11 +463,21 @@ mod tests {
         let reader = Reader::new(call, false).await.expect("there is no authentication");
         // Pretend that earlier transactions have restored 8 keys.
         let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
-        let undo =
-            Undo { call, reader, dry_run: false, is_range: true, response, changes_bytes: 0 };
+        let policy =
+            Policy { revision: 1, busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
+        let mut undo = Undo {
+            call,
+            reader,
+            dry_run: false,
+            is_range: true,
+            policy,
+            response,
+            changes_bytes: 0,
+        };
         let delete = |key: &'static str, present_revision| Change {
             key: key.into(),
             present_revision,
+            create_revision: 0,
             old: None,
         };
         // `a` has revision 2 and `b` has revision 3, so both transactions expect a wrong revision for `b`.
