@@ -26,7 +26,7 @@ pub struct ConsoleSettings {
     /// Host names by which browsers may open the console, in addition to `localhost` and IP addresses.
     pub hosts: BTreeSet<String>,
     /// Whether remote access to the console is allowed while authentication is disabled. Loopback addresses and unix
-    /// sockets in `urls` do not need this setting.
+    /// sockets in `urls` only need this setting if they have no TLS and clients need certificates.
     pub allows_without_auth: bool,
 }
 

@@ -291,7 +291,7 @@ flags! {
     ConsoleHosts: List, "console-hosts" = "",
         "Allowed host names in requests to the console";
     ConsoleAllowWithoutAuth: Switch, "console-allow-without-auth" = "false",
-        "Allow remote access while authentication is disabled";
+        "Allow remote access, or without certificates, with no login";
 }
 "Profiling and Monitoring" {
     EnablePprof: Switch, "enable-pprof" = "false", "Serve profiling data at /debug/pprof/";

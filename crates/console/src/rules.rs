@@ -30,8 +30,8 @@ pub enum Rejection {
     OtherSite,
     /// The method of an API call is not `POST`.
     Method,
-    /// The port is reachable from other machines, authentication is disabled, and `--console-allow-without-auth` is
-    /// not set.
+    /// Authentication is disabled, `--console-allow-without-auth` is not set, and the port is reachable from other
+    /// machines, or without the certificate that the client port requires.
     NoAuthentication,
 }
 
@@ -59,16 +59,19 @@ impl Rules {
     /// [`Rejection`].
     pub fn check_call(&self, request: &Parts) -> Result<(), Rejection> {
         let field = |name: HeaderName| single_value(&request.headers, &name);
-        let origin_matches_host = field(header::ORIGIN).is_some_and(|origin| {
+        let is_allowed_origin = field(header::ORIGIN).is_some_and(|origin| {
             let (scheme, host) = origin.split_once("://").unwrap_or_default();
             // A proxy in front of this port can add TLS, but not remove it.
             let is_allowed_scheme = scheme == "https" || (scheme == "http" && !self.secure);
-            is_allowed_scheme && host.eq_ignore_ascii_case(&authority(request))
+            // A proxy can replace `Host` with the address of this port, as nginx does by default.
+            let host = host.to_ascii_lowercase();
+            is_allowed_scheme
+                && (host == authority(request) || self.hosts.contains(host_name(&host)))
         });
         // This field can be missing: older browsers do not send it, and newer ones only over HTTPS or to localhost.
         let fetch_site = field(HeaderName::from_static("sec-fetch-site"));
         let is_allowed_fetch_site = fetch_site.is_none_or(|site| site == "same-origin");
-        if !origin_matches_host
+        if !is_allowed_origin
             || !is_allowed_fetch_site
             || !request.headers.contains_key(CONSOLE_FIELD)
         {
@@ -93,15 +96,15 @@ impl Rejection {
             Self::OtherSite => plain(
                 StatusCode::FORBIDDEN,
                 "Only the console's own pages can send requests to this port. Programs use the client port \
-                 (--listen-client-urls)\n",
+                 (--listen-client-urls). Behind a proxy, add the host in the address of the page to --console-hosts.\n",
             ),
             Self::Method => plain(StatusCode::METHOD_NOT_ALLOWED, "API calls must use POST\n"),
             Self::NoAuthentication => plain(
                 StatusCode::FORBIDDEN,
-                "The console rejects remote access because authentication is disabled: anybody could change all \
+                "The console is closed because authentication is disabled: anybody who reaches it could change all \
                  keys. Choose one of these:\n\
                  - Enable authentication: etcdctl auth enable\n\
-                 - Listen on this machine only: --listen-console-urls=http://127.0.0.1:2382\n\
+                 - Listen on this machine only: --listen-console-urls=http://127.0.0.1:2382, or https:// if clients need certificates\n\
                  - Start the server with --console-allow-without-auth, if everyone who can reach this port may change all keys\n",
             ),
         }
@@ -185,6 +188,8 @@ mod tests {
         for (case, fields, is_accepted) in [
             ("the console", &[console, same, same_fetch][..], true),
             ("an older browser", &[console, same], true),
+            ("a listed proxy", &[console, ("origin", "https://Console.example:8443")], true),
+            ("a name below it", &[console, ("origin", "https://a.console.example")], false),
             ("a form on another site", &[("origin", "http://evil.example")], false),
             ("a form of the same site", &[same, same_fetch], false),
             ("a script of another site", &[console, ("origin", "http://evil.example")], false),

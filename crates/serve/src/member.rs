@@ -12,12 +12,11 @@ use crate::http::console_port::ConsolePort;
 use crate::http::{Access, Http};
 use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
-use crate::ports::{Ports, reject_peers_until_started};
+use crate::ports::{ClientPort, Ports, reject_peers_until_started};
 use crate::spans::{Exporter, Tracing};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
-use config::Url;
-use net::{Boxed, Listener, TlsOptions, boxed};
+use net::{Boxed, boxed};
 use peer::NoFallback;
 use server::{Config, EmptyMember, Fatal, Server};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -230,8 +229,8 @@ impl Member {
 
     /// Serves the ports. `permits` limits the connections of clients.
     fn serve_with_permits(&mut self, permits: &ConnectionPermits) {
-        let Some(ports) = self.ports.take() else { return };
-        self.serve_consoles(ports.consoles, &ports.client_tls, permits);
+        let Some(mut ports) = self.ports.take() else { return };
+        self.serve_consoles(&mut ports, permits);
         let Ports { peers, clients, http: http_ports, metrics: metrics_ports, .. } = ports;
         for (listener, address) in peers.into_iter().zip(&self.peer_addresses) {
             tracing::info!(address, "serving peer traffic");
@@ -266,17 +265,15 @@ impl Member {
     }
 
     /// Serves the ports of the web console, once the member has received the data of its cluster.
-    fn serve_consoles(
-        &mut self,
-        ports: Vec<(Listener, Url)>,
-        tls: &TlsOptions,
-        permits: &ConnectionPermits,
-    ) {
+    fn serve_consoles(&mut self, ports: &mut Ports, permits: &ConnectionPermits) {
         let Apis { grpc, metrics, http2, console: settings, .. } = &self.apis;
-        for (listener, url) in ports {
+        for (listener, url) in std::mem::take(&mut ports.consoles) {
             // `Api::grpc` always has a service.
             let Some(grpc) = grpc.grpc_service() else { continue };
-            let port = ConsolePort::new(grpc, tls.clone(), &url, settings);
+            let mut port = ConsolePort::new(grpc, ports.client_tls.clone(), &url, settings);
+            if ports.clients.iter().any(ClientPort::is_plain_tcp) {
+                port.allow_without_certificate();
+            }
             let (server, metrics, http2) = (self.server.clone(), Arc::clone(metrics), *http2);
             let (permits, stopping) = (permits.clone(), self.stop.subscribe());
             let audit = self.audit.clone();

@@ -195,6 +195,11 @@ async fn client_ports(
 }
 
 impl ClientPort {
+    /// Returns true if the port accepts TCP connections without TLS.
+    pub(crate) fn is_plain_tcp(&self) -> bool {
+        self.insecure && self.address.parse::<std::net::SocketAddr>().is_ok()
+    }
+
     /// Logs that the port is served. `traffic` names its protocols: `grpc`, `http` or `grpc+http`.
     pub fn announce(&self, traffic: &str) {
         let address = &self.address;

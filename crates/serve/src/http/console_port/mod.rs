@@ -20,7 +20,7 @@ use crate::caller::Caller;
 use crate::grpc::service::GrpcService;
 use config::{ConsoleSettings, Url};
 use console::{Rejection, Rules};
-use http::{Request, header};
+use http::{HeaderValue, Request, header};
 use net::{Endpoint, TlsOptions};
 use std::net::SocketAddr;
 
@@ -31,11 +31,20 @@ pub(crate) struct ConsolePort {
     grpc: GrpcService,
     /// Checks the host name of each request, and that each call comes from the console's own pages.
     rules: Rules,
-    /// Whether all requests are rejected while authentication is disabled. True if other machines can reach the port,
-    /// unless `--console-allow-without-auth` is set.
-    requires_auth: bool,
+    /// The reason to reject all requests while authentication is disabled, unless there is none or
+    /// `--console-allow-without-auth` is set.
+    exposure: Option<Exposure>,
     /// The TLS options of the client ports, for connections to other members.
     tls: TlsOptions,
+}
+
+/// The reason why a console without a login would give too many people access to the keys.
+#[derive(Debug, Clone, Copy)]
+enum Exposure {
+    /// Other machines can reach the port.
+    OtherMachines,
+    /// Clients need a certificate, but this port has no TLS.
+    NoCertificate,
 }
 
 impl ConsolePort {
@@ -53,19 +62,43 @@ impl ConsolePort {
             Endpoint::Unix(_) => true,
         };
         let rules = Rules { hosts: settings.hosts.clone(), secure: url.address.secure };
-        Self { grpc, rules, requires_auth: !is_local && !settings.allows_without_auth, tls }
+        let exposure = if settings.allows_without_auth {
+            None
+        } else if !is_local {
+            Some(Exposure::OtherMachines)
+        } else {
+            let lacks_certificates = tls.requests_client_certificates() && !url.address.secure;
+            lacks_certificates.then_some(Exposure::NoCertificate)
+        };
+        Self { grpc, rules, exposure, tls }
+    }
+
+    /// Opens a local port without TLS, for a member that also serves its clients without certificates.
+    pub(crate) fn allow_without_certificate(&mut self) {
+        self.exposure.take_if(|exposure| matches!(exposure, Exposure::NoCertificate));
     }
 
     /// Logs that the port is served, with a warning if it rejects all requests because authentication is disabled.
     pub(crate) fn announce(&self, url: &str) {
         tracing::info!(url, "serving the console");
-        if self.requires_auth && !self.grpc.resources.server().is_auth_enabled() {
-            tracing::warn!(
+        match self.closed_by() {
+            Some(Exposure::OtherMachines) => tracing::warn!(
                 url,
                 "the console is closed until authentication is enabled, because other machines can reach it; see \
                  --console-allow-without-auth"
-            );
+            ),
+            Some(Exposure::NoCertificate) => tracing::warn!(
+                url,
+                "the console is closed until authentication is enabled, because clients need certificates and its URL \
+                 has no TLS; see --console-allow-without-auth"
+            ),
+            None => {}
         }
+    }
+
+    /// Returns the reason why the port rejects all requests at present.
+    fn closed_by(&self) -> Option<Exposure> {
+        self.exposure.filter(|_| !self.grpc.resources.server().is_auth_enabled())
     }
 
     /// Responds to a request of `caller`.
@@ -83,7 +116,7 @@ impl ConsolePort {
     ) -> Result<Response, Rejection> {
         let (mut head, body) = request.into_parts();
         self.rules.check_host(&head)?;
-        if self.requires_auth && !self.grpc.resources.server().is_auth_enabled() {
+        if self.closed_by().is_some() {
             return Err(Rejection::NoAuthentication);
         }
         let Some(path) = gateway::path(head.uri.path()) else {
@@ -98,7 +131,11 @@ impl ConsolePort {
             head.extensions.insert(Remote { id, tls: self.tls.clone() });
         }
         let caller = caller.without_certificate();
-        Ok(gateway::handle(&self.grpc, &caller, &path, Request::from_parts(head, body)).await)
+        let request = Request::from_parts(head, body);
+        let mut response = gateway::handle(&self.grpc, &caller, &path, request).await;
+        // By default, nginx delays the events of a watch until they fill its buffer.
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+        Ok(response)
     }
 }
 

@@ -136,6 +136,41 @@ async fn a_non_loopback_port_rejects_requests_until_authentication_is_enabled() 
     member.server.stop().await;
 }
 
+#[tokio::test]
+async fn a_port_without_tls_is_closed_if_only_certificates_protect_the_keys() {
+    let config = server::Config { client_cert_auth: true, ..server::Config::default() };
+    let member = Member::start_with(config).await;
+    let logs = Logs::record("quorate_serve");
+    let check = async |text: &str, settings: &ConsoleSettings, expected: u16| {
+        // Each of these settings makes the client port require certificates.
+        for tls in [
+            TlsOptions { client_cert_auth: true, ..TlsOptions::default() },
+            TlsOptions { trusted_ca_file: Some("ca.crt".into()), ..TlsOptions::default() },
+        ] {
+            let url =
+                Url { text: text.to_owned(), address: Address::parse(text).expect("a valid URL") };
+            let mut port = ConsolePort::new(member.grpc.clone(), tls, &url, settings);
+            port.announce(text);
+            let warns = logs.take(Level::WARN).iter().any(|line| line.contains("has no TLS"));
+            let status = send(&port, "GET /", CONSOLE_HEADERS).await.0;
+            let rejects_calls = send(&port, CALL, CONSOLE_HEADERS).await.1.contains("is closed");
+            let is_closed = expected == 403;
+            assert_eq!((status, warns, rejects_calls), (expected, is_closed, is_closed), "{text}");
+            port.allow_without_certificate();
+            assert_eq!(send(&port, "GET /", CONSOLE_HEADERS).await.0, 200, "{text}");
+        }
+    };
+    let default = ConsoleSettings::default();
+    let allowed = ConsoleSettings { allows_without_auth: true, ..ConsoleSettings::default() };
+    check("http://127.0.0.1:1", &default, 403).await;
+    check("unix://console:1", &default, 403).await;
+    check("https://127.0.0.1:1", &default, 200).await;
+    check("http://127.0.0.1:1", &allowed, 200).await;
+    member.enable_auth().await;
+    check("http://127.0.0.1:1", &default, 200).await;
+    member.server.stop().await;
+}
+
 /// When the console forwards a call to another member, it presents the separate client certificate if there is one, and
 /// otherwise the server certificate. `generated` stands for `--auto-tls`, whose certificates cannot be verified.
 #[test]
