@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 // `random_min` is the lowest value that tests with random limits use (crate `limits`).
@@ -128,6 +128,8 @@ pub struct Connection {
     is_listed: AtomicBool,
     /// Notified when the budget closes the connection, see the method `must_close`.
     must_close: Notify,
+    /// Becomes true when the port of the connection is closed, because the member is about to stop.
+    draining: Option<watch::Receiver<bool>>,
     origin: Origin,
     /// The audit log for the requests of the client, if there is one.
     pub(crate) audit: Option<Arc<AuditedClient>>,
@@ -159,6 +161,7 @@ impl Default for Connection {
             last_progress: AtomicU64::new(0),
             is_listed: AtomicBool::new(false),
             must_close: Notify::new(),
+            draining: None,
             origin: Origin::Unknown,
             audit: None,
             usage: None,
@@ -190,6 +193,24 @@ impl Connection {
     /// Adds the permit of the connection, which is kept until all work for the client has ended.
     pub(crate) fn with_permit(self, permit: Option<OwnedSemaphorePermit>) -> Self {
         Self { _permit: permit, ..self }
+    }
+
+    /// Adds the signal for [`Connection::draining`].
+    pub(crate) fn with_draining(self, draining: watch::Receiver<bool>) -> Self {
+        Self { draining: Some(draining), ..self }
+    }
+
+    /// Waits until the connection only finishes its open calls, because the member is about to stop.
+    pub(crate) async fn draining(&self) {
+        match self.draining.clone() {
+            // If the sender was dropped, the server stops as well.
+            Some(mut draining) => drop(draining.wait_for(|draining| *draining).await),
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.as_ref().is_some_and(|draining| *draining.borrow())
     }
 
     /// Adds the local address of the connection.

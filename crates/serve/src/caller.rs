@@ -3,7 +3,7 @@
 
 use crate::audit::Requester;
 use crate::budget::Connection;
-use futures_util::future::{BoxFuture, FutureExt as _, pending};
+use futures_util::future::BoxFuture;
 use grpc::Status;
 use http::HeaderMap;
 use http2::GATEWAY_PREFIX;
@@ -73,14 +73,19 @@ impl Caller {
         Self { needs_leader, ..caller }
     }
 
-    /// Completes when there has been no leader for three election timeouts. Never completes if the call does not
-    /// require a leader (etcd `v3rpc/interceptor.go: monitorLeader`).
-    pub(crate) fn leader_lost(&self, server: &Server) -> BoxFuture<'static, ()> {
-        if !self.needs_leader {
-            return pending().boxed();
-        }
-        let server = server.clone();
-        async move { server.leader_lost().await }.boxed()
+    /// Returns the error that ends a call without an end of its own, such as a watch, when the client should move to
+    /// another member: this member is about to stop, or the call requires a leader and there has been none for three
+    /// election timeouts (etcd `v3rpc/interceptor.go: monitorLeader`).
+    pub(crate) fn interrupted(&self, server: &Server) -> BoxFuture<'static, api::Error> {
+        let (server, connection) = (server.clone(), Arc::clone(&self.connection));
+        let needs_leader = self.needs_leader;
+        Box::pin(async move {
+            tokio::select! {
+                () = connection.draining() => api::Error::Stopped,
+                () = server.stopping() => api::Error::Stopped,
+                () = server.leader_lost(), if needs_leader => api::Error::NoLeader,
+            }
+        })
     }
 
     /// Records in the audit log that a watcher was created, or was rejected with `error`.

@@ -49,7 +49,7 @@ limits::limit! {
     const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
     /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.
-    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
+    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
 /// The API that a port serves. Clones are cheap.
@@ -199,6 +199,7 @@ impl Api {
             .with_audit_log(self.audited_client(&client))
             .with_usage(self.usage().map(|usage| usage.connect(client.address)))
             .with_permit(permit)
+            .with_draining(stopping.clone())
             .with_local_address(local);
         let connection_state = Arc::new(connection_state);
         let (secure, certificate) = (client.secure, client.certificate);
@@ -212,6 +213,7 @@ impl Api {
         let mut stream = ClientStream::new(stream, Arc::clone(&connection_state));
         // After the preface, the HTTP/2 handshake has the same time again (`handshake_timeout`).
         let received = tokio::select! {
+            biased;
             received = tokio::time::timeout(FIRST_BYTES_TIMEOUT.get(), read_preface(&mut stream)) => received,
             _ = stopping.wait_for(|stopping| *stopping) => return,
         };
@@ -321,6 +323,8 @@ async fn serve_http1(
     let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     tokio::pin!(connection);
     let result = tokio::select! {
+        // A request that has already arrived is served.
+        biased;
         result = connection.as_mut() => Some(result),
         _ = stopping.wait_for(|stopping| *stopping) => None,
     };

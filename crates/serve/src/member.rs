@@ -180,6 +180,7 @@ impl Opened {
             in_process: Arc::new(in_process),
             stop,
             tasks: JoinSet::new(),
+            client_ports: JoinSet::new(),
             span_exporter,
             audit,
         })
@@ -203,7 +204,10 @@ pub struct Member {
     peer_addresses: Vec<String>,
     in_process: Arc<InProcessListener>,
     stop: watch::Sender<bool>,
+    /// The tasks of the ports for peers and metrics.
     tasks: JoinSet<()>,
+    /// The tasks of the ports that accept calls. Each ends with its last connection.
+    client_ports: JoinSet<()>,
     span_exporter: Option<Exporter>,
     audit: Option<Arc<AuditLog>>,
 }
@@ -246,10 +250,9 @@ impl Member {
         {
             let (server, permits) = (self.server.clone(), permits.clone());
             let (api, stopping) = (api.clone(), self.stop.subscribe());
-            self.tasks.spawn(boxed(async move {
-                // `has_data` waits until the member has the data of its cluster, and returns false if the member stops
-                // first. Compat: clients that connect earlier wait in the listen queue.
-                if server.has_data().await {
+            self.client_ports.spawn(boxed(async move {
+                // Compat: clients that connect earlier wait in the listen queue.
+                if wait_for_data(&server, stopping.clone()).await {
                     port.announce(api.traffic());
                     accept::run(port.listener, permits, api, stopping).await;
                 }
@@ -277,9 +280,8 @@ impl Member {
             let (server, metrics, http2) = (self.server.clone(), Arc::clone(metrics), *http2);
             let (permits, stopping) = (permits.clone(), self.stop.subscribe());
             let audit = self.audit.clone();
-            self.tasks.spawn(boxed(async move {
-                // Waits for the data of the cluster, as for the client ports.
-                if server.has_data().await {
+            self.client_ports.spawn(boxed(async move {
+                if wait_for_data(&server, stopping.clone()).await {
                     port.announce(&url.text);
                     let api = Api::http(Http::only_console(server, metrics, port), http2);
                     let api = api.with_audit_log(audit);
@@ -314,10 +316,15 @@ impl Member {
 
     async fn stop_all(mut self) {
         self.stop.send_replace(true);
+        let mut in_process = std::mem::take(&mut *self.in_process.connections());
+        // Clients cannot repeat a write whose result is unknown, so the member runs until it has responded to the open
+        // calls. `CLIENT_STOP_TIMEOUT` limits this time.
+        tokio::select! {
+            () = join([&mut self.client_ports, &mut in_process]) => {}
+            _ = self.server.failure() => {}
+        }
         self.server.stop().await;
-        while self.tasks.join_next().await.is_some() {}
-        let connections = std::mem::take(&mut *self.in_process.connections());
-        connections.join_all().await;
+        join([&mut self.client_ports, &mut in_process, &mut self.tasks]).await;
         if let Some(span_exporter) = self.span_exporter {
             span_exporter.end().await;
         }
@@ -325,6 +332,21 @@ impl Member {
             // The only possible error is that the runtime is shutting down.
             let _ = tokio::task::spawn_blocking(move || audit.close()).await;
         }
+    }
+}
+
+/// Waits until the member has the data of its cluster. Returns false if it is stopped first.
+async fn wait_for_data(server: &Server, mut stopping: watch::Receiver<bool>) -> bool {
+    tokio::select! {
+        has_data = server.has_data() => has_data,
+        _ = stopping.wait_for(|stopping| *stopping) => false,
+    }
+}
+
+/// Waits until all tasks have ended.
+async fn join<const N: usize>(sets: [&mut JoinSet<()>; N]) {
+    for tasks in sets {
+        while tasks.join_next().await.is_some() {}
     }
 }
 
@@ -360,8 +382,7 @@ impl InProcessListener {
             return client_side;
         }
         connections.spawn(boxed(async move {
-            // Waits for the data of the cluster, as for the client ports.
-            if server.has_data().await {
+            if wait_for_data(&server, stopping.clone()).await {
                 // `crate::Client` describes the remote side of a connection. The default has no address and no TLS.
                 api.serve(server_side, crate::Client::default(), stopping).await;
             }

@@ -161,6 +161,7 @@ fn shared_state(
         // The index of the last snapshot from a leader that was installed since this start; 0 means none.
         installed: AtomicU64::new(0),
         lead: watch::Sender::new(0),
+        leader_lost_at: Mutex::new(None),
         // True if the first version of Quorate, which did not check permissions, may have applied writes that the other
         // members rejected. Clients then wait until this member has compared its keys (`corruption/unchecked.rs`).
         unchecked: watch::Sender::new(machine.may_lack_permission_checks()),

@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     pub installed: AtomicU64,
     /// The leader's id; 0 if there is none.
     pub lead: watch::Sender<u64>,
+    /// The time at which this member last lost its leader.
+    pub leader_lost_at: Mutex<Option<Instant>>,
     /// True while the store may contain writes that were applied without a permission check. The first version of
     /// Quorate applied such writes, while the other members rejected them. The member serves no clients until it has
     /// compared its keys with theirs (`corruption/unchecked.rs`).

@@ -95,7 +95,7 @@ impl<T: StreamData> Connection<T> {
 limits::limit! {
     /// Time in which a client must acknowledge the ping after the first GOAWAY. Requests that arrive after this time
     /// are not served.
-    pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
+    pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The payload of the ping after the first GOAWAY. It distinguishes the acknowledgement of this ping from that of a

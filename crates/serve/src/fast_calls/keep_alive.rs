@@ -28,21 +28,20 @@ pub(crate) struct KeepAlive {
     /// The lease ids for the task that handles renewals; `None` before the task is started, and
     /// after the client has closed its side of the stream.
     queue: Option<RequestQueue<i64, PauseGuard<CallResponse>>>,
-    /// If the client requires a leader: ends the stream when there has been none for some time.
-    _end_without_leader: Option<EndOnEvent>,
+    _interruption: EndOnEvent,
 }
 
 impl KeepAlive {
     pub(crate) fn new(server: &Server, caller: Caller, responder: Responder<CallResponse>) -> Self {
         let (headers, server) = (server.headers(), server.clone());
-        let end_without_leader = EndOnEvent::leader_lost(&server, &caller, &responder);
+        let interruption = EndOnEvent::new(caller.interrupted(&server), &responder);
         Self {
             server,
             headers,
             caller,
             responder: Some(responder),
             queue: None,
-            _end_without_leader: end_without_leader,
+            _interruption: interruption,
         }
     }
 

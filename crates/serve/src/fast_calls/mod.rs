@@ -166,13 +166,11 @@ impl Handler for Calls {
             return Route::Reject(api::Error::NotSupportedForLearner.into());
         }
         let needs_leader = head.named(LEADER_FIELD_INDEX) == Some(b"true");
-        let lacks_leader = needs_leader && !server.has_leader();
-        let version = self.counts.version(head.named(VERSION_FIELD_INDEX));
-        if lacks_leader {
-            // Compat: this counts as a client request, but not as a started call.
-            self.counts.count_request(method, version);
-            return Route::Reject(api::Error::NoLeader.into());
+        if needs_leader && !server.has_leader() {
+            // The call may have to wait for an election, which needs a task.
+            return Route::Service;
         }
+        let version = self.counts.version(head.named(VERSION_FIELD_INDEX));
         if method.is_unary() && head.is_compressed() {
             // A client that announces compression for its request also receives a compressed response. Compressing a
             // large response here would delay the other calls of the connection, so the service handles the call in its

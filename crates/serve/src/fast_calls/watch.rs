@@ -79,11 +79,10 @@ impl Watch {
             }
         }));
         let (server, progress_task) = (server.clone(), progress_task.abort_handle());
-        let leader_lost = EndOnEvent::leader_lost(&server, &caller, &responder);
+        let interruption = Some(EndOnEvent::new(caller.interrupted(&server), &responder));
         let permission_revoked = ranges.clone().map(|ranges| {
             EndOnEvent::new(
-                ranges.wait_until_revoked(server.clone()),
-                api::Error::PermissionDenied,
+                ranges.wait_until_revoked(server.clone()).map(|()| api::Error::PermissionDenied),
                 &responder,
             )
         });
@@ -96,7 +95,7 @@ impl Watch {
             responder,
             metrics,
             progress_task,
-            _end_tasks: [leader_lost, permission_revoked],
+            _end_tasks: [interruption, permission_revoked],
         }
     }
 

@@ -43,7 +43,9 @@ impl InProcessStore {
 
     /// Returns the error `Stopped` if the member is stopping, and `None` otherwise.
     pub(crate) fn error_if_stopping(&self) -> Option<Status> {
-        self.resources.server().is_stopping().then(|| api::Error::Stopped.into())
+        let is_stopping =
+            self.caller.connection.is_draining() || self.resources.server().is_stopping();
+        is_stopping.then(|| api::Error::Stopped.into())
     }
 }
 

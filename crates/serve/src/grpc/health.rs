@@ -35,10 +35,7 @@ pub(crate) async fn watch(
     let status = if known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
     let response = Ok(HealthCheckResponse { status: status as i32 });
     // The status never changes. The stream ends when the member stops.
-    let server = call.server().clone();
-    let end = stream::once(async move {
-        server.stopping().await;
-        Err(api::Error::Stopped.into())
-    });
+    let interrupted = call.caller().interrupted(call.server());
+    let end = stream::once(async { Err(interrupted.await.into()) });
     Ok(stream::once(async { response }).chain(end).boxed())
 }

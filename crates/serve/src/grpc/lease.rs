@@ -141,14 +141,13 @@ pub(crate) fn keep_alive(
     requests: BoxStream<'static, Result<LeaseKeepAliveRequest, Status>>,
 ) -> BoxStream<'static, Result<LeaseKeepAliveResponse, Status>> {
     let (server, caller) = (call.server().clone(), call.caller().clone());
-    // This future never completes unless the client requires a leader.
-    let leader_lost = caller.leader_lost(&server);
-    let state = Some((requests, server, caller, leader_lost));
+    let interrupted = caller.interrupted(&server);
+    let state = Some((requests, server, caller, interrupted));
     let responses = stream::unfold(state, |state| async {
-        let (mut requests, server, caller, mut leader_lost) = state?;
+        let (mut requests, server, caller, mut interrupted) = state?;
         let request = tokio::select! {
             request = requests.next() => request?,
-            () = &mut leader_lost => return Some((Err(api::Error::NoLeader.into()), None)),
+            error = &mut interrupted => return Some((Err(error.into()), None)),
         };
         let response = match request {
             Ok(request) => renew(&server, &caller, request.id).await,
@@ -160,7 +159,7 @@ pub(crate) fn keep_alive(
                 Err(error)
             }
         };
-        let next = response.is_ok().then_some((requests, server, caller, leader_lost));
+        let next = response.is_ok().then_some((requests, server, caller, interrupted));
         Some((response, next))
     });
     responses.boxed()

@@ -68,6 +68,9 @@ impl GrpcService {
         requests: Messages,
     ) -> Result<CallReplies, Status> {
         let (resources, caller) = (self.resources.clone(), client.with_headers(headers));
+        if caller.needs_leader && !resources.server().has_leader() {
+            resources.server().wait_for_election().await;
+        }
         let incoming = Incoming { method, resources, caller };
         let requests = self.count_requests(method, requests);
         match dispatch::handler(method) {

@@ -60,8 +60,7 @@ pub(crate) struct WatchSession {
     queued_responses: VecDeque<WatchResponse>,
     /// At each tick, the member sends a progress notification to the idle watchers that have set `progress_notify`.
     progress_ticks: Interval,
-    /// Completes if the call requires a leader, and there has been none for three election timeouts.
-    leader_lost: BoxFuture<'static, ()>,
+    interrupted: BoxFuture<'static, api::Error>,
     /// Completes if a user has lost the permission for a watched range; never completes without `recheck_watches`.
     permission_revoked: BoxFuture<'static, ()>,
 }
@@ -93,7 +92,7 @@ impl WatchSession {
             items,
             queued_responses: VecDeque::new(),
             progress_ticks,
-            leader_lost: caller.leader_lost(server),
+            interrupted: caller.interrupted(server),
             permission_revoked,
         }
     }
@@ -129,7 +128,7 @@ impl WatchSession {
                     None => return Err(api::Error::Stopped.into()),
                 },
                 _ = self.progress_ticks.tick() => self.items.handle().commands().tick(),
-                () = &mut self.leader_lost => return Err(api::Error::NoLeader.into()),
+                error = &mut self.interrupted => return Err(error.into()),
                 () = &mut self.permission_revoked => return Err(api::Error::PermissionDenied.into()),
             }
         }

@@ -3,6 +3,7 @@
 use crate::requests::waiters::{Outcome, RequestKind, Waiter};
 use crate::shared::Shared;
 use crate::stages::driver::Input;
+use crate::stages::stage::lock;
 use crate::{Error, Server};
 use apply::Reply;
 use mvcc::View;
@@ -68,6 +69,16 @@ impl Server {
     #[must_use]
     pub fn has_leader(&self) -> bool {
         *self.shared.lead.borrow() != 0
+    }
+
+    /// Waits until this member knows a leader, but at most until one election timeout after it has lost the last one.
+    /// So the caller waits for an election that is running, and not for a cluster without a quorum.
+    pub async fn wait_for_election(&self) {
+        let Some(lost_at) = *lock(&self.shared.leader_lost_at) else { return };
+        let remaining = self.config().election_timeout().saturating_sub(lost_at.elapsed());
+        let mut lead = self.shared.lead.subscribe();
+        // After a timeout, `has_leader` is false.
+        let _ = tokio::time::timeout(remaining, lead.wait_for(|lead| *lead != 0)).await;
     }
 
     /// Waits until this member has known no leader for three election timeouts. Clients that need a leader should then

@@ -7,6 +7,7 @@ use crate::shared::Shared;
 use crate::stages::apply::EventHandler;
 use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::driver_loop::OutputHandler;
+use crate::stages::stage::lock;
 use crate::{RequestResult, watches};
 use go::format_duration;
 use mvcc::Changes;
@@ -84,6 +85,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
                 self.shared.expiry().demote();
             }
             published.leads.store(state.leads, Ordering::Release);
+            if soft_state.lead == raft::NONE && *self.shared.lead.borrow() != raft::NONE {
+                *lock(&self.shared.leader_lost_at) = Some(Instant::now());
+            }
             let previous = self.shared.lead.send_replace(soft_state.lead);
             // Compat: as in etcd, the metric also increases if this member loses its leader, and then finds the same
             // leader again.
