@@ -3,28 +3,35 @@
 use crate::certificate::Certificate;
 use crate::files::KeyPairFiles;
 use crate::go_errors::to_go_error;
+use crate::lookup_cache::LookupCache;
 use crate::names::{addresses_of, verify_client_address};
 use crate::reverse::names_of;
-use crate::revoked::Revoked;
+use crate::revoked::{Revoked, check_file};
 use crate::stream::Socket;
+use crate::trust::ReloadingConfig;
 use crate::verify::Verifier;
 use crate::{ClientCertificate, Error, PortKind, Stream, TlsOptions};
 use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{Acceptor as HelloReader, NoServerSessionStorage, WebPkiClientVerifier};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 
 /// Accepts TLS connections on one kind of port.
 #[derive(Debug)]
 pub struct Acceptor {
-    config: Arc<ServerConfig>,
+    config: ReloadingConfig<ServerConfig>,
     /// The certificate revocation list; `None` without a CRL file.
     revoked: Option<Revoked>,
     /// Whether a client's IP address must match the subject alternative names (SANs) of its certificate.
     checks_client_address: bool,
+    /// The lookups for this check: addresses by name, and names by address.
+    addresses: LookupCache<IpAddr>,
+    names: LookupCache<String>,
     port_kind: PortKind,
 }
 
@@ -50,7 +57,7 @@ impl Acceptor {
         options.check()?;
         let provider = Arc::new(options.provider()?);
         let algorithms = provider.signature_verification_algorithms;
-        let pair = KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
+        let pair = Arc::new(KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?);
         // The acceptor does not use the client key pair. It is opened only to report invalid files at startup.
         if options.client_cert_file.is_some() {
             KeyPairFiles::open(options.client_pair()?, Arc::clone(&provider))?;
@@ -58,26 +65,35 @@ impl Acceptor {
         let builder = ServerConfig::builder_with_provider(provider);
         let builder = builder.with_protocol_versions(&options.versions());
         let builder = builder.map_err(|error| Error::Options(error.to_string()))?;
-        let builder = match options.requests_client_certificates() {
-            true => {
-                let verifier = Arc::new(Verifier::new(options, algorithms)?);
-                builder.with_client_cert_verifier(verifier)
-            }
-            false => builder.with_client_cert_verifier(WebPkiClientVerifier::no_client_auth()),
+        if options.requests_client_certificates() {
+            options.crl_file.as_deref().map(check_file).transpose()?;
+        }
+        let owned_options = options.clone();
+        let build = move |roots| {
+            let builder = builder.clone().with_client_cert_verifier(
+                match owned_options.requests_client_certificates() {
+                    true => Arc::new(Verifier::new(&owned_options, algorithms, roots)),
+                    false => WebPkiClientVerifier::no_client_auth(),
+                },
+            );
+            let mut config = builder.with_cert_resolver(Arc::<KeyPairFiles>::clone(&pair));
+            // Compat: etcd's peer port serves only HTTP/1.1, although it also offers h2 with ALPN. Quorate's peer
+            // port offers only the protocol that it serves.
+            config.alpn_protocols = match port_kind {
+                PortKind::Client => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+                PortKind::Peer => vec![b"http/1.1".to_vec()],
+            };
+            // etcd's clients keep their connections open and resume no sessions. With session tickets, a client
+            // could resume a session after its certificate was revoked, or its CA was dropped.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            config
         };
-        let mut config = builder.with_cert_resolver(Arc::new(pair));
-        // Compat: etcd's peer port serves only HTTP/1.1, although it also offers h2 with ALPN. Quorate's peer port
-        // offers only the protocol that it serves.
-        config.alpn_protocols = match port_kind {
-            PortKind::Client => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-            PortKind::Peer => vec![b"http/1.1".to_vec()],
-        };
-        // etcd's clients keep their connections open and resume no sessions. With session tickets, a client could
-        // resume a session after its certificate was revoked.
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
         Ok(Acceptor {
-            config: Arc::new(config),
+            config: ReloadingConfig::new(options, build)?,
+            // Only the results of slow lookups are reused, so that a member with a new address is accepted at once.
+            addresses: LookupCache::new(Duration::ZERO),
+            names: LookupCache::new(Duration::ZERO),
             revoked: options.crl_file.clone().map(Revoked::new),
             checks_client_address: port_kind == PortKind::Peer && !options.skip_client_san_verify,
             port_kind,
@@ -109,7 +125,7 @@ impl Acceptor {
             }
         };
         let server_name = hello.client_hello().server_name().unwrap_or_default().to_owned();
-        let accepted = hello.into_stream(Arc::clone(&self.config)).into_fallible().await;
+        let accepted = hello.into_stream(self.config.current()).into_fallible().await;
         let mut stream = match accepted {
             Ok(stream) => stream,
             Err((error, socket)) => {
@@ -153,11 +169,12 @@ impl Acceptor {
         if self.checks_client_address
             && let Some(from) = from
         {
-            // `verify_client_address` compares the address with the SANs. For DNS names, it uses the forward lookup
-            // `addresses_of` and the reverse lookup `names_of`. `names_of` needs the crypto provider for the random IDs
-            // of its DNS queries.
-            let reverse_lookup = |address| names_of(address, self.config.crypto_provider());
-            verify_client_address(leaf, from, addresses_of, reverse_lookup).await?;
+            let lookup = |name: String| self.addresses.get(name.clone(), addresses_of(name));
+            let reverse_lookup = |address: IpAddr| {
+                let names = async move { names_of(address, &default_provider()).await };
+                self.names.get(address.to_string(), names)
+            };
+            verify_client_address(leaf, from, lookup, reverse_lookup).await?;
         }
         self.revoked.as_ref().map_or(Ok(()), |revoked| revoked.check(presented))
     }

@@ -4,8 +4,10 @@
 //! port. As in etcd, `unix:/path` is the same as `unix:///path`.
 
 use std::ffi::OsStr;
-use std::fmt;
+use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::{fmt, io};
+use tokio::net::lookup_host;
 
 /// An endpoint, and whether it uses TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,13 +152,11 @@ impl Address {
         }
     }
 
-    /// Returns the result of `name` without the port and without the brackets of an IPv6 address. The server's
+    /// Returns the result of `name` without the port, and an IPv6 address without brackets and zone. The server's
     /// certificate must be valid for this host.
     #[must_use]
     pub fn host(&self) -> &str {
-        let authority = self.name();
-        let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
-        host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+        host_of(self.name())
     }
 
     /// Returns `host:port`, or the path of a unix socket.
@@ -168,6 +168,30 @@ impl Address {
             Endpoint::Unix(path) => path.to_str().unwrap_or_default(),
         }
     }
+}
+
+/// Returns the host in `host:port`, and an IPv6 address without brackets and zone.
+pub(crate) fn host_of(authority: &str) -> &str {
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
+    let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    address.and_then(|address| address.split('%').next()).unwrap_or(host)
+}
+
+/// Parses `ip:port`. Returns `None` for a host name and for an address with a zone, which need [`resolve`].
+pub(crate) fn parse_without_zone(authority: &str) -> Option<SocketAddr> {
+    authority.parse().ok().filter(|_| !authority.contains('%'))
+}
+
+/// Returns the addresses of `host:port`. The zone of an IPv6 address is the name or number of an interface. It follows
+/// `%25` in a URL (RFC 6874), or a bare `%`.
+pub(crate) async fn resolve(authority: String) -> io::Result<Vec<SocketAddr>> {
+    let zone_and_port = authority.split_once('%').and_then(|(_, rest)| rest.split_once("]:"));
+    let Some((zone, port)) = zone_and_port else {
+        return Ok(lookup_host(&authority).await?.collect());
+    };
+    let zone = zone.strip_prefix("25").filter(|zone| !zone.is_empty()).unwrap_or(zone);
+    let port: u16 = port.parse().map_err(io::Error::other)?;
+    Ok(lookup_host((format!("{}%{zone}", host_of(&authority)), port)).await?.collect())
 }
 
 /// Replaces the user name and the password in a URL with `...`, so that errors do not show them. In a list of
@@ -286,5 +310,18 @@ mod tests {
             assert_eq!(endpoint.is_unspecified(), expected, "{authority}");
         }
         assert!(!Endpoint::Unix("0.0.0.0:1".into()).is_unspecified());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_zone_selects_the_interface_and_is_not_part_of_the_host() {
+        for (zone, index) in [("25lo", 1), ("lo", 1), ("251", 1), ("1", 1), ("25", 25)] {
+            let address = Address::parse(&format!("https://[fe80::1%{zone}]:2380")).expect(zone);
+            assert_eq!(address.host(), "fe80::1");
+            assert_eq!(parse_without_zone(address.authority()), None);
+            let found = resolve(address.authority().to_owned()).await.expect(zone);
+            assert_eq!(found[0].to_string(), format!("[fe80::1%{index}]:2380"));
+        }
+        assert_eq!(parse_without_zone("[::1]:2379"), "[::1]:2379".parse().ok());
     }
 }

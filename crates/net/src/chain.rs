@@ -34,10 +34,9 @@ pub(crate) enum Roots {
 }
 
 impl Roots {
-    /// Reads the certificates in a file.
-    pub(crate) fn read(path: &Path) -> Result<Roots, Error> {
-        let text = std::fs::read(path).map_err(Error::of_file(path))?;
-        let listed = read_certificates(path, &text)?;
+    /// Parses `content`, which was read from `path`.
+    pub(crate) fn parse(path: &Path, content: &[u8]) -> Result<Roots, Error> {
+        let listed = read_certificates(path, content)?;
         for root in &listed {
             warn_if_invalid(root, path);
             // `webpki` cannot verify signatures with such a key.
@@ -419,7 +418,8 @@ mod tests {
         let errors = [authority_params("middle"), expired, early].map(|params| {
             let middle = root.intermediate(params);
             std::fs::write(&path, middle.pem()).expect("the folder is writable");
-            Roots::read(&path).expect("the file contains a certificate");
+            Roots::parse(&path, &std::fs::read(&path).expect("the file exists"))
+                .expect("the file contains a certificate");
             let logged = logs.take(Level::WARN).concat();
             let leaf = der(&middle.sign("leaf", &[]).cert);
             let result = verify(&leaf, &[middle.der().to_vec()], root.der(), Purpose::Server);

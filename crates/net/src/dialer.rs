@@ -1,14 +1,16 @@
 //! Connects to members, as a client or as another member.
 
 mod attempts;
-mod host_cache;
 
+use crate::address::{parse_without_zone, resolve};
 use crate::files::KeyPairFiles;
 use crate::go_errors::to_go_error;
+use crate::lookup_cache::LookupCache;
+use crate::revoked::check_file;
 use crate::stream::{Socket, set_tcp_options};
+use crate::trust::ReloadingConfig;
 use crate::verify::Verifier;
 use crate::{Address, Boxed, Endpoint, Error, Stream, TlsOptions, boxed};
-use host_cache::HostCache;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -30,12 +32,12 @@ limits::limit! {
 #[derive(Debug, Clone, Default)]
 pub struct Dialer {
     /// `None` if TLS is not configured. Connections to addresses that require TLS then fail.
-    tls: Option<TlsClient>,
+    tls: Option<Arc<ReloadingConfig<ClientConfig>>>,
     /// The source address of TCP connections; `None` lets the system choose.
     local_address: Option<IpAddr>,
     /// If set, replaces all network connections; see [`Dialer::in_process`].
     in_process: Option<InProcess>,
-    host_cache: HostCache,
+    host_cache: LookupCache<SocketAddr>,
 }
 
 /// Creates connections within the process.
@@ -45,15 +47,6 @@ struct InProcess(Arc<dyn Fn() -> DuplexStream + Send + Sync>);
 impl std::fmt::Debug for InProcess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("InProcess")
-    }
-}
-
-#[derive(Clone)]
-struct TlsClient(TlsConnector);
-
-impl std::fmt::Debug for TlsClient {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TlsClient")
     }
 }
 
@@ -103,22 +96,31 @@ impl Dialer {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_protocol_versions(&options.versions());
         let builder = builder.map_err(|error| Error::Options(error.to_string()))?;
-        let verifier = Arc::new(Verifier::new(options, algorithms)?);
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let mut config = match options.lacks_cert_and_key() {
-            true => builder.with_no_client_auth(),
+        options.crl_file.as_deref().map(check_file).transpose()?;
+        let pair = match options.lacks_cert_and_key() {
+            true => None,
             false => {
                 // The dialer presents `client_cert_file` and `client_key_file` if they are set, and otherwise
                 // `cert_file` and `key_file`. The latter are the `server_pair`, for this process's own listener. The
                 // first call reads them only to report errors in them.
                 KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
                 let pair = KeyPairFiles::open(options.client_pair()?, provider)?;
-                builder.with_client_cert_resolver(Arc::new(pair))
+                Some(Arc::new(pair))
             }
         };
-        config.alpn_protocols = protocols;
-        config.resumption = Resumption::disabled();
-        let tls = Some(TlsClient(TlsConnector::from(Arc::new(config))));
+        let owned_options = options.clone();
+        let build = move |roots| {
+            let verifier = Arc::new(Verifier::new(&owned_options, algorithms, roots));
+            let builder = builder.clone().dangerous().with_custom_certificate_verifier(verifier);
+            let mut config = match pair.clone() {
+                Some(pair) => builder.with_client_cert_resolver(pair),
+                None => builder.with_no_client_auth(),
+            };
+            config.alpn_protocols.clone_from(&protocols);
+            config.resumption = Resumption::disabled();
+            config
+        };
+        let tls = Some(Arc::new(ReloadingConfig::new(options, build)?));
         Ok(Dialer { tls, ..Dialer::default() })
     }
 
@@ -143,7 +145,7 @@ impl Dialer {
         if !address.secure {
             return Ok(Stream::plain(socket));
         }
-        let Some(TlsClient(connector)) = &self.tls else {
+        let Some(config) = &self.tls else {
             return Err(io::Error::other(format!(
                 "{address} requires TLS, which is not configured"
             )));
@@ -152,6 +154,7 @@ impl Dialer {
         let name = name.map_err(|_| {
             io::Error::other(format!("{address} has no valid host name for TLS verification"))
         })?;
+        let connector = TlsConnector::from(config.current());
         let limit = DIAL_HANDSHAKE_TIMEOUT.get();
         let handshake = timeout(limit, connector.connect(name, socket)).await;
         let stream = handshake.map_err(|_| timed_out("the handshake", limit))?;
@@ -163,7 +166,10 @@ impl Dialer {
             Endpoint::Tcp(authority) => authority,
             Endpoint::Unix(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
         };
-        let addresses = self.host_cache.addresses(authority).await?;
+        let addresses = match parse_without_zone(authority) {
+            Some(address) => vec![address],
+            None => self.host_cache.get(authority.clone(), resolve(authority.clone())).await?,
+        };
         let connect = |address| connect_from(self.local_address, address);
         let stream = attempts::connect_any(&addresses, connect).await?;
         set_tcp_options(&stream)?;

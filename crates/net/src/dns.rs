@@ -14,18 +14,9 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
-
-limits::limit! {
-    /// Timeout of one reverse DNS query for the origin of a connection, that is, the client's address. The server
-    /// compares the resulting names with those in the client's certificate. This check counts towards the handshake
-    /// timeout. A lookup has at most six queries: two attempts at each of three name servers. Together they must take
-    /// less than the handshake timeout, so that the server can log the real reason for a rejection, not a timeout.
-    const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_millis(1);
-}
 
 /// A DNS question: a name and a record type.
 #[derive(Debug, Clone, Copy)]
@@ -145,24 +136,17 @@ fn no_such_host() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "no such host")
 }
 
-/// Returns the records of a fully qualified name, or an empty list if the name does not exist. The caller is in a TLS
-/// handshake, so the timeout and the attempts of `conf` are capped. `crypto` generates the random IDs of the queries.
-pub(crate) async fn records_for_handshake(
+/// Returns the records of a fully qualified name, or an empty list if the name does not exist. `crypto` generates the
+/// random IDs of the queries.
+pub(crate) async fn records_of(
     conf: ResolvConf,
     query: Query<'_>,
     crypto: &CryptoProvider,
 ) -> io::Result<Vec<Record>> {
-    let found = query_servers(&for_handshake(conf), query, crypto).await;
+    let found = query_servers(&conf, query, crypto).await;
     found.map_err(|error| {
         io::Error::new(error.kind(), format!("looking up {}: {error}", query.name))
     })
-}
-
-/// Caps the timeout and the number of attempts, so that a lookup ends before the TLS handshake times out.
-fn for_handshake(mut conf: ResolvConf) -> ResolvConf {
-    conf.timeout = conf.timeout.min(ORIGIN_QUERY_TIMEOUT.get());
-    conf.attempts = conf.attempts.min(2);
-    conf
 }
 
 /// Queries the name servers in order, in up to `conf.attempts` rounds, until one replies without an error. A reply that
@@ -324,23 +308,6 @@ mod tests {
             stream.write_all(&reply).await.unwrap();
         });
         address
-    }
-
-    #[test]
-    fn lookups_during_a_handshake_have_shorter_timeouts() {
-        let _limit = ORIGIN_QUERY_TIMEOUT.set(Duration::from_millis(1200));
-        for (options, timeout_ms, attempts) in [
-            ("timeout:1 attempts:1", 1000, 1),
-            ("timeout:2 attempts:2", 1200, 2),
-            ("timeout:30 attempts:5", 1200, 2),
-        ] {
-            let conf = for_handshake(ResolvConf::parse(&format!("options {options}"), "host"));
-            assert_eq!(
-                (conf.timeout.as_millis(), conf.attempts),
-                (timeout_ms, attempts),
-                "{options}"
-            );
-        }
     }
 
     #[tokio::test]

@@ -5,8 +5,8 @@
 //! settings of the user, from which a [`Listener`] or a [`Dialer`] is created.
 //!
 //! rustls performs the handshake. `verify.rs` and `chain.rs` verify certificates as Go does, so that certificates that
-//! work with etcd are accepted. The process's own certificates and keys, and the revocation lists, are read again for
-//! every handshake, so that renewed files are used without a restart. The trusted CA certificates are read only once.
+//! work with etcd are accepted. The files of certificates, keys, trusted CAs and revocation lists are read again for
+//! every handshake, so that renewed files are used without a restart.
 //!
 //! The crate also has two helpers: `boxed` turns a future into a `Boxed` future, which reduces compile time, and
 //! `Gather` combines small writes to a connection.
@@ -26,6 +26,7 @@ mod files;
 mod gather;
 mod go_errors;
 mod listener;
+mod lookup_cache;
 mod names;
 mod notify;
 mod options;
@@ -36,6 +37,7 @@ mod rsa;
 mod self_signed;
 mod stream;
 mod text;
+mod trust;
 mod verify;
 
 pub use acceptor::Acceptor;

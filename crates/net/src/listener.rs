@@ -4,6 +4,7 @@
 //! handshake, which should run in a task of its own, so that a slow client does not delay others.
 
 use crate::acceptor::{Acceptor, Rejected};
+use crate::address::resolve;
 use crate::stream::{Socket, set_tcp_options};
 use crate::{Boxed, Endpoint, Error, PortKind, Stream, boxed};
 use nix::sys::socket::{MsgFlags, recv};
@@ -15,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
-use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::time::timeout;
 
 limits::limit! {
@@ -250,7 +251,7 @@ impl Socket {
 async fn bind_tcp(authority: &str, options: SocketOptions) -> io::Result<TcpListener> {
     let address = match authority.strip_prefix(':').map(str::parse) {
         Some(Ok(port)) => SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port),
-        _ => preferred(lookup_host(authority).await?)
+        _ => preferred(resolve(authority.to_owned()).await?.into_iter())
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such host"))?,
     };
     if address.ip() == Ipv4Addr::UNSPECIFIED {

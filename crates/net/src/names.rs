@@ -6,9 +6,16 @@
 
 use crate::certificate::Certificate;
 use crate::go_errors::quoted;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io;
 use std::net::IpAddr;
 use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time for the lookups that check the address of a client. It is shorter than the timeout of the handshake, so that
+/// the server logs the real reason for a rejection.
+const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Returns true if a certificate is valid for a host name or an IP address.
 pub(crate) fn is_valid_for(certificate: &Certificate, host: &str) -> bool {
@@ -71,8 +78,10 @@ where
     }
     let (lookup_error, reverse_error) = (OnceLock::new(), OnceLock::new());
     let forward_matches = async {
-        for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-            match lookup(name.clone()).await {
+        let mut lookups: FuturesUnordered<L> =
+            dns_names.iter().filter(|name| !name.starts_with("*.")).cloned().map(lookup).collect();
+        while let Some(found) = lookups.next().await {
+            match found {
                 Ok(addresses) if addresses.contains(&address) => return true,
                 Ok(_) => {}
                 Err(error) => drop(lookup_error.set(error)),
@@ -91,15 +100,21 @@ where
             }
         }
     };
-    // Both lookups run concurrently, and the first match is sufficient. If a name server is unreachable, one lookup can
+    // All lookups run concurrently, and the first match is sufficient. If a name server is unreachable, one lookup can
     // take longer than the timeout of the handshake, while the other finds the name in the hosts file.
-    let is_permitted = tokio::select! {
-        true = forward_matches => true,
-        true = reverse_matches => true,
-        else => false,
+    let is_permitted = async {
+        tokio::select! {
+            true = forward_matches => true,
+            true = reverse_matches => true,
+            else => false,
+        }
     };
-    if is_permitted {
-        return Ok(());
+    match timeout(LOOKUPS_TIMEOUT, is_permitted).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {}
+        Err(_) => {
+            drop(reverse_error.set(io::Error::other("the name servers did not reply in time")))
+        }
     }
     let error = reverse_error.get().or(lookup_error.get());
     let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
@@ -222,5 +237,21 @@ mod tests {
         assert_eq!(result, Ok(()));
         let result = verify_client_address(&certificate, address, lookup, |_| pending()).await;
         assert_eq!(result, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_lookups_of_several_names_run_concurrently() {
+        let pair = Authority::new("ca").sign("peer", &["a", "b", "c", "d"]);
+        let read = crate::certificate::read_certificates("peer.crt".as_ref(), pair.cert.as_bytes());
+        let certificate = read.expect("the certificate parses").remove(0);
+        let address = IpAddr::from([127, 0, 0, 1]);
+        let lookup = |name: String| async move {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            Ok(if name == "d" { vec![address] } else { Vec::new() })
+        };
+        let verify = |from| verify_client_address(&certificate, from, lookup, |_| pending());
+        assert_eq!(verify(address).await, Ok(()));
+        let error = verify([127, 0, 0, 2].into()).await.expect_err("no name has this address");
+        assert!(error.ends_with("(the name servers did not reply in time)"), "{error}");
     }
 }

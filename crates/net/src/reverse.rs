@@ -2,7 +2,7 @@
 //!
 //! As in Go's library, the names come from the hosts file, or from the name servers if that file has none.
 
-use crate::dns::{Query, Record, ResolvConf, records_for_handshake};
+use crate::dns::{Query, Record, ResolvConf, records_of};
 use crate::text::read_system_file;
 use rustls::crypto::CryptoProvider;
 use simple_dns::TYPE;
@@ -28,7 +28,7 @@ pub(crate) async fn names_from(
         return Ok(names);
     }
     let query = Query { name: &reverse_name(address), kind: TYPE::PTR };
-    let found = records_for_handshake(conf(), query, random).await?;
+    let found = records_of(conf(), query, random).await?;
     let names = found.into_iter().filter_map(|record| match record {
         Record::Name(name) => Some(name),
         Record::Service(_) => None,

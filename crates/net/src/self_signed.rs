@@ -4,11 +4,16 @@
 //! Source: etcd `client/pkg/transport/listener.go: SelfCert`. Compat: the files `cert.pem` and `key.pem` are reused
 //! after a restart. Quorate can use files that etcd has created, and etcd can use files that Quorate has created.
 
+use crate::address::host_of;
+use crate::certificate::read_certificates;
+use crate::chain::valid;
 use crate::{Error, TlsOptions};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P521_SHA512, SanType,
 };
+use rustls::CertificateError;
+use rustls::pki_types::UnixTime;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
@@ -22,7 +27,8 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const YEARS_MAX: u32 = 7900;
 
 /// Returns options that use the certificate in `folder`, and do not verify the certificate of the other side. If the
-/// certificate or its key is missing, creates both for `hosts` (`host:port` each), with a validity of `years` years.
+/// certificate or its key is missing, or the certificate has expired, creates both for `hosts` (`host:port` each), with
+/// a validity of `years` years.
 ///
 /// # Errors
 /// [`Error`], if the files cannot be created, or `years` is 0.
@@ -35,6 +41,11 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<TlsOpt
     let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
     // An empty file counts as missing. etcd writes these files without a sync, so a power failure can leave them empty.
     let exists = |path: &Path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0);
+    if !exists(&cert) || has_expired(&cert) {
+        // The key is written last, so a crash cannot leave the new certificate with the old key. In a read-only folder,
+        // an expired certificate stays in use, with a warning.
+        drop(std::fs::remove_file(&key));
+    }
     if !exists(&cert) || !exists(&key) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         made.map_err(Error::of_file(&folder))?;
@@ -53,6 +64,12 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<TlsOpt
         insecure_skip_verify: true,
         ..TlsOptions::default()
     })
+}
+
+fn has_expired(path: &Path) -> bool {
+    let certificates = read_certificates(path, &std::fs::read(path).unwrap_or_default());
+    let validity = certificates.map(|certificates| valid(&certificates[0], UnixTime::now()));
+    matches!(validity, Ok(Err(CertificateError::ExpiredContext { .. })))
 }
 
 /// Returns a new certificate and its private key, both in PEM format.
@@ -76,8 +93,7 @@ fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Err
     // Compat: as in etcd, this is a CA certificate, so that clients can trust it with `--cacert`.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     for host in hosts {
-        let host = host.rsplit_once(':').map_or(&**host, |(host, _)| host);
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let host = host_of(host);
         match host.parse::<IpAddr>() {
             Ok(address) => params.subject_alt_names.push(SanType::IpAddress(address)),
             // The path of a unix socket is not a host name.

@@ -8,7 +8,6 @@ use crate::TlsOptions;
 use crate::certificate::{Certificate, Purpose};
 use crate::chain::{ChainBuilder, Roots, valid};
 use crate::names::is_valid_for;
-use crate::revoked::check_file;
 use crate::rsa::check_public;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -47,15 +46,8 @@ impl Verifier {
     pub(crate) fn new(
         options: &TlsOptions,
         algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<Verifier, crate::Error> {
-        let roots = match &options.trusted_ca_file {
-            Some(path) => Roots::read(path)?,
-            None => Roots::System,
-        };
-        if let Some(path) = &options.crl_file {
-            // Only check that the revocation list parses. `acceptor.rs` rejects revoked clients after the handshake.
-            check_file(path)?;
-        }
+        roots: Roots,
+    ) -> Verifier {
         let hints = match &roots {
             Roots::Listed(listed) => {
                 listed.iter().map(|root| DistinguishedName::from(root.subject.clone())).collect()
@@ -69,7 +61,7 @@ impl Verifier {
             (names, _) => Allowed::CommonNames(names.to_vec()),
         };
         let skips_server_verification = options.insecure_skip_verify;
-        Ok(Verifier { roots, hints, algorithms, allowed, skips_server_verification })
+        Verifier { roots, hints, algorithms, allowed, skips_server_verification }
     }
 
     /// Verifies a certificate. `presented` has the leaf and the intermediate certificates. `host` is the name for which
@@ -278,13 +270,11 @@ AZ/xWyOQd7z24YF75yx/h9aJ7t4ycVXGnbWpCAq+j73MIQ==
 
     #[test]
     fn the_size_of_a_key_that_is_too_small_is_reported() {
-        let folder = tempfile::tempdir().expect("a temporary folder can be created");
-        let path = folder.path().join("ca.crt");
-        std::fs::write(&path, SMALL).expect("the file can be written");
         let logs = Logs::record("quorate_net");
-        let options = TlsOptions { trusted_ca_file: Some(path), ..TlsOptions::default() };
+        let roots =
+            Roots::parse("ca.crt".as_ref(), SMALL.as_bytes()).expect("the CA certificate parses");
         let algorithms = default_provider().signature_verification_algorithms;
-        let verifier = Verifier::new(&options, algorithms).expect("the CA certificate parses");
+        let verifier = Verifier::new(&TlsOptions::default(), algorithms, roots);
         let log = logs.take(Level::WARN).concat();
         assert!(log.contains("rejecting all certificates of this authority"), "{log}");
         assert!(log.contains("the RSA key has 1024 bits"), "{log}");

@@ -356,3 +356,73 @@ fn a_self_signed_key_is_not_written_through_a_link() {
     self_signed(folder.path(), &["h:1".to_owned()], 1).expect("a certificate");
     assert_eq!(std::fs::read_to_string(&other).expect("it stays"), "unchanged");
 }
+
+#[tokio::test]
+async fn both_sides_follow_their_file_of_trusted_cas() {
+    for (kind, version) in [(PortKind::Client, Version::Tls12), (PortKind::Peer, Version::Tls13)] {
+        for file in ["server-ca.crt", "client-ca.crt"] {
+            let Certificates { files, ca, server, client } = certificates();
+            let (listener, port) = common::listen(&server, kind).await;
+            let dialer = Dialer::new(&TlsOptions { max_version: Some(version), ..client }).unwrap();
+            let url = format!("https://127.0.0.1:{port}");
+            let other = Authority::new("other").pem();
+            let both = other.clone() + &ca.pem();
+            let half_written = &both[..both.len() - 100];
+            // A missing or invalid file changes nothing.
+            for (valid, is_trusted) in [(&ca.pem(), true), (&other, false), (&both, true)] {
+                for content in [Some(&**valid), Some(""), Some(half_written), None] {
+                    match content {
+                        Some(content) => drop(files.write(file, content)),
+                        None => common::remove(&files.at(file)),
+                    }
+                    let outcome = common::connect_with_dialer(&listener, &url, &dialer).await;
+                    assert_eq!(outcome.succeeded(), is_trusted, "{file}: {content:?}: {outcome:?}");
+                }
+            }
+        }
+    }
+}
+
+/// A resumed session would skip the verification with the present CAs.
+#[tokio::test]
+async fn a_client_cannot_resume_a_session() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let Certificates { files: _files, ca, server, client } = certificates();
+    let (listener, port) = common::listen(&server, PortKind::Client).await;
+    for version in [&TLS12, &TLS13] {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap()).unwrap();
+        let cert = CertificateDer::from_pem_file(client.cert_file.as_ref().unwrap()).unwrap();
+        let key = PrivateKeyDer::from_pem_file(client.key_file.as_ref().unwrap()).unwrap();
+        let config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let config =
+            config.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
+        let config = Arc::new(config.with_client_auth_cert(vec![cert], key).unwrap());
+        let connector = tokio_rustls::TlsConnector::from(config);
+        for _ in 0..2 {
+            let socket = tokio::net::TcpStream::connect(format!("127.0.0.1:{port}")).await.unwrap();
+            let connecting = connector.connect("localhost".try_into().unwrap(), socket);
+            let (accepted, connected) =
+                tokio::join!(listener.accept().await.unwrap().open(), connecting);
+            let (mut accepted, mut connected) = (accepted.unwrap(), connected.unwrap());
+            // Tickets would arrive before this byte.
+            accepted.write_u8(1).await.unwrap();
+            connected.read_u8().await.unwrap();
+            assert_eq!(connected.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_expired_self_signed_certificate_is_replaced() {
+    let (files, mut expired) = (Files::new(), params("old", &HERE));
+    (expired.not_before, expired.not_after) =
+        (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
+    let old = Authority::new("ca").sign_with(expired, &PKCS_ECDSA_P256_SHA256);
+    files.write("key.pem", &old.key);
+    let trusted_ca_file = files.write("cert.pem", &old.cert);
+    let hosts = ["127.0.0.1:1", ":2", "[fe80::1%25lo]:3"].map(str::to_owned);
+    let server = self_signed(files.0.path(), &hosts, 1).unwrap();
+    let outcome = connect(&server, &TlsOptions { trusted_ca_file, ..TlsOptions::default() }).await;
+    assert!(outcome.succeeded(), "{outcome:?}");
+}

@@ -109,6 +109,10 @@ pub async fn connect(server: &TlsOptions, client: &TlsOptions) -> Outcome {
 
 pub async fn connect_to_listener(listener: &Listener, url: &str, client: &TlsOptions) -> Outcome {
     let dialer = Dialer::new(client).expect("files that can be used");
+    connect_with_dialer(listener, url, &dialer).await
+}
+
+pub async fn connect_with_dialer(listener: &Listener, url: &str, dialer: &Dialer) -> Outcome {
     let address = Address::parse(url).expect("a URL");
     let server = async {
         let incoming = listener.accept().await.expect("somebody comes");
