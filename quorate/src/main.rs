@@ -53,19 +53,28 @@ fn main() -> ExitCode {
     if let Some(code) = container::run().or_else(names::run) {
         return code;
     }
+    prepare_process();
+    if let Some(code) = command::run(std::env::args_os()) {
+        return code;
+    }
+    let action = parse(std::env::args_os().skip(1), std::env::vars_os());
+    run_server(&redact_args(std::env::args_os()), action)
+}
+
+fn prepare_process() {
     log::start();
     log::abort_on_panic();
     system::ignore_signals();
     failpoint::start();
-    let redacted_args = redact_args(std::env::args_os());
-    if let Some(code) = command::run(std::env::args_os()) {
-        return code;
-    }
-    let raw = match parse(std::env::args_os().skip(1), std::env::vars_os()) {
+}
+
+/// Carries out the parsed command line of the server, and returns the exit code.
+fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> ExitCode {
+    let raw = match action {
         Ok(Action::Run(raw)) => raw,
         Ok(Action::Version) => return print(&version()),
         Ok(Action::Help) => return print(&help()),
-        Err(error) => return exit_with_flag_error(&redacted_args, &error),
+        Err(error) => return exit_with_flag_error(redacted_args, &error),
     };
     let checked = check_log(&raw).and_then(|log_settings| {
         log::configure(&log_settings).map_err(|text| ConfigError {
@@ -73,12 +82,12 @@ fn main() -> ExitCode {
             text,
             phase: Phase::Verifying,
         })?;
-        report::log_settings(&raw, &redacted_args);
+        report::log_settings(&raw, redacted_args);
         check(&raw)
     });
     let settings = match checked {
         Ok(settings) => settings,
-        Err(error) => return exit_with_config_error(&redacted_args, &error),
+        Err(error) => return exit_with_config_error(redacted_args, &error),
     };
     report::log_data_directory(&raw, &settings);
     raise_open_files();

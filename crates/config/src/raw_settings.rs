@@ -106,6 +106,17 @@ impl RawSettings {
         &self.notes
     }
 
+    /// Adds the settings of `other`, which take precedence. The container image combines several sources in this way.
+    #[doc(hidden)]
+    pub fn merge(&mut self, other: Self) {
+        if let Some(file) = &mut self.file {
+            file.lists.retain(|flag, _| !other.has(*flag));
+        }
+        self.values.extend(other.values);
+        self.notes.extend(other.notes);
+        self.file = other.file.or(self.file.take());
+    }
+
     /// Returns the allowed common names of client certificates. The list is empty unless a configuration file sets it.
     pub(super) fn client_allowed_cns(&self) -> Vec<String> {
         self.file.as_ref().map(|file| file.client_allowed_cns.clone()).unwrap_or_default()

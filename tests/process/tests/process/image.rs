@@ -52,6 +52,7 @@ fn the_image_accepts_the_commands_of_etcds_image_and_of_earlier_ones() {
         starts_cluster(&image, cluster);
     }
     starts_other_programs(&image);
+    obeys_bitnamis_settings(&image);
     let lines = SERVERS.len() + CLUSTERS.len();
     figures::note("image", format!("{lines} command lines of etcd's users start it"));
 }
@@ -100,6 +101,36 @@ fn starts_cluster(image: &Image, cluster: &Cluster) {
     assert_eq!(String::from_utf8_lossy(&get.stdout), "hello\n", "{}", cluster.args);
 }
 
+/// Starts a server from a snapshot, with a password and a mounted configuration file. The second start keeps the data.
+fn obeys_bitnamis_settings(image: &Image) {
+    let folders = [(); 4].map(|()| create_volume());
+    let [old, new, snapshots, conf] = folders.each_ref().map(|folder| folder.path().display());
+    let source =
+        image.run("", &format!("{old}:/data {snapshots}:/init-snapshot"), "").wait_healthy();
+    source.exec(&["etcdctl", "put", "key", "saved"]);
+    source.exec(&["etcdctl", "snapshot", "save", "/init-snapshot/a.db"]);
+    source.stop();
+    fs::write(format!("{conf}/etcd.yaml"), "name: mounted\n").expect("the file can be written");
+    let env =
+        "ETCD_ROOT_PASSWORD=hunter2 ETCD_START_FROM_SNAPSHOT=yes ETCD_INIT_SNAPSHOT_FILENAME=a.db
+               ETCD_CFG_ADVERTISE_CLIENT_URLS=http://advertised:2379";
+    let volumes = format!("{new}:/data {snapshots}:/init-snapshot {conf}:/opt/bitnami/etcd/conf");
+    for expected in ["key\nsaved\n", "key\nchanged\n"] {
+        let container = image.run(env, &volumes, "").wait_healthy_with(&["--user=root:hunter2"]);
+        let as_root = |args: &[&str]| {
+            let output = container.exec(&[&["etcdctl", "--user=root:hunter2"], args].concat());
+            String::from_utf8_lossy(&output.stdout).into_owned()
+        };
+        assert!(!container.exec(&["etcdctl", "put", "key", "anonymous"]).status.success());
+        assert_eq!(as_root(&["get", "key"]), expected);
+        assert_eq!(as_root(&["put", "key", "changed"]), "OK\n");
+        let members = as_root(&["member", "list"]);
+        assert!(members.contains("mounted") && members.contains("advertised"), "{members}");
+        assert!(!container.read_log().contains("hunter2"));
+        container.stop();
+    }
+}
+
 fn starts_other_programs(image: &Image) {
     for (env, args, status, text) in [
         ("", "etcd --version", 0, "etcd Version: 3."),
@@ -108,8 +139,7 @@ fn starts_other_programs(image: &Image) {
         ("", "/usr/local/bin/etcdutl version", 0, "etcdutl version: 3."),
         ("", "gateway start --help", 0, "--endpoints"),
         ("", "/bin/sh -c true", 127, "cannot start /bin/sh: No such file"),
-        // Bitnami's image would require this password from clients.
-        ("ETCD_ROOT_PASSWORD=secret", "", 1, "quoratectl auth init"),
+        ("ETCD_START_FROM_SNAPSHOT=yes", "", 1, "ETCD_INIT_SNAPSHOT_FILENAME"),
     ] {
         let mut container = image.run(env, "", args);
         let exited = container.process.wait().expect("the exit status can be read");
@@ -261,9 +291,13 @@ impl Container<'_> {
     }
 
     /// Waits until a health check succeeds. There is no pause between the checks, because each waits for a response.
-    fn wait_healthy(mut self) -> Self {
+    fn wait_healthy(self) -> Self {
+        self.wait_healthy_with(&[])
+    }
+
+    fn wait_healthy_with(mut self, flags: &[&str]) -> Self {
         let deadline = Instant::now() + TIMEOUT;
-        while !self.exec(&["etcdctl", "endpoint", "health"]).status.success() {
+        while !self.exec(&[&["etcdctl", "endpoint", "health"], flags].concat()).status.success() {
             let status = self.process.try_wait().expect("the exit status can be read");
             let has_failed = status.is_some() || Instant::now() > deadline;
             assert!(!has_failed, "{status:?}: {}", self.read_log());

@@ -27,7 +27,7 @@ const fn server(
     Server { env, volume, args, data }
 }
 
-pub const SERVERS: [Server; 14] = [
+pub const SERVERS: [Server; 15] = [
     // Earlier images of Quorate: no command, only flags, and the former path of the server.
     server("", "/data", "", "member"),
     server(
@@ -77,6 +77,8 @@ pub const SERVERS: [Server; 14] = [
         "",
         "data/member",
     ),
+    // Bitnami's volume with a command.
+    server("", "/bitnami/etcd", "etcd --name=bitnami", "data/member"),
     // The module of testcontainers for Go, without and with a data directory.
     server(
         "",
