@@ -34,6 +34,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "arm64",
+        property: "under emulation, the archive for arm64 serves a put and opens the data of released versions",
+        duration: "2 min",
+        steps: &[
+            "cargo xtask release --dirty arm64",
+            "scripts/try-arm64 target/package/release/quorate-v*-arm64.tar.gz",
+        ],
+    },
+    Long {
         name: "release",
         property: "two clones build the same release, and its static program passes the process tests",
         duration: "15 min",
@@ -173,7 +182,7 @@ pub const TESTS: &[Long] = &[
         steps: &[
             "QUORATE_FAULT_KILLS=200 QUORATE_FAULT_KILLS_ALL=50 QUORATE_FAULT_SECONDS=1200 \
              cargo xtask test -p quorate-process --test faults",
-            "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.4/etcd\" \
+            "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.5/etcd\" \
              QUORATE_FAULT_KILLS=200 QUORATE_FAULT_KILLS_ALL=50 QUORATE_FAULT_SECONDS=1200 \
              cargo xtask test -p quorate-process --test faults",
         ],
@@ -184,7 +193,7 @@ pub const TESTS: &[Long] = &[
         duration: "10 min",
         steps: &[
             "QUORATE_CATCH_UP_MIB=2048 cargo xtask test -p quorate-process --test catch_up",
-            "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.4/etcd\" QUORATE_CATCH_UP_MIB=2048 \
+            "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.5/etcd\" QUORATE_CATCH_UP_MIB=2048 \
              cargo xtask test -p quorate-process --test catch_up",
         ],
     },

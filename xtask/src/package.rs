@@ -15,7 +15,7 @@ mod platform;
 
 use crate::{root, shell};
 use anyhow::{Context, Result, ensure};
-use contents::{included_packages, licences, metadata, sbom};
+use contents::{included_packages, libc_notice, licences, sbom};
 pub use platform::Platform;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -64,7 +64,7 @@ impl Files {
     pub fn create(home: &Path, platform: Platform, program: &Path) -> Result<Self> {
         // New files have the same permissions on every machine.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-        let included_packages = included_packages(&metadata(&platform.target())?)?;
+        let included_packages = included_packages(&platform.target())?;
         let quorate = included_packages.first().context("the package quorate is missing")?;
         let version = quorate["version"].as_str().context("the version is not a string")?;
         let folder = home.join(format!("quorate-v{version}-linux-{}", platform.arch));
@@ -72,7 +72,8 @@ impl Files {
         let libc = platform::is_static(program)?.then(|| platform.libc_version()).transpose()?;
         let sbom = serde_json::to_string_pretty(&sbom(&included_packages, libc.as_deref()))?;
         fs::write(folder.join(SBOM), sbom + "\n")?;
-        fs::write(folder.join(LICENCES), licences(&included_packages)?)?;
+        let libc_notice = libc.as_deref().map(libc_notice).unwrap_or_default();
+        fs::write(folder.join(LICENCES), libc_notice + &licences(&included_packages)?)?;
         shell::run(permissions_command(&folder)?)?;
         image::add_files(&folder, &root().join("packaging"))?;
         Ok(Self { platform, version: version.to_owned(), time: commit_time()?, folder })

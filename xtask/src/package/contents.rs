@@ -3,46 +3,49 @@
 use crate::shell;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns cargo's description of all packages for the system `target`, such as `x86_64-unknown-linux-gnu`.
-pub fn metadata(target: &str) -> Result<Value> {
+/// Returns the packages that are built into the program for the system `target`: `quorate` first, then the others by
+/// name.
+pub fn included_packages(target: &str) -> Result<Vec<Value>> {
+    // The dependency graph of `cargo metadata` has too many packages, because it unites the features of the workspace.
+    let mut tree = shell::cargo(&["tree", "--locked", "--package=quorate", "--target", target]);
+    tree.args(["--edges=normal,no-proc-macro", "--prefix=none"]);
+    let tree = shell::read(tree)?;
     let args = ["metadata", "--format-version", "1", "--locked", "--filter-platform", target];
-    Ok(serde_json::from_str(&shell::read(shell::cargo(&args))?)?)
+    let metadata: Value = serde_json::from_str(&shell::read(shell::cargo(&args))?)?;
+    let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
+    let mut found = BTreeMap::new();
+    for line in tree.lines() {
+        let (name, rest) = line.split_once(" v").context("a package has no version")?;
+        let version = rest.split(' ').next().unwrap_or(rest);
+        let package = packages
+            .iter()
+            .find(|package| package["name"] == name && package["version"] == version);
+        found.insert(
+            (name != "quorate", name, version),
+            package.context("a package is missing in cargo's list")?,
+        );
+    }
+    Ok(found.into_values().cloned().collect())
 }
 
-/// Returns the packages that are built into the program: `quorate` first, then the others by name.
-pub fn included_packages(metadata: &Value) -> Result<Vec<Value>> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let packages: HashMap<String, Value> = list(&metadata["packages"])
-        .into_iter()
-        .map(|package| (package["id"].to_string(), package))
-        .collect();
-    let nodes: HashMap<String, Value> = list(&metadata["resolve"]["nodes"])
-        .into_iter()
-        .map(|node| (node["id"].to_string(), node))
-        .collect();
-    let quorate = packages.values().find(|package| package["name"] == "quorate");
-    let quorate = quorate.context("the package quorate is missing")?;
-    let (mut found, mut pending) = (BTreeMap::new(), vec![quorate["id"].to_string()]);
-    while let Some(id) = pending.pop() {
-        let package = packages.get(&id).context("a package is missing in cargo's list")?;
-        let name = (package["name"] != "quorate", package["name"].to_string(), id.clone());
-        if found.insert(name, package.clone()).is_some() {
-            continue;
-        }
-        for other in
-            list(&nodes.get(&id).context("a package is missing in the dependency graph")?["deps"])
-        {
-            // Dependencies of tests and build scripts are not in the program.
-            if list(&other["dep_kinds"]).iter().any(|kind| kind["kind"].is_null()) {
-                pending.push(other["pkg"].to_string());
-            }
-        }
-    }
-    Ok(found.into_values().collect())
+/// Converts the licence in a manifest to an SPDX expression. Old crates write `MIT/Apache-2.0`.
+fn spdx(licence: &str) -> String {
+    licence.split('/').map(str::trim).collect::<Vec<_>>().join(" OR ")
+}
+
+/// Returns the notice for the C library in a static program.
+pub fn libc_notice(version: &str) -> String {
+    format!(
+        "glibc {version} (LGPL-2.1-or-later)\n\n\
+         The program contains the GNU C Library, copyright Free Software Foundation, Inc.\n\
+         and others, under the GNU Lesser General Public License, version 2.1 or later.\n\
+         Debian has the text in /usr/share/common-licenses/LGPL-2.1. To link the program\n\
+         with another version of the library, build it from its sources.\n\n"
+    )
 }
 
 /// Returns the list of packages in the CycloneDX format. A static program also contains glibc, in the version `libc`.
@@ -55,7 +58,7 @@ pub fn sbom(included_packages: &[Value], libc: Option<&str>) -> Value {
             "name": name,
             "version": version,
             "purl": format!("pkg:cargo/{}@{}", text(name), text(version)),
-            "licenses": [{"expression": package["license"]}],
+            "licenses": [{"expression": spdx(&text(&package["license"]))}],
         })
     };
     let mut quorate = component(&included_packages[0]);
@@ -118,28 +121,27 @@ pub fn licences(included_packages: &[Value]) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::{included_packages, sbom};
-    use serde_json::json;
 
     #[test]
     fn only_dependencies_of_the_program_are_listed() {
-        let package =
-            |name: &str| json!({"id": name, "name": name, "version": "1.0.0", "license": "MIT"});
-        let needs = |name: &str, kind: serde_json::Value| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
-        let metadata = json!({
-            "packages": [package("b"), package("quorate"), package("a"), package("tests")],
-            "resolve": {"nodes": [
-                {"id": "quorate", "deps": [needs("b", json!(null)), needs("tests", json!("dev"))]},
-                {"id": "b", "deps": [needs("a", json!(null))]},
-                {"id": "a", "deps": []},
-            ]},
-        });
-        let included_packages = included_packages(&metadata).unwrap();
-        let names: Vec<&str> =
-            included_packages.iter().filter_map(|package| package["name"].as_str()).collect();
-        assert_eq!(names, ["quorate", "a", "b"]);
-        let sbom = sbom(&included_packages, Some("2.36"));
+        let target = crate::package::Platform::host().unwrap().target();
+        let sbom = sbom(&included_packages(&target).unwrap(), Some("2.36"));
         assert_eq!(sbom["metadata"]["component"]["name"], "quorate");
-        assert_eq!(sbom["components"][0]["purl"], "pkg:cargo/a@1.0.0");
-        assert_eq!(sbom["components"][2]["purl"], "pkg:generic/glibc@2.36");
+        let components = sbom["components"].as_array().unwrap();
+        let find = |name: &str| components.iter().find(|component| component["name"] == name);
+        assert_eq!(
+            find("quorate-raft").unwrap()["purl"],
+            concat!("pkg:cargo/quorate-raft@", env!("CARGO_PKG_VERSION"))
+        );
+        assert_eq!(find("glibc").unwrap()["purl"], "pkg:generic/glibc@2.36");
+        // Only tests, build scripts, macros, and features of other packages need these.
+        for name in ["quorate-testkit", "cc", "syn", "hyper-timeout"] {
+            assert_eq!(find(name), None);
+        }
+        for component in components {
+            let licence = component["licenses"][0]["expression"].as_str().unwrap();
+            assert!(!licence.is_empty() && !licence.contains('/'), "{component}");
+        }
+        assert_eq!(super::spdx("MIT / Apache-2.0"), "MIT OR Apache-2.0");
     }
 }

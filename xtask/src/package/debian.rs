@@ -1,6 +1,6 @@
 //! Builds the package for Debian and Ubuntu from the files of the archive.
 
-use super::{Files, homepage_field, platform, text};
+use super::{Files, LICENCES, homepage_field, platform, text};
 use crate::{root, shell};
 use anyhow::{Context, Result, bail};
 use std::fs;
@@ -12,6 +12,10 @@ const SCRIPTS: [&str; 4] = ["preinst", "postinst", "prerm", "postrm"];
 
 /// When another package installs or removes one of these files, `postinst` runs again.
 const TRIGGERS: &str = "interest-noawait /usr/bin/etcdctl\ninterest-noawait /usr/bin/etcdutl\n";
+
+/// The maintainer, unless the publisher of a release sets `QUORATE_MAINTAINER`. Debian requires an address. The project
+/// has none, so the domain is one that cannot exist (RFC 2606).
+const MAINTAINER: &str = "The Quorate authors <packages@quorate.invalid>";
 
 /// Builds the package in the folder `out`. Returns `None` if the tool for it is missing.
 pub fn package(out: &Path, files: &Files) -> Result<Option<PathBuf>> {
@@ -34,7 +38,9 @@ pub fn package(out: &Path, files: &Files) -> Result<Option<PathBuf>> {
         shell::run(shell::command("cp", &["-a", &text(&tree.join(part))?, &text(&usr)?]))?;
     }
     let share = usr.join("share");
-    fs::copy(tree.join("LICENSE"), share.join("doc/quorate/copyright"))?;
+    let maintainer = std::env::var("QUORATE_MAINTAINER").ok().filter(|name| !name.is_empty());
+    let maintainer = maintainer.as_deref().unwrap_or(MAINTAINER);
+    write_documents(&share.join("doc/quorate"), files, &version, maintainer)?;
     fs::copy(tree.join("etc/quorate/quorate.yml"), share.join("quorate/quorate.yml"))?;
     move_to(&share.join("zsh/site-functions"), &share.join("zsh/vendor-completions"))?;
     // Packages of etcd own files with these names. Debian's alternatives link those names to Quorate's files.
@@ -56,7 +62,7 @@ pub fn package(out: &Path, files: &Files) -> Result<Option<PathBuf>> {
     let homepage = homepage_field("Homepage:");
     let control_file = format!(
         "Package: quorate\nVersion: {version}\nArchitecture: {arch}\n\
-         Maintainer: The Quorate authors\n\
+         Maintainer: {maintainer}\n\
          Installed-Size: {size}\nDepends: init-system-helpers, {libc}passwd\n\
          Section: database\nPriority: optional\n{homepage}\
          Description: replicated key-value store that is compatible with etcd\n \
@@ -88,6 +94,26 @@ pub fn package(out: &Path, files: &Files) -> Result<Option<PathBuf>> {
     shell::run(build)?;
     fs::remove_dir_all(folder)?;
     Ok(Some(package))
+}
+
+/// Writes the documents that Debian's policy requires: the licences (12.5) and a changelog (12.7).
+fn write_documents(folder: &Path, files: &Files, version: &str, maintainer: &str) -> Result<()> {
+    let read = |name| fs::read_to_string(files.folder.join(name));
+    let copyright = format!(
+        "{}\nThe program contains these libraries:\n\n{}",
+        read("LICENSE")?,
+        read(LICENCES)?
+    );
+    fs::write(folder.join("copyright"), copyright)?;
+    let date = shell::read(shell::command("date", &["-uR", "-d", &format!("@{}", files.time)]))?;
+    let commit = shell::read(shell::command("git", &["rev-parse", "HEAD"]))?;
+    let entry = format!(
+        "quorate ({version}) unstable; urgency=medium\n\n  * Built from commit {commit}.\n\n \
+         -- {maintainer}  {date}\n"
+    );
+    let changelog = folder.join("changelog");
+    fs::write(&changelog, entry)?;
+    shell::run(shell::command("gzip", &["-9n", &text(&changelog)?]))
 }
 
 fn move_to(from: &Path, to: &Path) -> Result<()> {

@@ -180,7 +180,11 @@ fn apply_instructions(instructions: &str, tree: &Path, root: &Path) -> Result<Va
 fn pack(folder: &Path, archive: &Path, time: &str) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-cf"]).arg(archive);
-    run(tar.arg(format!("--mtime=@{time}")).arg("-C").arg(folder).arg("."))?;
+    // With `.` as the argument, names would start with `./`, and some tools would not find `manifest.json`.
+    let mut names: Vec<_> =
+        fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
+    names.sort();
+    run(tar.arg(format!("--mtime=@{time}")).arg("-C").arg(folder).args(names))?;
     Ok(())
 }
 

@@ -104,6 +104,7 @@ fn the_wheel_installs_all_programs_into_an_environment() {
     let home = tempfile::tempdir().expect("a temporary directory can be created");
     let wheel = wheel::build(&files(home.path()), home.path()).expect("the wheel can be built");
     let install = "
+        mkdir 'my project' && cd 'my project'
         python3 -m venv --without-pip env
         python3 -m pip --disable-pip-version-check --python env/bin/python \\
             install --quiet --no-index --root-user-action=ignore WHEEL
@@ -163,4 +164,28 @@ fn packages_for_another_processor_name_it() {
     let expected = "arm64\n\"architecture\":\"arm64\"\nTag: py3-none-manylinux2014_aarch64\n\
                     Tag: py3-none-manylinux_2_17_aarch64\nTag: py3-none-musllinux_1_1_aarch64\n";
     assert_eq!(run(show, &out), expected);
+}
+
+#[test]
+fn packages_follow_the_conventions_of_debian_and_of_image_tools() {
+    let home = tempfile::tempdir().expect("a temporary directory can be created");
+    run("echo 'int main(void) { return 0; }' | cc -static -o static -x c -", home.path());
+    let platform = Platform::host().expect("there are packages for this processor");
+    let files = Files::create(home.path(), platform, &home.path().join("static"))
+        .expect("the files can be created");
+    shell::read({
+        let mut manual = Command::new(program());
+        manual.arg("files").arg(&files.folder);
+        manual
+    })
+    .expect("the server writes its manual");
+    files.pack(home.path()).expect("the packages can be built");
+    let check = "
+        set -x
+        tar tf *-image.tar | grep -x manifest.json
+        dpkg-deb --field *.deb Maintainer | grep ' <.*@.*>$'
+        dpkg-deb --extract *.deb root
+        zgrep '^ -- .*>  ..., .* +0000$' root/usr/share/doc/quorate/changelog.gz
+        grep '^glibc .*LGPL' root/usr/share/doc/quorate/copyright";
+    run(check, home.path());
 }

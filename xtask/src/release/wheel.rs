@@ -1,16 +1,19 @@
 //! Builds the wheel for Python. `pip install` copies its programs to the environment, next to `python`.
 //!
-//! A wheel cannot contain links. So `etcd` is the program, and the other names are small scripts that start it.
+//! A wheel cannot contain links. So `etcd` is the program, and the other names are entry points that start it. Unlike
+//! scripts, entry points work in an environment whose path has a space.
 
 use crate::package::{Files, LICENCES, SBOM, homepage_field};
 use crate::{root, shell};
 use anyhow::{Context, Result};
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The tool that packs wheels, from the Python index.
 const TOOL: &str = "wheel==0.45.1";
+
+/// The Python module with the entry point.
+const LAUNCHER: &str = "_quorate_launcher";
 
 const SCRIPTS: [&str; 5] = ["etcdctl", "etcdutl", "quorate", "quoratectl", "quorateutl"];
 
@@ -25,16 +28,15 @@ pub fn build(files: &Files, out: &Path) -> Result<PathBuf> {
     let scripts = folder.join(format!("quorate-{version}.data/scripts"));
     fs::create_dir_all(&scripts)?;
     fs::copy(files.folder.join("bin/quorate"), scripts.join("etcd"))?;
-    for name in SCRIPTS {
-        let script = scripts.join(name);
-        fs::copy(root().join("packaging/python/script"), &script)?;
-        fs::set_permissions(script, fs::Permissions::from_mode(0o755))?;
-    }
+    let launcher = format!("{LAUNCHER}.py");
+    fs::write(folder.join(&launcher), fs::read(root().join("packaging/python").join(&launcher))?)?;
 
     let info = folder.join(format!("quorate-{version}.dist-info"));
     for part in ["licenses", "sboms"] {
         fs::create_dir_all(info.join(part))?;
     }
+    let entry_points = SCRIPTS.map(|name| format!("{name} = {LAUNCHER}:main\n")).concat();
+    fs::write(info.join("entry_points.txt"), format!("[console_scripts]\n{entry_points}"))?;
     let metadata = fs::read_to_string(root().join("packaging/python/METADATA"))?;
     let fields = format!("{version}\n{}", homepage_field("Project-URL: Homepage,"));
     fs::write(info.join("METADATA"), metadata.replace("VERSION\n", &fields))?;
