@@ -28,7 +28,7 @@ const READY: &str = "ready to serve client requests";
 const LOG: &str = "log";
 
 /// The program that sends the put. Any version is suitable.
-const ETCDCTL: &str = "target/peers/etcd-3.7.4/etcdctl";
+const ETCDCTL: &str = "target/peers/etcd-3.7.5/etcdctl";
 
 /// Clones the repository into `$FOLDER`, and runs the command from its README.
 const STEPS: &str = r#"set -e

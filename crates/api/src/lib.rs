@@ -1,4 +1,4 @@
-//! etcd's client API: messages, services, errors, versions and limits, as of v3.7.4. [`quoratepb`] has Quorate's own
+//! etcd's client API: messages, services, errors, versions and limits, as of v3.7.5. [`quoratepb`] has Quorate's own
 //! services.
 //!
 //! `cargo xtask codegen` generates the messages and services from `proto/`; the generated files are in git. [`Error`]

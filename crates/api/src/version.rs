@@ -1,7 +1,7 @@
 //! Versions in the protocol, which are those of the compatible etcd release, and the version of Quorate.
 
 /// The etcd version that the server reports.
-pub const VERSION: &str = "3.7.4";
+pub const VERSION: &str = "3.7.5";
 /// Major and minor version of the API, which client and server exchange.
 pub const API_VERSION: &str = "3.7";
 /// The lowest cluster version that this server supports.

@@ -11,7 +11,7 @@ use raftpb::{Message, MessageType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-const GOOD: &str = "X-Server-From: 1\r\nX-Server-Version: 3.7.4\r\nX-Min-Cluster-Version: 3.0.0\r\n\
+const GOOD: &str = "X-Server-From: 1\r\nX-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\n\
                     X-Etcd-Cluster-ID: 1000\r\nX-Raft-To: 2\r\n";
 
 /// Returns member 2, which knows member 1 and removed member 3, and the listener of member 1, which never responds.
@@ -46,7 +46,7 @@ fn check(response: &str, status: u16, body: &str) {
     assert!(response.ends_with(&format!("\r\n\r\n{body}")), "want {body:?}: {response}");
     let lower = response.to_ascii_lowercase();
     assert!(lower.contains("x-etcd-cluster-id: 1000\r\n"), "{response}");
-    assert!(lower.contains("x-server-version: 3.7.4\r\n"), "{response}");
+    assert!(lower.contains("x-server-version: 3.7.5\r\n"), "{response}");
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn streams_return_etcds_errors() {
     let response = request(&two, "POST /raft/stream/msgapp/1", GOOD, b"").await;
     check(&response, 405, "Method Not Allowed\n");
     assert!(response.to_ascii_lowercase().contains("allow: get\r\n"), "{response}");
-    let old = GOOD.replace("3.7.4", "2.3.0");
+    let old = GOOD.replace("3.7.5", "2.3.0");
     check(&request(&two, stream, &old, b"").await, 412, "incompatible version\n");
     let silent = "X-Etcd-Cluster-ID: 1000\r\nX-Raft-To: 2\r\n";
     check(&request(&two, stream, silent, b"").await, 412, "incompatible version\n");

@@ -50,7 +50,7 @@ fn run(folder: &TempDir, words: &[&str], env: &[(&str, &str)]) -> String {
 
 #[test]
 fn the_test_for_go_passes() {
-    let Some(folder) = snippet("go", "put_test.go", "etcd-3.7.4") else { return };
+    let Some(folder) = snippet("go", "put_test.go", "etcd-3.7.5") else { return };
     // etcd's programs are built with the same versions, so that the client is compiled already.
     for file in ["go.mod", "go.sum"] {
         fs::copy(root().join("tests/interop/go").join(file), folder.path().join(file))

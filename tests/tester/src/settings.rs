@@ -19,7 +19,7 @@ use std::path::PathBuf;
 )]
 pub struct Settings {
     /// Program of the members: `quorate` for the server in this repository, a release of etcd that `cargo xtask peers`
-    /// has installed (`etcd-3.7.4`), or a path. If the flag is given several times, the members use the programs in
+    /// has installed (`etcd-3.7.5`), or a path. If the flag is given several times, the members use the programs in
     /// turn, and the fault `upgrade` replaces the program of a member by the next program in this list
     #[arg(long = "program", default_value = QUORATE)]
     pub programs: Vec<String>,

@@ -146,7 +146,7 @@ fn check(page: &str) {
 fn check_page(page: &str, with_quorate_tools: bool) {
     let suffix = if with_quorate_tools { "-ours" } else { "" };
     let figure = format!("manual-{}{suffix}", page.replace('/', "-"));
-    let Some(etcd) = testkit::installed::peer("etcd-3.7.4") else { return };
+    let Some(etcd) = testkit::installed::peer("etcd-3.7.5") else { return };
     let mut ports = BTreeMap::new();
     let text = replace_ports(&fs::read_to_string(root().join(page)).expect("a page"), &mut ports);
     let folder = tempfile::tempdir().expect("a folder");

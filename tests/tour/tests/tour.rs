@@ -58,7 +58,7 @@ fn etcdctl_3_5_1() {
 
 #[test]
 fn etcdctl_3_7() {
-    check_etcdctl("etcd-3.7.4");
+    check_etcdctl("etcd-3.7.5");
 }
 
 /// This client contains the tour's steps itself.

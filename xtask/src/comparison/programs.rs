@@ -38,7 +38,7 @@ pub struct Programs {
 }
 
 /// The versions of the real etcd in order of preference. `cargo xtask peers` installs them.
-const ETCD_VERSIONS: [&str; 2] = ["3.7.4", "3.5.1"];
+const ETCD_VERSIONS: [&str; 2] = ["3.7.5", "3.5.1"];
 
 impl Programs {
     /// Builds Quorate and the load generator, and finds the real etcd.

@@ -3,7 +3,7 @@
 //! The `server` crate counts events in the member, and this module counts calls (`requests.rs`).
 //! For each scrape, [`Metrics`] writes all counters with their names, and computes the gauges.
 //!
-//! Names, types, help texts, labels and buckets are those of etcd 3.7.4; a test compares all of them. Only the metrics
+//! Names, types, help texts, labels and buckets are those of etcd 3.7.5; a test compares all of them. Only the metrics
 //! named `quorate_*` do not exist in etcd. Metrics of features that Quorate lacks are 0, as in an etcd that does not
 //! use them.
 //!

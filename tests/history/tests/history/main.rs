@@ -48,9 +48,9 @@ async fn copies_have_the_complete_history() {
             let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is a range, as in 0..9");
             let [from, to] =
                 [from, to].map(|seed| seed.parse().expect("QUORATE_SEEDS has two numbers"));
-            (from..to, &["3.7.4", "3.6.17", "3.5.1"][..])
+            (from..to, &["3.7.5", "3.6.17", "3.5.1"][..])
         }
-        Err(_) => (1..2, &["3.7.4"][..]),
+        Err(_) => (1..2, &["3.7.5"][..]),
     };
     for seed in seeds {
         let etcds = etcds.iter().copied().filter_map(Program::etcd);

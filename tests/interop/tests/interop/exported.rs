@@ -14,7 +14,7 @@ fn export(from: &Path, to: &Path, release: &str) -> Output {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_exported_and_imported() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let mut member = past(&subject()).start().await;
     fill(&member.server).await;
     let before = Content::read(&member.server).await;
@@ -30,7 +30,7 @@ async fn a_member_is_exported_and_imported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_exported_to_etcd_while_the_others_continue() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let mut cluster =
         Cluster::start(&vec![subject(); 3], &Options::default().with_rare_elections());
     fill(&cluster.members[0]).await;

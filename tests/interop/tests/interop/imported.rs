@@ -18,7 +18,7 @@ use std::time::Instant;
 use testkit::figures;
 use tokio::time::sleep;
 
-const RELEASES: [&str; 4] = ["3.4.23", "3.5.1", "3.6.17", "3.7.4"];
+const RELEASES: [&str; 4] = ["3.4.23", "3.5.1", "3.6.17", "3.7.5"];
 
 /// The number of killed imports after which etcd is started on the directory.
 const KILLS_BEFORE_ETCD: usize = 10;
@@ -108,7 +108,7 @@ fn rename_back(member: &Server) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_import_loses_no_data() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let mib: usize = setting("QUORATE_MOVE_MIB").unwrap_or(24);
     let kills: usize = setting("QUORATE_MOVE_KILLS").unwrap_or(5);
     let options = Options::without_sync().flag("--quota-backend-bytes=17179869184");
@@ -165,7 +165,7 @@ async fn a_killed_import_loses_no_data() {
 /// the log no longer contains all of them, it must import the database again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_that_continued_with_a_shorter_log_is_imported_again() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     for events in [
         &[Event::Removal, Event::ShortenedLog][..],
         &[Event::ShortenedLog, Event::UserChanges, Event::Revocation, Event::Compaction],
@@ -202,7 +202,7 @@ async fn an_etcd_that_continued_with_a_shorter_log_is_imported_again() {
 /// Directories of members with a history are imported, exported, changed by etcd, and imported again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_a_history_are_imported_and_exported() {
-    for etcd in ["3.5.1", "3.6.17", "3.7.4"].into_iter().filter_map(Program::etcd) {
+    for etcd in ["3.5.1", "3.6.17", "3.7.5"].into_iter().filter_map(Program::etcd) {
         let mut member = past(&etcd).start_as(&subject()).await;
         member.verify().await;
         member.perform(Event::Recreation).await;

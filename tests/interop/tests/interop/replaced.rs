@@ -11,7 +11,7 @@ const LEASE: i64 = 77;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_replaced_under_load_in_both_directions() {
-    let (Some(old), Some(new)) = (Program::etcd("3.5.1"), Program::etcd("3.7.4")) else {
+    let (Some(old), Some(new)) = (Program::etcd("3.5.1"), Program::etcd("3.7.5")) else {
         return;
     };
     let mut cluster = Cluster::start(&[old.clone(), old.clone(), old], &Options::default());

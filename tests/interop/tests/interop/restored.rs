@@ -29,7 +29,7 @@ async fn must_list_again(member: &Server, key: &'static str, start_revision: i64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_are_restored_by_both_tools() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let quorate = subject();
     for (source, tool, server, bump) in [
         (&quorate, &etcd, &quorate, 0),
@@ -57,7 +57,7 @@ async fn backups_are_restored_by_both_tools() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_backup_starts_a_mixed_cluster() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let old = past(&subject()).start().await;
     let backup = old.save_backup().await;
     let options = Options::without_sync().with_rare_elections();
@@ -76,7 +76,7 @@ async fn one_backup_starts_a_mixed_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_tools_restore_the_same_database() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let old = past(&etcd).start().await;
     let backup = old.save_backup().await;
     let utl = old.server.folder().join("quorateutl");

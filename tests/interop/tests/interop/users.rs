@@ -128,7 +128,7 @@ async fn call_all(member: &Server, token: &str, key: &str, range_end: &str) -> [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_members_enforce_the_same_permissions() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let cluster = Cluster::start(&programs, &Options::without_sync().with_rare_elections());
     let (quorate, etcd) = (&cluster.members[QUORATE], &cluster.members[ETCD]);
@@ -269,7 +269,7 @@ const PROGRAMS: u64 = 3;
 /// Each member has its own client, and all of them change the same users and roles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permission_changes_under_load_reach_all_members() {
-    let Some(etcd) = Program::etcd("3.7.4") else { return };
+    let Some(etcd) = Program::etcd("3.7.5") else { return };
     let programs = [subject(), etcd.clone(), etcd];
     let options = Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4");
     let cluster = Cluster::start(&programs, &options);
