@@ -14,6 +14,7 @@ use rcgen::{
 };
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
@@ -92,8 +93,7 @@ fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Err
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     // Compat: as in etcd, this is a CA certificate, so that clients can trust it with `--cacert`.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    for host in hosts {
-        let host = host_of(host);
+    for host in hosts.iter().map(|host| host_of(host)).collect::<BTreeSet<_>>() {
         match host.parse::<IpAddr>() {
             Ok(address) => params.subject_alt_names.push(SanType::IpAddress(address)),
             // The path of a unix socket is not a host name.

@@ -333,7 +333,10 @@ fn generated_options(
     folder: &Path,
     urls: &[Url],
 ) -> Result<TlsOptions, Error> {
-    let hosts: Vec<_> = urls.iter().map(|url| url.address.authority().to_owned()).collect();
+    // For `localhost`, the text has the name, and the address is an IP address. Clients can use both.
+    let named = urls.iter().filter_map(|url| net::Address::parse(&url.text).ok());
+    let addresses = named.chain(urls.iter().map(|url| url.address.clone()));
+    let hosts: Vec<_> = addresses.map(|address| address.authority().to_owned()).collect();
     Ok(TlsOptions {
         cipher_suites: configured.cipher_suites.clone(),
         min_version: configured.min_version,
@@ -524,5 +527,18 @@ mod tests {
         let started = reject_peers_until_started(&ports, empty.as_ref(), start);
         let response = timeout(Duration::from_secs(20), started).await.expect("a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response:?}");
+    }
+
+    #[test]
+    fn a_generated_certificate_has_each_name_and_address_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let address = net::Address::parse("https://127.0.0.1:1").unwrap();
+        let urls = ["https://localhost:1", "https://127.0.0.1:1"]
+            .map(|text| Url { text: text.to_owned(), address: address.clone() });
+        let options = generated_options(&TlsOptions::default(), 1, folder.path(), &urls).unwrap();
+        let blocks = net::pem_blocks(&std::fs::read(options.cert_file.unwrap()).unwrap()).unwrap();
+        for name in [&b"localhost"[..], &[127, 0, 0, 1]] {
+            assert_eq!(blocks[0].der.windows(name.len()).filter(|part| *part == name).count(), 1);
+        }
     }
 }
