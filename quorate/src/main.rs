@@ -237,7 +237,7 @@ pub fn version() -> String {
         api::version::VERSION,
         report::git_sha(),
         report::GO_VERSION,
-        std::env::consts::OS,
+        report::go_os(std::env::consts::OS),
         report::go_arch(),
     )
 }

@@ -18,6 +18,11 @@ pub fn git_sha() -> String {
     format!("quorate {}", api::version::QUORATE_VERSION)
 }
 
+/// Converts Rust's name of an operating system to Go's.
+pub fn go_os(name: &str) -> &str {
+    if name == "macos" { "darwin" } else { name }
+}
+
 /// Returns Go's name for the processor architecture.
 pub fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
@@ -193,7 +198,7 @@ impl SettingsLine {
             ("etcd-version", json!(api::version::VERSION)),
             ("git-sha", json!(git_sha())),
             ("go-version", json!(GO_VERSION)),
-            ("go-os", json!(std::env::consts::OS)),
+            ("go-os", json!(go_os(std::env::consts::OS))),
             ("go-arch", json!(go_arch())),
             ("max-cpu-set", json!(cpus)),
             ("max-cpu-available", json!(cpus)),
@@ -392,5 +397,10 @@ mod tests {
             let line = SettingsLine::new(&raw, &settings, false);
             assert!(line.fields.contains(&("local-address", serde_json::json!(text))), "{text}");
         }
+    }
+
+    #[test]
+    fn systems_have_the_names_of_go() {
+        assert_eq!(["linux", "macos"].map(super::go_os), ["linux", "darwin"]);
     }
 }

@@ -13,8 +13,9 @@ pub fn ignore_signals() {
     use signal_hook::consts::{
         SIGALRM, SIGIO, SIGPROF, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
     };
-    let named = [SIGALRM, SIGIO, SIGPROF, SIGPWR, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ];
-    for signal in named.into_iter().chain(REAL_TIME) {
+    let named = [SIGALRM, SIGIO, SIGPROF, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ];
+    let linux_only = REAL_TIME.chain([SIGPWR]).filter(|_| cfg!(target_os = "linux"));
+    for signal in named.into_iter().chain(linux_only) {
         // The handler only sets a flag that is never read. Registering fails only for a signal that the system does not
         // have.
         let _ = signal_hook::flag::register(signal, Arc::default());
@@ -29,6 +30,7 @@ const REAL_TIME: RangeInclusive<i32> = 34..=64;
 
 /// Locks all present and future memory, so that it is never swapped out.
 pub fn lock_memory() -> Result<()> {
+    anyhow::ensure!(cfg!(target_os = "linux"), "--memory-mlock needs Linux: omit the flag");
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE).context(
         "--memory-mlock: cannot lock the memory; the process needs CAP_IPC_LOCK or a higher limit \
          of locked memory",

@@ -4,6 +4,7 @@
 
 use std::ffi::OsString;
 use std::io;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -30,8 +31,9 @@ fn notify(socket: Option<OsString>, message: &[u8]) -> io::Result<()> {
     let bytes = path.as_encoded_bytes();
     // The name of an abstract socket starts with `@`.
     let address = match bytes.strip_prefix(b"@") {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(&path)?,
+        _ => SocketAddr::from_pathname(&path)?,
     };
     UnixDatagram::unbound()?.send_to_addr(message, &address).map(drop)
 }
@@ -42,6 +44,7 @@ mod tests {
     use testkit::Logs;
     use tracing::Level;
 
+    #[cfg(target_os = "linux")]
     #[test]
     fn the_init_daemon_is_notified() {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");

@@ -76,10 +76,12 @@ fn lower_priority(priority: Priority) {
             set(ThreadPriority::Crossplatform(value), NormalThreadSchedulePolicy::Other);
         }
         Priority::Idle => {
-            // If the system rejects the idle policy, use the lowest priority of the normal policy.
-            if !set(ThreadPriority::Min, NormalThreadSchedulePolicy::Idle) {
-                set(ThreadPriority::Min, NormalThreadSchedulePolicy::Other);
+            #[cfg(target_os = "linux")]
+            if set(ThreadPriority::Min, NormalThreadSchedulePolicy::Idle) {
+                return;
             }
+            // Without the idle policy, use the lowest priority of the normal policy.
+            set(ThreadPriority::Min, NormalThreadSchedulePolicy::Other);
         }
     }
 }

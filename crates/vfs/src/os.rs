@@ -4,20 +4,25 @@
 //! - Locks are open file description locks (`F_OFD_SETLK`), like those of etcd. Unlike POSIX locks, they also exclude
 //!   other handles in the same process. So two members cannot use the same data directory, even if one of them is etcd,
 //!   or if both are in the same process. Where such locks are not supported, `flock` is used.
+//! - Syncs use the standard library, which calls `F_FULLFSYNC` on macOS. There, `fsync` leaves data in the disk's cache.
 //! - A system call is repeated only if it was interrupted or has transferred only a part of the data.
 
 mod free;
+#[cfg(target_os = "linux")]
+mod linux;
+
+#[cfg(target_os = "linux")]
+use linux as system;
 
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
 use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, FcntlArg, fallocate, fcntl};
 use nix::libc;
 use nix::sys::uio::pwritev;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 
 /// The file system of the machine. It has no state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,11 +105,6 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Converts a constant of `libc` to the type of the field in the lock request, which is smaller.
-fn to_short(constant: libc::c_int) -> libc::c_short {
-    constant.try_into().expect("constants of lock requests are small")
-}
-
 /// Converts an offset to the type of system calls. An offset that is too large is converted to one that the system
 /// rejects.
 fn offset_of(bytes: u64) -> libc::off_t {
@@ -116,8 +116,33 @@ struct OsFile {
     file: fs::File,
     /// The name by which the file was opened, for errors. The file can have been renamed since.
     path: PathBuf,
-    /// Whether this handle holds an open file description lock, which `drop` must release.
-    is_locked: AtomicBool,
+    /// The lock that this handle holds, which `drop` must release.
+    lock: OnceLock<Lock>,
+}
+
+#[derive(Debug)]
+enum Lock {
+    OpenFileDescription,
+    Flock,
+}
+
+/// Other systems use the same fallbacks as a Linux without these calls.
+#[cfg(not(target_os = "linux"))]
+mod system {
+    use nix::{Result, errno::Errno, libc::off_t};
+    use std::fs::File;
+
+    pub(super) fn allocate(_: &File, _: off_t) -> Result<()> {
+        Err(Errno::ENOSYS)
+    }
+
+    pub(super) fn lock(_: &File) -> Result<()> {
+        Err(Errno::ENOSYS)
+    }
+
+    pub(super) fn unlock(_: &File) -> Result<()> {
+        Err(Errno::ENOSYS)
+    }
 }
 
 // `random_min` is the lowest value that tests with random limits use (crate `limits`).
@@ -134,21 +159,13 @@ fn may_reserve(missing: u64, free_bytes: u64) -> bool {
 
 impl OsFile {
     fn new(file: fs::File, path: &Path) -> Self {
-        Self { file, path: path.to_owned(), is_locked: AtomicBool::new(false) }
+        Self { file, path: path.to_owned(), lock: OnceLock::new() }
     }
 
-    /// Sets an open file description lock for the whole file. `kind` is `F_WRLCK` or `F_UNLCK`.
-    fn set_lock(&self, kind: libc::c_int) -> nix::Result<()> {
-        let whole_file = libc::flock {
-            l_type: to_short(kind),
-            l_whence: to_short(libc::SEEK_SET),
-            l_start: 0,
-            // A length of 0 extends the lock to the end of the file, however far it grows.
-            l_len: 0,
-            l_pid: 0,
-        };
-        fcntl(&self.file, FcntlArg::F_OFD_SETLK(&whole_file))?;
-        self.is_locked.store(kind == libc::F_WRLCK, Ordering::Relaxed);
+    /// Locks the file with `flock`, where open file description locks are not supported.
+    fn lock_with_flock(&self) -> io::Result<()> {
+        self.file.try_lock()?;
+        self.lock.get_or_init(|| Lock::Flock);
         Ok(())
     }
 
@@ -173,8 +190,10 @@ impl Drop for OsFile {
     fn drop(&mut self) {
         // Closing the file does not release the lock if another thread is just starting a program: until its `exec`,
         // the child process has a copy of the descriptor, which keeps the lock.
-        if *self.is_locked.get_mut() {
-            let _ = self.set_lock(libc::F_UNLCK);
+        match self.lock.get() {
+            Some(Lock::OpenFileDescription) => _ = system::unlock(&self.file),
+            Some(Lock::Flock) => _ = self.file.unlock(),
+            None => {}
         }
     }
 }
@@ -236,7 +255,7 @@ impl File for OsFile {
             return Err(self.failed(Operation::Allocate, Errno::ENOSPC));
         }
         loop {
-            match fallocate(&self.file, FallocateFlags::empty(), 0, offset_of(len)) {
+            match system::allocate(&self.file, offset_of(len)) {
                 Ok(()) => return Ok(()),
                 Err(Errno::EINTR) => {}
                 Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
@@ -256,10 +275,13 @@ impl File for OsFile {
     }
 
     fn try_lock(&self) -> Result<()> {
-        let locked = match self.set_lock(libc::F_WRLCK) {
-            Ok(()) => return Ok(()),
+        let locked = match system::lock(&self.file) {
+            Ok(()) => {
+                self.lock.get_or_init(|| Lock::OpenFileDescription);
+                Ok(())
+            }
             // The kernel or file system has no such locks. Like etcd, use `flock`.
-            Err(Errno::EINVAL | Errno::ENOSYS) => self.file.try_lock().map_err(io::Error::from),
+            Err(Errno::EINVAL | Errno::ENOSYS) => self.lock_with_flock(),
             Err(e) => Err(io::Error::from(e)),
         };
         locked.map_err(|e| match e.kind() {
@@ -456,5 +478,18 @@ mod tests {
         {
             assert_eq!(may_reserve(missing, free_bytes), expected, "{missing} of {free_bytes}");
         }
+    }
+
+    #[test]
+    fn flock_excludes_other_handles_until_its_handle_is_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let [first, second] =
+            [(); 2].map(|()| OsFile::new(fs::File::create(&path).unwrap(), &path));
+        first.lock_with_flock().unwrap();
+        assert_eq!(second.lock_with_flock().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        let _copy = first.file.try_clone().unwrap();
+        drop(first);
+        second.lock_with_flock().unwrap();
     }
 }

@@ -35,8 +35,8 @@ impl ResolvConf {
     /// Reads this machine's file. A file that is missing or unreadable is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
         let text = read_system_file(PATH);
-        let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        ResolvConf::parse(&text, host_name.trim_end())
+        let host_name = nix::unistd::gethostname().unwrap_or_default();
+        ResolvConf::parse(&text, &host_name.to_string_lossy())
     }
 
     /// Parses the content of the file. If it has no search domains, the part of `host_name` after the first dot is

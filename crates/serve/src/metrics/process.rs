@@ -51,7 +51,11 @@ impl Memory {
 impl Process {
     /// Reads the current values from `/proc`. This is usually fast, but uses blocking I/O.
     pub(crate) fn read() -> Self {
-        let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
+        Self::read_from("/proc")
+    }
+
+    fn read_from(proc: &str) -> Self {
+        let read = |file: &str| fs::read_to_string(format!("{proc}/{file}")).unwrap_or_default();
         let (self_stat, status, limits) =
             (read("self/stat"), read("self/status"), read("self/limits"));
         let bytes = |name: &str| number(value_of(&status, name)) * KIB;
@@ -66,7 +70,7 @@ impl Process {
             |index: usize| fields.get(index).map_or(0.0, |ticks| float(ticks)) / TICKS_PER_SECOND;
         // `/proc/stat` describes the whole system. `btime` is the time of its boot, in seconds since the Unix epoch.
         let boot_seconds = float(value_of(&read("stat"), "btime "));
-        let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+        let files = fs::read_dir(format!("{proc}/self/fd")).map_or(0, Iterator::count);
         Self {
             cpu_seconds: seconds(11) + seconds(12),
             start_seconds: boot_seconds + seconds(19),
@@ -193,5 +197,13 @@ mod tests {
         let netstat = "TcpExt: A B\nTcpExt: 1 2\nIpExt: X InOctets OutOctets\nIpExt: 1 22 333\n";
         assert_eq!(octets(netstat), (22, 333));
         assert_eq!(octets(""), (0, 0));
+    }
+
+    #[test]
+    fn a_system_without_proc_has_no_figures() {
+        assert_eq!(
+            format!("{:?}", Process::read_from("/missing")),
+            format!("{:?}", Process::default())
+        );
     }
 }

@@ -68,12 +68,13 @@ pub fn clean_up_on_signals() -> io::Result<()> {
     std::thread::Builder::new().name("signals".to_owned()).spawn(wait).map(drop)
 }
 
-/// Returns true if a process ignores `SIGHUP`. `status` is its file `status` in `/proc`.
+/// Returns true if a process ignores `SIGHUP`. `status` is its file `status` in `/proc`. Without this file, the
+/// signal counts as ignored, so that no handler defeats `nohup`.
 fn is_hangup_ignored(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
     // The lowest bit stands for signal 1.
-    mask.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0)
+    mask.is_none_or(|mask| mask & (1 << (SIGHUP - 1)) != 0)
 }
 
 /// Removes files and directories.
@@ -101,7 +102,7 @@ mod tests {
                 "{option}"
             );
         }
-        assert!(!is_hangup_ignored(""));
+        assert!(is_hangup_ignored(""));
     }
 
     #[test]

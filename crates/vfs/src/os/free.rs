@@ -82,7 +82,9 @@ fn large_and_removed(file: &File) -> io::Result<Option<File>> {
 /// Returns the number of free bytes for normal users on the disk of a file.
 pub(super) fn free_bytes(file: &File) -> io::Result<u64> {
     let disk = fstatvfs(file)?;
-    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
+    #[allow(clippy::useless_conversion, reason = "the number has 32 bits on macOS")]
+    let blocks = u64::from(disk.blocks_available());
+    Ok(blocks.saturating_mul(disk.fragment_size()))
 }
 
 /// Returns the next length of a file that is being freed, on a disk with `free_bytes` free bytes.

@@ -1,0 +1,36 @@
+//! The system calls for files that only Linux has. `os.rs` has a fallback for each.
+
+use nix::fcntl::{FallocateFlags, FcntlArg, fallocate, fcntl};
+use nix::{Result, libc};
+use std::fs::File;
+
+/// Reserves disk space for the first `len` bytes.
+pub(super) fn allocate(file: &File, len: libc::off_t) -> Result<()> {
+    fallocate(file, FallocateFlags::empty(), 0, len)
+}
+
+/// Acquires an open file description lock for the whole file, without waiting.
+pub(super) fn lock(file: &File) -> Result<()> {
+    set_lock(file, libc::F_WRLCK)
+}
+
+pub(super) fn unlock(file: &File) -> Result<()> {
+    set_lock(file, libc::F_UNLCK)
+}
+
+fn set_lock(file: &File, kind: libc::c_int) -> Result<()> {
+    let whole_file = libc::flock {
+        l_type: to_short(kind),
+        l_whence: to_short(libc::SEEK_SET),
+        l_start: 0,
+        // A length of 0 extends the lock to the end of the file, however far it grows.
+        l_len: 0,
+        l_pid: 0,
+    };
+    fcntl(file, FcntlArg::F_OFD_SETLK(&whole_file)).map(drop)
+}
+
+/// Converts a constant of `libc` to the type of the field in the lock request, which is smaller.
+fn to_short(constant: libc::c_int) -> libc::c_short {
+    constant.try_into().expect("constants of lock requests are small")
+}
