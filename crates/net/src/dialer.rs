@@ -23,10 +23,8 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-limits::limit! {
-    /// Time for the TLS handshake with a server, as in etcd's transport.
-    const DIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
-}
+/// Time for the TLS handshake with a server, as in etcd's transport.
+const DIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to addresses, with TLS if the address requires it. Clones share the settings and the cached host names.
 #[derive(Debug, Clone, Default)]
@@ -155,7 +153,7 @@ impl Dialer {
             io::Error::other(format!("{address} has no valid host name for TLS verification"))
         })?;
         let connector = TlsConnector::from(config.current());
-        let limit = DIAL_HANDSHAKE_TIMEOUT.get();
+        let limit = DIAL_HANDSHAKE_TIMEOUT;
         let handshake = timeout(limit, connector.connect(name, socket)).await;
         let stream = handshake.map_err(|_| timed_out("the handshake", limit))?;
         Ok(Stream::tls(stream.map_err(to_go_error)?, None))
@@ -238,7 +236,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_tls_handshake_with_an_unresponsive_server_times_out() {
-        let _limit = DIAL_HANDSHAKE_TIMEOUT.set(Duration::from_millis(1300));
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("silent");
         let _listener = UnixListener::bind(&path).expect("a socket can be created");
@@ -251,6 +248,6 @@ mod tests {
             .await
             .expect_err("the server does not respond");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert_eq!(error.to_string(), "the handshake took longer than 1.3s");
+        assert_eq!(error.to_string(), "the handshake took longer than 10s");
     }
 }

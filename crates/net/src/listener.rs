@@ -19,14 +19,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::time::timeout;
 
+/// Time for the TLS handshake of a client (etcd's `tlsHandshakeTimeout`). Also the time for the first byte on a
+/// port that accepts connections both with and without TLS.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time in which a client whose TLS handshake was rejected must read the TLS alert and close the connection.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
 limits::limit! {
-    /// Time for the TLS handshake of a client (etcd's `tlsHandshakeTimeout`). Also the time for the first byte on a
-    /// port that accepts connections both with and without TLS.
-    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
-
-    /// Time in which a client whose TLS handshake was rejected must read the TLS alert and close the connection.
-    const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
-
     /// Maximum number of bytes that the server discards from a rejected client during `REJECTION_TIMEOUT`. After that,
     /// the server closes the connection.
     const REJECTED_BYTES_MAX: u64 = 64 << 10, random_min 1;
@@ -189,7 +189,7 @@ impl Incoming {
             Security::Tls(acceptor) => Arc::clone(acceptor),
             Security::Either(acceptor) => {
                 let acceptor = Arc::clone(acceptor);
-                let first = timeout(HANDSHAKE_TIMEOUT.get(), self.socket.first_byte()).await;
+                let first = timeout(HANDSHAKE_TIMEOUT, self.socket.first_byte()).await;
                 match first.map_err(|_| io::ErrorKind::TimedOut)?? {
                     Some(TLS_HANDSHAKE) => acceptor,
                     Some(_) => return Ok(Stream::plain(self.socket)),
@@ -199,7 +199,7 @@ impl Incoming {
         };
         let remote_address = self.remote_address;
         let handshake = acceptor.accept(self.socket, remote_address.map(|address| address.ip()));
-        let rejected = match timeout(HANDSHAKE_TIMEOUT.get(), handshake).await {
+        let rejected = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(rejected)) => rejected,
             Err(_) => Rejected {
@@ -213,7 +213,7 @@ impl Incoming {
         if let Some(socket) = rejected.socket {
             // Let the client read the TLS alert, if one was sent. If the client does not close the connection in time,
             // the server does.
-            let _ = timeout(REJECTION_TIMEOUT.get(), linger(socket)).await;
+            let _ = timeout(REJECTION_TIMEOUT, linger(socket)).await;
         }
         Err(rejected.error)
     }
@@ -374,23 +374,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_tls_handshake_times_out_if_the_client_sends_nothing() {
-        let _limit = HANDSHAKE_TIMEOUT.set(Duration::from_millis(1700));
         let (_client, incoming) = secure_connection();
         let start = Instant::now();
         let error = incoming.open().await.expect_err("the client starts no handshake");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert_eq!(start.elapsed(), Duration::from_millis(1700));
+        assert_eq!(start.elapsed(), HANDSHAKE_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_rejected_connection_stays_open_for_the_rejection_timeout() {
-        let _limit = REJECTION_TIMEOUT.set(Duration::from_millis(300));
         let (mut client, incoming) = secure_connection();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the pipe has space");
         let start = Instant::now();
         let error = incoming.open().await.expect_err("the client sent plain HTTP").to_string();
         assert_eq!(error, "tls: first record does not look like a TLS handshake");
-        assert_eq!(start.elapsed(), Duration::from_millis(300));
+        assert_eq!(start.elapsed(), REJECTION_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]

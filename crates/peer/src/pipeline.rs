@@ -22,6 +22,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+/// Time limit for posting a message. If the machine of the peer fails, TCP can take 15 minutes to report it.
+/// Without this limit, `PIPELINE_POSTS_MAX` such requests would block all later messages for that long.
+const PIPELINE_POST_TIMEOUT: Duration = Duration::from_secs(60);
+
 limits::limit! {
     /// Maximum number of messages that wait to be posted to one member, as in etcd. Further messages are dropped. Raft
     /// repeats dropped messages, except for proposals.
@@ -29,9 +33,6 @@ limits::limit! {
     /// Maximum number of messages that are posted to one member at the same time, each on its own connection, as in
     /// etcd.
     const PIPELINE_POSTS_MAX: usize = 4, random_min 1;
-    /// Time limit for posting a message. If the machine of the peer fails, TCP can take 15 minutes to report it.
-    /// Without this limit, `PIPELINE_POSTS_MAX` such requests would block all later messages for that long.
-    const PIPELINE_POST_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(20);
 }
 
 /// The reason why a POST request failed.
@@ -73,7 +74,7 @@ async fn post_and_report(peer: Arc<PeerState>, message: Message) {
     let Some(url) = peer.pick_url() else { return peer.report_lost_messages(1, is_snapshot) };
     let body = Bytes::from(message.encode_to_vec());
     let bytes = body.len() as u64;
-    let Ok(result) = timeout(PIPELINE_POST_TIMEOUT.get(), post(&peer, &url, body)).await else {
+    let Ok(result) = timeout(PIPELINE_POST_TIMEOUT, post(&peer, &url, body)).await else {
         // The request has timed out. The peer may still respond on other connections, so it is not marked as inactive.
         return peer.report_lost_messages(1, is_snapshot);
     };
@@ -219,8 +220,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn posts_without_a_response_time_out_so_that_later_ones_start() {
-        let limit = Duration::from_millis(20_007);
-        let _limits = (PIPELINE_POSTS_MAX.set(2), PIPELINE_POST_TIMEOUT.set(limit));
+        let limit = PIPELINE_POST_TIMEOUT;
+        let _limit = PIPELINE_POSTS_MAX.set(2);
         let (member, _) = unresponsive_member();
         let (member, (sender, queue)) = (Arc::new(member), mpsc::channel(10));
         for _ in 0..3 {

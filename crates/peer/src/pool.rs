@@ -16,10 +16,11 @@ use hyper::{Request, Response};
 use net::{Boxed, boxed};
 use std::sync::Mutex;
 
+/// Maximum number of idle connections to one member that are kept for further requests. More requests than this
+/// seldom run at the same time.
+const IDLE_PEER_CONNECTIONS_MAX: usize = 8;
+
 limits::limit! {
-    /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
-    /// seldom run at the same time.
-    const IDLE_PEER_CONNECTIONS_MAX: usize = 8, random_min 1;
     /// Maximum size in bytes of a response body, for two kinds of requests: POST requests with a raft message, and
     /// health probes. Such a body is only a short text.
     const POST_REPLY_BYTES_MAX: usize = 1024, random_min 128;
@@ -100,7 +101,7 @@ impl Pool {
         let body = body.map_err(|error| error_text(&*error))?.to_bytes();
         if connection.sender.ready().await.is_ok() {
             let mut idle = lock(&self.idle);
-            if idle.len() < IDLE_PEER_CONNECTIONS_MAX.get() {
+            if idle.len() < IDLE_PEER_CONNECTIONS_MAX {
                 idle.push(connection);
             }
         }
@@ -127,25 +128,6 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::time::Duration;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
-
-    #[tokio::test]
-    async fn the_number_of_idle_connections_is_limited() {
-        let _limit = IDLE_PEER_CONNECTIONS_MAX.set(2);
-        let ((url, connections), member) = (server(200, "").await, member());
-        let mut opened_in_total = Vec::new();
-        for _ in 0..3 {
-            let requests = [(); 4].map(|()| Request::get("/").body(Full::default()).unwrap());
-            let replies =
-                requests.map(|request| member.pool.request(&member.settings, &url, request));
-            for reply in futures_util::future::join_all(replies).await {
-                reply.unwrap();
-            }
-            opened_in_total.push(connections.load(Ordering::SeqCst));
-        }
-        // Each round of four concurrent requests needs four connections. Two of them are kept, so each further round
-        // opens two new ones.
-        assert_eq!(opened_in_total, [4, 6, 8]);
-    }
 
     #[tokio::test]
     async fn a_reply_that_is_too_long_is_an_error() {

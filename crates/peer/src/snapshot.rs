@@ -28,22 +28,24 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
-limits::limit! {
-    /// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
-    /// disk of the peer causes in a transfer. Simulations choose a random value of at least `random_min`.
-    const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(10);
-    /// Time after which a completely sent snapshot fails if the peer does not respond. The time to check the snapshot
-    /// at `SNAPSHOT_CHECK_BYTES_PER_SECOND` is added.
-    const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(900), random_min Duration::from_secs(60);
-    /// Lowest expected speed at which a peer syncs and checks a received snapshot. It is below the speed of a hard disk
-    /// that seeks for each page, because a peer that always exceeds the timeout causes endless transfers.
-    const SNAPSHOT_CHECK_BYTES_PER_SECOND: usize = 256 << 10, random_min 64 << 10;
-    /// Time between a failed transfer of a snapshot and the next one. It doubles with each further failure, because
-    /// each transfer reads the whole store.
-    const SNAPSHOT_RETRY_DELAY_MIN: Duration = Duration::from_millis(250), random_min Duration::from_millis(1);
-    /// Maximum time between a failed transfer of a snapshot and the next one. A repaired follower waits up to this long.
-    const SNAPSHOT_RETRY_DELAY_MAX: Duration = Duration::from_secs(4), random_min Duration::from_millis(1);
-}
+/// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
+/// disk of the peer causes in a transfer.
+const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time after which a completely sent snapshot fails if the peer does not respond. The time to check the snapshot
+/// at `SNAPSHOT_CHECK_BYTES_PER_SECOND` is added.
+const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Lowest expected speed at which a peer syncs and checks a received snapshot. It is below the speed of a hard disk
+/// that seeks for each page, because a peer that always exceeds the timeout causes endless transfers.
+const SNAPSHOT_CHECK_BYTES_PER_SECOND: usize = 256 << 10;
+
+/// Time between a failed transfer of a snapshot and the next one. It doubles with each further failure, because
+/// each transfer reads the whole store.
+const SNAPSHOT_RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+
+/// Maximum time between a failed transfer of a snapshot and the next one. A repaired follower waits up to this long.
+const SNAPSHOT_RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// What the sender of a snapshot waits for.
 #[derive(Clone, Copy)]
@@ -96,7 +98,7 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
 
 fn next_retry_delay(peer: &PeerState) -> Duration {
     let mut delay = lock(&peer.snapshot_retry_delay);
-    *delay = (*delay * 2).max(SNAPSHOT_RETRY_DELAY_MIN.get()).min(SNAPSHOT_RETRY_DELAY_MAX.get());
+    *delay = (*delay * 2).max(SNAPSHOT_RETRY_DELAY_MIN).min(SNAPSHOT_RETRY_DELAY_MAX);
     *delay
 }
 
@@ -149,14 +151,14 @@ async fn post(
 
 /// Returns the time within which the peer must respond after the end of a body of this size.
 fn response_timeout(bytes: u64) -> Duration {
-    let check_seconds = bytes / SNAPSHOT_CHECK_BYTES_PER_SECOND.get() as u64;
-    SNAPSHOT_RESPONSE_TIMEOUT.get() + Duration::from_secs(check_seconds)
+    let check_seconds = bytes / SNAPSHOT_CHECK_BYTES_PER_SECOND as u64;
+    SNAPSHOT_RESPONSE_TIMEOUT + Duration::from_secs(check_seconds)
 }
 
 /// Waits until the peer has accepted no data for [`SNAPSHOT_STALL_TIMEOUT`] or has not responded in time, and returns
 /// the error for that.
 async fn wait_for_stall(wait: &Mutex<Wait>) -> PostError {
-    let limit = SNAPSHOT_STALL_TIMEOUT.get();
+    let limit = SNAPSHOT_STALL_TIMEOUT;
     loop {
         let now = Instant::now();
         let (since, timeout, failure) = match *lock(wait) {
@@ -196,17 +198,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_retry_delay_grows_until_a_transfer_succeeds() {
-        let _min = SNAPSHOT_RETRY_DELAY_MIN.set(Duration::from_secs(1));
-        let _max = SNAPSHOT_RETRY_DELAY_MAX.set(Duration::from_secs(5));
         let (member, url) = member_that_reads_all("HTTP/1.1 204 No Content\r\n\r\n");
-        let (member, mut seconds) = (Arc::new(member), Vec::new());
-        for succeeds in [false, false, false, false, false, true, false] {
+        let (member, mut millis) = (Arc::new(member), Vec::new());
+        for succeeds in [false, false, false, false, false, false, true, false] {
             member.update_urls(Vec::from_iter(succeeds.then(|| url.clone())));
             let start = Instant::now();
             send_snapshot(Arc::clone(&member), message(2, 0), Box::pin(stream::empty())).await;
-            seconds.push(start.elapsed().as_secs());
+            millis.push(start.elapsed().as_millis());
         }
-        assert_eq!(seconds, [1, 2, 4, 5, 5, 0, 1]);
+        assert_eq!(millis, [250, 500, 1000, 2000, 4000, 4000, 0, 250]);
     }
 
     /// The stall timeout limits only single pauses within the body. Here, the peer pauses for almost the timeout after
@@ -218,12 +218,12 @@ mod tests {
             // These bytes end a chunked HTTP body.
             while !received.ends_with(b"\r\n0\r\n\r\n") {
                 if received.len() >= pause_at {
-                    sleep(SNAPSHOT_STALL_TIMEOUT.get() - Duration::from_secs(5)).await;
+                    sleep(SNAPSHOT_STALL_TIMEOUT - Duration::from_secs(5)).await;
                     pause_at += 500_000;
                 }
                 peer_end.read_buf(&mut received).await.expect("the connection is open");
             }
-            sleep(SNAPSHOT_STALL_TIMEOUT.get() * 10).await;
+            sleep(SNAPSHOT_STALL_TIMEOUT * 10).await;
             peer_end
                 .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
                 .await
@@ -236,8 +236,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_fails_if_the_peer_accepts_no_data() {
-        let limit = Duration::from_millis(10_007);
-        let _limit = SNAPSHOT_STALL_TIMEOUT.set(limit);
+        let limit = SNAPSHOT_STALL_TIMEOUT;
         let (member, url) = unresponsive_member();
         let part = || io::Result::Ok(Bytes::from(vec![7; 64 << 10]));
         // A slow source does not count as a stalled peer.
@@ -249,7 +248,7 @@ mod tests {
         let start = Instant::now();
         let error =
             post(&member, &url, &message(2, 0), body).await.expect_err("the peer reads nothing");
-        assert_eq!(error.to_string(), "the peer accepted no data for 10.007s");
+        assert_eq!(error.to_string(), "the peer accepted no data for 60s");
         assert_eq!(start.elapsed(), Duration::from_secs(3600) + limit);
     }
 
@@ -280,15 +279,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_timeout_for_the_response_grows_with_the_size_of_the_snapshot() {
         assert!(response_timeout(32 << 30) > Duration::from_secs(24 * 3600));
-        let _timeout = SNAPSHOT_RESPONSE_TIMEOUT.set(Duration::from_secs(100));
-        let _speed = SNAPSHOT_CHECK_BYTES_PER_SECOND.set(1000);
         let (member, url) = member_that_reads_all("");
-        let part = Bytes::from(vec![7; 1000]);
+        let part = Bytes::from(vec![7; SNAPSHOT_CHECK_BYTES_PER_SECOND]);
         let body = Box::pin(stream::iter(std::iter::repeat_n(part, 7).map(io::Result::Ok)));
         let start = Instant::now();
         let error =
             post(&member, &url, &message(2, 0), body).await.expect_err("the peer does not respond");
-        assert_eq!(error.to_string(), "the peer did not confirm the snapshot for 107s");
-        assert_eq!(start.elapsed(), Duration::from_secs(107));
+        assert_eq!(error.to_string(), "the peer did not confirm the snapshot for 907s");
+        assert_eq!(start.elapsed(), Duration::from_secs(907));
     }
 }

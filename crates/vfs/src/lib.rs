@@ -30,7 +30,6 @@ use std::path::Path;
 /// themselves. Tests can lower the interval of `PeriodicSync`, but that does not change this constant.
 pub const COPY_SYNC_BYTES: usize = UNSYNCED_COPY_BYTES.in_release();
 
-// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Bytes that a long copy writes between two syncs. A sync of the log on the same disk waits for these bytes: on
     /// average, it took 0.5 ms without a copy, 1.5 ms with this value, and 4.7 ms with 4 MiB.

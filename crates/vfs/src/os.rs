@@ -145,16 +145,13 @@ mod system {
     }
 }
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
-limits::limit! {
-    /// Bytes of free disk space that `allocate` leaves unreserved, so that writes to files without reserved space can
-    /// still succeed.
-    const UNRESERVED_DISK_BYTES: u64 = 4 << 20, random_min 1;
-}
+/// Bytes of free disk space that `allocate` leaves unreserved, so that writes to files without reserved space can
+/// still succeed.
+const UNRESERVED_DISK_BYTES: u64 = 4 << 20;
 
 /// Returns true if a file may reserve `missing` further bytes on a disk that has `free_bytes` free.
 fn may_reserve(missing: u64, free_bytes: u64) -> bool {
-    missing == 0 || missing.saturating_add(UNRESERVED_DISK_BYTES.get()) <= free_bytes
+    missing == 0 || missing.saturating_add(UNRESERVED_DISK_BYTES) <= free_bytes
 }
 
 impl OsFile {
@@ -472,10 +469,13 @@ mod tests {
 
     #[test]
     fn space_is_reserved_only_if_enough_remains() {
-        let _limit = UNRESERVED_DISK_BYTES.set(100);
-        for (missing, free_bytes, expected) in
-            [(50, 150, true), (50, 149, false), (0, 0, true), (1, 0, false), (u64::MAX, 9, false)]
-        {
+        for (missing, free_bytes, expected) in [
+            (50, UNRESERVED_DISK_BYTES + 50, true),
+            (50, UNRESERVED_DISK_BYTES + 49, false),
+            (0, 0, true),
+            (1, 0, false),
+            (u64::MAX, 9, false),
+        ] {
             assert_eq!(may_reserve(missing, free_bytes), expected, "{missing} of {free_bytes}");
         }
     }

@@ -21,14 +21,12 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
-limits::limit! {
-    /// Time between two attempts to open a stream, as in etcd.
-    const REDIAL_INTERVAL: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
-}
+/// Time between two attempts to open a stream, as in etcd.
+const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps a stream of `kind` from the peer open until the task is aborted.
 pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_queues: RaftQueues) {
-    let mut redial = interval(REDIAL_INTERVAL.get());
+    let mut redial = interval(REDIAL_INTERVAL);
     redial.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let peer_id = format_id(peer.id);
     let open_timeout = peer.settings.read_timeout + peer.settings.dial_timeout;
@@ -241,7 +239,7 @@ mod tests {
         let (queues, ..) = raft_queues(&peer);
         let reading = read_streams(Arc::clone(&peer), StreamKind::Message, queues);
         // Stop after the first attempt, before a second one could change the URL again.
-        timeout(REDIAL_INTERVAL.get() / 2, reading)
+        timeout(REDIAL_INTERVAL / 2, reading)
             .await
             .expect_err("the reader runs until it is dropped");
         assert_eq!(peer.pick_url(), Some(second));
@@ -249,7 +247,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_cannot_be_opened_is_requested_again_after_a_pause() {
-        let _limit = REDIAL_INTERVAL.set(Duration::from_millis(37));
         let start = Instant::now();
         let times = Arc::<Mutex<Vec<u128>>>::default();
         let dialed = Arc::clone(&times);
@@ -261,10 +258,10 @@ mod tests {
         let peer = Arc::new(peer);
         let (queues, ..) = raft_queues(&peer);
         let reading = read_streams(peer, StreamKind::Message, queues);
-        timeout(Duration::from_millis(130), reading)
+        timeout(Duration::from_millis(350), reading)
             .await
             .expect_err("the reader runs until it is dropped");
-        assert_eq!(*lock(&times), [0, 37, 74, 111]);
+        assert_eq!(*lock(&times), [0, 100, 200, 300]);
     }
 
     #[tokio::test(start_paused = true)]

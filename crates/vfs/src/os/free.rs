@@ -19,11 +19,12 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+/// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
+const LOW_DISK_SPACE_BYTES: u64 = 1 << 30;
+
 limits::limit! {
     /// Bytes of a removed file that are freed in one step. A higher limit would delay the syncs of other files longer.
     const FREE_STEP_BYTES: u64 = 8 << 20, random_min 1;
-    /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
-    const LOW_DISK_SPACE_BYTES: u64 = 1 << 30, random_min 1;
 }
 
 /// The files that the thread must still free, or `None` if the thread is not running.
@@ -89,11 +90,7 @@ pub(super) fn free_bytes(file: &File) -> io::Result<u64> {
 
 /// Returns the next length of a file that is being freed, on a disk with `free_bytes` free bytes.
 fn next_len(len: u64, free_bytes: u64) -> u64 {
-    if free_bytes < LOW_DISK_SPACE_BYTES.get() {
-        0
-    } else {
-        len.saturating_sub(FREE_STEP_BYTES.get())
-    }
+    if free_bytes < LOW_DISK_SPACE_BYTES { 0 } else { len.saturating_sub(FREE_STEP_BYTES.get()) }
 }
 
 fn truncate_in_steps(file: &File) -> io::Result<()> {
@@ -162,10 +159,12 @@ mod tests {
 
     #[test]
     fn a_file_is_freed_in_steps_or_at_once_if_space_is_short() {
-        let _limits = (FREE_STEP_BYTES.set(10), LOW_DISK_SPACE_BYTES.set(1000));
-        let steps = std::iter::successors(Some(25), |len| (*len > 0).then(|| next_len(*len, 1000)));
+        let _limit = FREE_STEP_BYTES.set(10);
+        let steps = std::iter::successors(Some(25), |len| {
+            (*len > 0).then(|| next_len(*len, LOW_DISK_SPACE_BYTES))
+        });
         assert_eq!(steps.collect::<Vec<_>>(), [25, 15, 5, 0]);
-        assert_eq!(next_len(25, 999), 0);
+        assert_eq!(next_len(25, LOW_DISK_SPACE_BYTES - 1), 0);
         let dir = tempfile::tempdir().unwrap();
         for (bytes, is_large) in [(10, false), (11, true)] {
             let path = dir.path().join("f");
