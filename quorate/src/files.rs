@@ -4,11 +4,12 @@
 use crate::print_to_stderr;
 use anyhow::{Context as _, Result, ensure};
 use ctl::{Call, Command, CommandLine, Exit, Io, Program, QUORATECTL, path};
+use parking_lot::Mutex;
 use serve::config::{Flag, help, sample};
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use utl::QUORATEUTL;
 
 pub static FILES: Command = Command::leaf(
@@ -95,14 +96,14 @@ struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl OutputBuffer {
     fn text(&self) -> String {
-        let bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = self.0.lock();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
 impl Write for OutputBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

@@ -8,6 +8,7 @@ use crate::certificate::{Certificate, read_certificates};
 use crate::chain::warn_if_invalid;
 use crate::pem::{self, pem_blocks};
 use crate::{Error, rsa};
+use parking_lot::Mutex;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
@@ -16,7 +17,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A certificate and its key, with the paths of their files.
 #[derive(Debug)]
@@ -60,7 +61,7 @@ impl KeyPairFiles {
     fn load(&self) -> Result<Arc<CertifiedKey>, Error> {
         let read = |path: &Path| std::fs::read(path).map_err(Error::of_file(path));
         let (cert, key) = (read(&self.cert)?, read(&self.key)?);
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         if let Some(pair) = loaded.as_ref().filter(|pair| pair.cert == cert && pair.key == key) {
             return Ok(Arc::clone(&pair.certified));
         }

@@ -8,9 +8,9 @@ use crate::Error;
 use crate::certificate::Certificate;
 use crate::der::without_leading_zeros;
 use crate::pem::{self, PemBlock, pem_blocks};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 /// A file with certificate revocation lists, and a cache of its parsed content.
@@ -44,7 +44,7 @@ impl Revoked {
     /// that has read the file before a change could otherwise restore the old list before the caller uses the new one.
     fn reload(&self) -> Result<MutexGuard<'_, Cache>, Error> {
         let file = std::fs::read(&self.path).map_err(Error::of_file(&self.path))?;
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         // The cache starts empty, so an empty file would look unchanged. It must be parsed, and is rejected.
         if cache.0 != file || file.is_empty() {
             let content_error = |reason| Error::Content { path: self.path.clone(), reason };

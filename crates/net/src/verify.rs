@@ -64,16 +64,17 @@ impl Verifier {
         Verifier { roots, hints, algorithms, allowed, skips_server_verification }
     }
 
-    /// Verifies a certificate. `presented` has the leaf and the intermediate certificates. `host` is the name for which
-    /// a server's certificate must be valid; `None` skips this check, as for clients.
+    /// Verifies a certificate. `host` is the name for which a server's certificate must be valid; `None`
+    /// skips this check, as for clients.
     fn verify(
         &self,
-        presented: (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         purpose: Purpose,
         host: Option<&ServerName<'_>>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let leaf = Certificate::parse(presented.0)?;
+        let leaf = Certificate::parse(leaf)?;
         // Check the validity period and the critical extensions, and then the size of an RSA key.
         valid(&leaf, now)?;
         check_public(&leaf.key_algorithm, &leaf.key).map_err(|reason| {
@@ -95,7 +96,7 @@ impl Verifier {
             }
             .into());
         }
-        ChainBuilder::new(&self.roots, presented.1, self.algorithms, purpose, now)?.run(&leaf)?;
+        ChainBuilder::new(&self.roots, intermediates, self.algorithms, purpose, now)?.run(&leaf)?;
         let allowed = match &self.allowed {
             Allowed::All => true,
             Allowed::CommonNames(names) => names.contains(&leaf.common_name),
@@ -159,12 +160,11 @@ pub fn is_accepted(authority: &[u8], presented: &[&[u8]], now: u64) -> bool {
     };
     let intermediates: Vec<_> =
         intermediates.iter().map(|der| CertificateDer::from(*der)).collect();
-    let (presented, now) =
-        ((&CertificateDer::from(*leaf), &*intermediates), Duration::from_secs(now));
+    let (leaf, now) = (CertificateDer::from(*leaf), Duration::from_secs(now));
     let now = UnixTime::since_unix_epoch(now);
     [Purpose::Client, Purpose::Server]
         .into_iter()
-        .any(|purpose| verifier.verify(presented, purpose, None, now).is_ok())
+        .any(|purpose| verifier.verify(&leaf, &intermediates, purpose, None, now).is_ok())
 }
 
 impl ClientCertVerifier for Verifier {
@@ -178,7 +178,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify((leaf, intermediates), Purpose::Client, None, now)?;
+        self.verify(leaf, intermediates, Purpose::Client, None, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -215,7 +215,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if !self.skips_server_verification {
-            self.verify((leaf, intermediates), Purpose::Server, Some(host), now)?;
+            self.verify(leaf, intermediates, Purpose::Server, Some(host), now)?;
         }
         Ok(ServerCertVerified::assertion())
     }

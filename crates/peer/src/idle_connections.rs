@@ -4,10 +4,10 @@
 //! A connection is idle while no request is being received or processed, including before the first request. The port
 //! serves HTTP/1, so a connection has at most one request at a time.
 
-use crate::lock::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// The idle connections of a port.
@@ -40,7 +40,7 @@ pub(crate) struct BusyGuard(Arc<ConnectionState>);
 impl IdleConnections {
     /// Signals the connection that has been idle for the longest time to close. Returns false if none is idle.
     pub(crate) fn close_oldest(&self) -> bool {
-        let oldest = lock(&self.0).idle.pop_first();
+        let oldest = self.0.lock().idle.pop_first();
         oldest.is_some_and(|(_, close)| {
             close.notify_one();
             true
@@ -79,7 +79,7 @@ impl ConnectionState {
 
     fn set_idle(&self) {
         self.is_busy.store(false, Ordering::Relaxed);
-        let mut order = lock(&self.all.0);
+        let mut order = self.all.0.lock();
         let key = order.next_key;
         order.next_key += 1;
         order.idle.insert(key, Arc::clone(&self.close));
@@ -88,7 +88,7 @@ impl ConnectionState {
 
     fn set_busy(&self) {
         self.is_busy.store(true, Ordering::Relaxed);
-        lock(&self.all.0).idle.remove(&self.key.load(Ordering::Relaxed));
+        self.all.0.lock().idle.remove(&self.key.load(Ordering::Relaxed));
     }
 }
 

@@ -11,7 +11,6 @@ mod greeting;
 mod handler;
 mod idle_connections;
 mod local;
-mod lock;
 mod old_names;
 mod peer_request;
 mod peer_state;

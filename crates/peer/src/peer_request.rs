@@ -65,7 +65,7 @@ pub struct PeerResponse {
     pub status: u16,
     /// The body.
     pub body: Bytes,
-    /// Whether the peer runs Quorate and not etcd, according to its headers. This is unrelated to raft's quorum.
+    /// Whether the peer runs Quorate and not etcd, according to its headers.
     pub quorate: bool,
 }
 

@@ -6,14 +6,14 @@
 //! periodic requests that measure the round-trip time).
 
 use crate::local::Local;
-use crate::lock::lock;
 use crate::pool::Pool;
 use crate::raft::{Raft, SnapshotOutcome, Traffic};
 use crate::settings::Settings;
 use crate::url::{PeerUrl, UrlPicker};
+use parking_lot::Mutex;
 use raftpb::{Message, MessageType};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 use tracing::{info, warn};
 
@@ -64,24 +64,24 @@ impl PeerState {
 
     /// Returns the URL to use now, or `None` if the peer has no URLs. [`Self::set_inactive`] switches to the next one.
     pub(crate) fn pick_url(&self) -> Option<PeerUrl> {
-        lock(&self.urls).pick()
+        self.urls.lock().pick()
     }
 
     /// Returns all URLs, starting with the current one.
     pub(crate) fn urls(&self) -> Vec<PeerUrl> {
-        lock(&self.urls).all()
+        self.urls.lock().all()
     }
 
     pub(crate) fn update_urls(&self, urls: Vec<PeerUrl>) {
-        lock(&self.urls).update(urls);
+        self.urls.lock().update(urls);
     }
 
     /// Returns the time since which the peer has been active, or `None` if it is inactive. The result is the current
     /// system time minus the duration that the monotonic clock has measured. So setting the system clock does not
     /// change for how long the peer counts as active.
     pub(crate) fn active_since(&self) -> Option<SystemTime> {
-        let since = (*lock(&self.active_since))?;
-        Some(system_time_of(since, (Instant::now(), failpoint::now())))
+        let since = (*self.active_since.lock())?;
+        Some(system_time_of(since, Instant::now(), failpoint::now()))
     }
 
     pub(crate) fn was_interrupted(&self) -> bool {
@@ -99,7 +99,7 @@ impl PeerState {
 
     /// Marks the peer as active, because it has accepted a request.
     pub(crate) fn set_active(&self) {
-        let mut since = lock(&self.active_since);
+        let mut since = self.active_since.lock();
         if since.is_none() {
             info!(peer = format_args!("{:x}", self.id), "peer became active");
             *since = Some(Instant::now());
@@ -109,8 +109,8 @@ impl PeerState {
     /// Marks the peer as inactive, because a request or a stream to `url` has failed. If that is the current URL,
     /// switches to the next one.
     pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &str) {
-        lock(&self.urls).unreachable(url);
-        if lock(&self.active_since).take().is_some() {
+        self.urls.lock().unreachable(url);
+        if self.active_since.lock().take().is_some() {
             self.interrupted.store(true, Ordering::Relaxed);
             let peer = format_args!("{:x}", self.id);
             warn!(peer, %url, error, "peer became inactive");
@@ -140,14 +140,13 @@ impl PeerState {
 }
 
 /// Converts an earlier `moment` to system time. `now` and `system_now` are the current times of the two clocks.
-fn system_time_of(moment: Instant, (now, system_now): (Instant, SystemTime)) -> SystemTime {
+fn system_time_of(moment: Instant, now: Instant, system_now: SystemTime) -> SystemTime {
     system_now - now.saturating_duration_since(moment)
 }
 
 #[cfg(test)]
 mod tests {
     use super::system_time_of;
-    use crate::lock::lock;
     use crate::testing::member_for;
     use crate::url::PeerUrl;
     use std::sync::Arc;
@@ -162,7 +161,7 @@ mod tests {
             [SystemTime::UNIX_EPOCH, SystemTime::now(), SystemTime::now() + 99 * minute]
         {
             assert_eq!(
-                system_time_of(connected, (connected + minute, system_now)),
+                system_time_of(connected, connected + minute, system_now),
                 system_now - minute
             );
         }
@@ -178,9 +177,9 @@ mod tests {
         assert!(logs.take(Level::WARN).is_empty());
         for _ in 0..2 {
             member.set_active();
-            let since = *lock(&member.active_since);
+            let since = *member.active_since.lock();
             member.set_active();
-            assert!(since.is_some() && *lock(&member.active_since) == since);
+            assert!(since.is_some() && *member.active_since.lock() == since);
             assert!(member.active_since().is_some());
             for _ in 0..3 {
                 member.set_inactive(&url, "refused");

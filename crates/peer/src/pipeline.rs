@@ -138,7 +138,6 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::lock;
     use crate::testing::{
         NullRaft, member_for, member_with_responses, message, unresponsive_member,
         unresponsive_server,
@@ -213,7 +212,7 @@ mod tests {
         let expected = [(Some(1), false, 1), (Some(1), true, 1), (Some(0), false, 2)];
         assert_eq!(states, expected, "(index of the current URL, is active, dropped messages)");
         use SnapshotOutcome::{Failed, Finished};
-        assert_eq!(*lock(&raft.snapshots), [Failed, Finished, Failed]);
+        assert_eq!(*raft.snapshots.lock(), [Failed, Finished, Failed]);
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 2);
         assert_eq!(raft.removals.load(Ordering::SeqCst), 1, "this member was removed");
     }

@@ -4,7 +4,6 @@
 //! request in progress and no unread response.
 
 use crate::connection::{AbortOnDrop, dial};
-use crate::lock::lock;
 use crate::settings::Settings;
 use crate::url::PeerUrl;
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::header::HOST;
 use hyper::{Request, Response};
 use net::{Boxed, boxed};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
 /// seldom run at the same time.
@@ -100,7 +99,7 @@ impl Pool {
         let body = Limited::new(body, bytes_max).collect().await;
         let body = body.map_err(|error| error_text(&*error))?.to_bytes();
         if connection.sender.ready().await.is_ok() {
-            let mut idle = lock(&self.idle);
+            let mut idle = self.idle.lock();
             if idle.len() < IDLE_PEER_CONNECTIONS_MAX {
                 idle.push(connection);
             }
@@ -111,7 +110,7 @@ impl Pool {
     /// Removes and returns an idle connection to `url`. Closes idle connections to other URLs, because this member uses
     /// one URL of a peer until it fails.
     fn take_idle(&self, url: &PeerUrl) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|kept| {
             kept.url == *url && !kept.sender.is_closed() && !kept.driver.is_finished()
         });
@@ -197,7 +196,7 @@ mod tests {
                 }
                 let response = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
                 peer_end.write_all(response).await.unwrap();
-                lock(&opened).push(peer_end);
+                opened.lock().push(peer_end);
             });
             stream
         });
@@ -206,9 +205,9 @@ mod tests {
         for _ in 0..2 {
             let request = Request::get("/").body(Full::default()).unwrap();
             assert_eq!(pool.request(&settings, &url, request).await.unwrap().status(), 200);
-            assert_eq!(lock(&pool.idle).len(), 1);
+            assert_eq!(pool.idle.lock().len(), 1);
             // Close the peer's end. The pool has not noticed the closure yet when it sends the next request.
-            assert_eq!(lock(&peer_ends).drain(..).count(), 1);
+            assert_eq!(peer_ends.lock().drain(..).count(), 1);
         }
     }
 }

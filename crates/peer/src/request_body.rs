@@ -5,15 +5,15 @@
 //! are received at the same time.
 
 use crate::codec;
-use crate::lock::lock;
 use crate::raft::SnapshotBody;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
+use parking_lot::Mutex;
 use raftpb::Message;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -121,7 +121,7 @@ pub(crate) fn with_drain(
 ) -> (SnapshotBody, impl Future<Output = ()> + Send) {
     let body = Arc::new(Mutex::new(body.fuse()));
     let [parts, rest] = [Arc::clone(&body), body]
-        .map(|body| stream::poll_fn(move |context| lock(&body).poll_next_unpin(context)));
+        .map(|body| stream::poll_fn(move |context| body.lock().poll_next_unpin(context)));
     let drain = async move {
         // A sender normally closes the connection when it has read the response.
         let _ = timeout(limit, rest.count()).await;

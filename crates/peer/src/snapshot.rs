@@ -9,7 +9,6 @@
 //! grows with the size. It detects a peer that hangs; TCP keepalive detects a failed machine earlier.
 
 use crate::connection;
-use crate::lock::lock;
 use crate::peer_state::PeerState;
 use crate::pipeline::{PostError, check_response};
 use crate::raft::{SnapshotBody, SnapshotOutcome, Traffic};
@@ -20,9 +19,10 @@ use futures_util::{Stream as _, StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::header::HOST;
+use parking_lot::Mutex;
 use raftpb::Message;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -87,7 +87,7 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
     let succeeded = outcome == SnapshotOutcome::Finished;
     transfer.finish(succeeded);
     if succeeded {
-        *lock(&peer.snapshot_retry_delay) = Duration::ZERO;
+        *peer.snapshot_retry_delay.lock() = Duration::ZERO;
     } else {
         peer.raft.report_unreachable(peer.id);
         // Raft sends no other snapshot to this peer until it receives the result.
@@ -97,7 +97,7 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
 }
 
 fn next_retry_delay(peer: &PeerState) -> Duration {
-    let mut delay = lock(&peer.snapshot_retry_delay);
+    let mut delay = peer.snapshot_retry_delay.lock();
     *delay = (*delay * 2).max(SNAPSHOT_RETRY_DELAY_MIN).min(SNAPSHOT_RETRY_DELAY_MAX);
     *delay
 }
@@ -121,13 +121,13 @@ async fn post(
     let wait = Arc::new(Mutex::new(Wait::Source));
     let (wait_writer, mut sent_bytes) = (Arc::clone(&wait), 0);
     let frames = stream::poll_fn(move |context| {
-        *lock(&wait_writer) = Wait::Source;
+        *wait_writer.lock() = Wait::Source;
         let part = ready!(frames.as_mut().poll_next(context));
         if let Some(Ok(frame)) = &part {
             sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
         }
         let since = Instant::now();
-        *lock(&wait_writer) = match part {
+        *wait_writer.lock() = match part {
             Some(_) => Wait::Space { since },
             None => Wait::Response { since, timeout: response_timeout(sent_bytes) },
         };
@@ -161,7 +161,7 @@ async fn wait_for_stall(wait: &Mutex<Wait>) -> PostError {
     let limit = SNAPSHOT_STALL_TIMEOUT;
     loop {
         let now = Instant::now();
-        let (since, timeout, failure) = match *lock(wait) {
+        let (since, timeout, failure) = match *wait.lock() {
             Wait::Source => (now, limit, "accepted no data"),
             Wait::Space { since } => (since, limit, "accepted no data"),
             Wait::Response { since, timeout } => (since, timeout, "did not confirm the snapshot"),
@@ -190,7 +190,7 @@ mod tests {
         let without_urls = member_for(Arc::clone(&raft), Vec::new());
         for (member, removals) in [(without_urls, 0), (rejecting, 1)] {
             send_snapshot(Arc::new(member), message(2, 0), Box::pin(stream::empty())).await;
-            assert_eq!(lock(&raft.snapshots).pop(), Some(SnapshotOutcome::Failed));
+            assert_eq!(raft.snapshots.lock().pop(), Some(SnapshotOutcome::Failed));
             assert_eq!(raft.removals.load(Ordering::SeqCst), removals);
         }
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 2);

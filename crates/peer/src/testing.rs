@@ -1,17 +1,17 @@
 //! Helpers for unit tests: a stub of raft, mock peers, and servers that send fixed responses.
 
 use crate::local::Local;
-use crate::lock::lock;
 use crate::peer_state::PeerState;
 use crate::raft::{BoxFuture, ProcessError, Raft, SnapshotBody, SnapshotOutcome, Traffic};
 use crate::settings::Settings;
 use crate::transport::Transport;
 use crate::url::PeerUrl;
 use net::Dialer;
+use parking_lot::Mutex;
 use raftpb::{Message, MessageType};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpListener;
@@ -63,7 +63,7 @@ impl Raft for NullRaft {
     }
 
     fn report_snapshot(&self, _: u64, outcome: SnapshotOutcome) {
-        lock(&self.snapshots).push(outcome);
+        self.snapshots.lock().push(outcome);
     }
 
     fn removed(&self) {

@@ -9,7 +9,6 @@
 //! member. A remote has only a pipeline, until `add_peer` makes it a peer.
 
 use crate::local::Local;
-use crate::lock::lock;
 use crate::peer_state::PeerState;
 use crate::pipeline::{PIPELINE_MESSAGES_MAX, run_pipeline};
 use crate::raft::{Raft, SnapshotBody, SnapshotOutcome};
@@ -20,9 +19,10 @@ use crate::url::PeerUrl;
 use crate::{probe, receive, snapshot};
 use identity::format_id;
 use net::boxed;
+use parking_lot::Mutex;
 use raftpb::{Message, MessageType};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
@@ -100,7 +100,7 @@ impl Transport {
     /// without a report to raft. Messages that do not fit into a queue are dropped, and raft is notified that their
     /// receiver is unreachable.
     pub fn send(&self, messages: Vec<Message>) {
-        let connections = lock(&self.shared.connections);
+        let connections = self.shared.connections.lock();
         for message in messages {
             let to = message.to();
             if let Some(peer) = connections.peers.get(&to) {
@@ -123,7 +123,7 @@ impl Transport {
     /// # Panics
     /// If called outside of a tokio runtime.
     pub fn send_snapshot(&self, message: Message, body: SnapshotBody) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         let to = message.to();
         match connections.peers.get_mut(&to) {
             Some(peer) => {
@@ -141,7 +141,7 @@ impl Transport {
 
     /// Starts to communicate with a member of the cluster, or updates its URLs.
     pub fn add_peer(&self, id: u64, urls: Vec<PeerUrl>) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         if connections.stopped {
             return;
         }
@@ -174,7 +174,7 @@ impl Transport {
     /// Does nothing if `id` is the local member, a peer or a remote already, if `urls` is empty, or if there are too
     /// many remotes.
     pub fn add_remote(&self, id: u64, urls: Vec<PeerUrl>) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         let known = connections.peers.contains_key(&id) || connections.remotes.contains_key(&id);
         if connections.stopped || known || urls.is_empty() || id == self.shared.local.id {
             return;
@@ -189,7 +189,7 @@ impl Transport {
 
     /// Stops communicating with a member.
     pub fn remove_peer(&self, id: u64) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         if let Some(peer) = connections.peers.remove(&id) {
             info!(peer = format_args!("{id:x}"), "stopped peer");
             connections.stop_tasks(peer.tasks, &self.shared.runtime);
@@ -201,7 +201,7 @@ impl Transport {
 
     /// Stops communicating with all members.
     pub fn remove_all_peers(&self) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         let connections = &mut *connections;
         let peers = std::mem::take(&mut connections.peers).into_values().map(|peer| peer.tasks);
         let remotes =
@@ -213,12 +213,12 @@ impl Transport {
 
     /// Returns the time since which a peer has been active; `None` if it is inactive, or `id` is not a peer.
     pub fn active_since(&self, id: u64) -> Option<SystemTime> {
-        lock(&self.shared.connections).peers.get(&id)?.state.active_since()
+        self.shared.connections.lock().peers.get(&id)?.state.active_since()
     }
 
     /// Returns true if a peer is active, and has never changed from active to inactive.
     pub fn is_continuously_connected(&self, id: u64) -> bool {
-        let connections = lock(&self.shared.connections);
+        let connections = self.shared.connections.lock();
         let peer = connections.peers.get(&id);
         peer.is_some_and(|peer| {
             peer.state.active_since().is_some() && !peer.state.was_interrupted()
@@ -227,25 +227,25 @@ impl Transport {
 
     /// Returns the id of each peer, and whether it is active.
     pub fn peers(&self) -> Vec<(u64, bool)> {
-        let connections = lock(&self.shared.connections);
+        let connections = self.shared.connections.lock();
         let peers = connections.peers.iter();
         peers.map(|(id, peer)| (*id, peer.state.active_since().is_some())).collect()
     }
 
     /// Returns the number of active peers.
     pub fn active_peers(&self) -> usize {
-        let connections = lock(&self.shared.connections);
+        let connections = self.shared.connections.lock();
         connections.peers.values().filter(|peer| peer.state.active_since().is_some()).count()
     }
 
     /// Returns the number of dropped messages to a peer; 0 if `id` is not a peer.
     pub fn dropped(&self, id: u64) -> u64 {
-        lock(&self.shared.connections).peers.get(&id).map_or(0, |peer| peer.state.dropped())
+        self.shared.connections.lock().peers.get(&id).map_or(0, |peer| peer.state.dropped())
     }
 
     /// Returns true if the peer has opened both streams on which the local member sends messages.
     pub fn streams_attached(&self, id: u64) -> bool {
-        let connections = lock(&self.shared.connections);
+        let connections = self.shared.connections.lock();
         connections.peers.get(&id).is_some_and(|peer| {
             peer.append_stream.is_attached() && peer.message_stream.is_attached()
         })
@@ -255,9 +255,9 @@ impl Transport {
     /// also stop serving the peer port, because the HTTP handler (`Transport::handle` in `handler.rs`) still passes
     /// posted messages and snapshots to raft.
     pub async fn stop(&self) {
-        lock(&self.shared.connections).stopped = true;
+        self.shared.connections.lock().stopped = true;
         self.remove_all_peers();
-        let mut stopping_tasks = std::mem::take(&mut lock(&self.shared.connections).stopping_tasks);
+        let mut stopping_tasks = std::mem::take(&mut self.shared.connections.lock().stopping_tasks);
         // These tasks only wait for tasks that were aborted.
         while stopping_tasks.join_next().await.is_some() {}
     }
@@ -330,16 +330,16 @@ impl Shared {
 
     /// Returns the state of a peer.
     pub(crate) fn peer_state(&self, id: u64) -> Option<Arc<PeerState>> {
-        Some(Arc::clone(&lock(&self.connections).peers.get(&id)?.state))
+        Some(Arc::clone(&self.connections.lock().peers.get(&id)?.state))
     }
 
     pub(crate) fn is_peer(&self, id: u64) -> bool {
-        lock(&self.connections).peers.contains_key(&id)
+        self.connections.lock().peers.contains_key(&id)
     }
 
     /// Returns the queue of messages for a peer's stream, or `None` if there is no such peer.
     pub(crate) fn stream_queue(&self, id: u64, kind: StreamKind) -> Option<StreamQueue> {
-        let connections = lock(&self.connections);
+        let connections = self.connections.lock();
         let peer = connections.peers.get(&id)?;
         Some(match kind {
             StreamKind::Append => peer.append_stream.clone(),
@@ -376,7 +376,7 @@ mod tests {
         let _limit = REMOTES_MAX.set(2);
         let ((_listener, url), transport) = (unresponsive_server().await, transport());
         let remotes =
-            || lock(&transport.shared.connections).remotes.keys().copied().collect::<Vec<_>>();
+            || transport.shared.connections.lock().remotes.keys().copied().collect::<Vec<_>>();
         let logs = Logs::record("quorate_peer");
         for id in [7, 9, 8, 7] {
             transport.add_remote(id, vec![url.clone()]);

@@ -288,7 +288,7 @@ struct MemFile {
 
 impl MemFile {
     /// Adds an operation to the recording, if there is one.
-    fn record_access(&self, operation: Operation, (offset, bytes): (usize, usize)) {
+    fn record_access(&self, operation: Operation, offset: usize, bytes: usize) {
         if let Some(recording) = &mut self.fs.lock().recording {
             let (path, offset) = (self.path.clone(), offset as u64);
             recording.push(FileAccess { operation, path, offset, bytes });
@@ -306,7 +306,8 @@ impl MemFile {
             Change::Write(offset, bytes) => (*offset, bytes.len()),
             Change::SetLen(len) => (0, *len),
         };
-        self.record_access(operation, offset_and_bytes);
+        let (offset, bytes) = offset_and_bytes;
+        self.record_access(operation, offset, bytes);
         let mut disk = self.fs.lock();
         let result = disk.count_or_fail(operation, &self.path);
         match (result.is_ok(), change, &disk.fault) {
@@ -325,7 +326,7 @@ impl MemFile {
     }
 
     fn sync(&self) -> Result<()> {
-        self.record_access(Operation::Sync, (0, 0));
+        self.record_access(Operation::Sync, 0, 0);
         let mut disk = self.fs.lock();
         disk.count_or_fail(Operation::Sync, &self.path)?;
         disk.file(self.id).sync();
@@ -339,7 +340,7 @@ impl File for MemFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
-        self.record_access(Operation::Read, (to_usize(offset), buffer.len()));
+        self.record_access(Operation::Read, to_usize(offset), buffer.len());
         let mut disk = self.fs.lock();
         let file = disk.file(self.id);
         if file.unreadable {

@@ -7,11 +7,12 @@
 //! The view cannot rename directories, and does not support files that other processes change at the same time.
 
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A view of another file system that keeps all changes in memory.
 #[derive(Clone, Debug)]
@@ -42,7 +43,7 @@ impl OverlayFs {
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Node>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     /// Returns the node of `path`, or `None` if the view has none, so that the caller must look in the base.
@@ -243,7 +244,7 @@ struct State {
 
 impl Content {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Fills `buffer` from the base at `offset`, and with zeros from `base_len` on. Ignores the written pages.

@@ -2,7 +2,7 @@
 
 use super::line::{Fields, Line, caller};
 use super::{Severity, State, headers, output};
-use std::sync::{PoisonError, RwLock};
+use parking_lot::RwLock;
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -30,7 +30,7 @@ impl Events {
         if target == http2::HEADER_FIELDS && headers::is_enabled() {
             return LevelFilter::TRACE;
         }
-        match self.0.read().unwrap_or_else(PoisonError::into_inner).level {
+        match self.0.read().level {
             level if target.starts_with("quorate") => level.filter(),
             Severity::Debug => LevelFilter::INFO,
             Severity::Info => LevelFilter::WARN,
@@ -69,7 +69,7 @@ impl Subscriber for Events {
         let message = if fields.message.is_empty() { metadata.name() } else { &fields.message };
         let target = metadata.target();
         let line = Line { level, caller, message, fields: fields.fields, target };
-        let state = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.read();
         output::log(&state.outputs, &line);
     }
 
@@ -106,7 +106,7 @@ mod tests {
             let settings =
                 Settings { outputs: vec![Output::File(path.clone())], ..Settings::default() };
             let outputs = output::open(&settings).unwrap_or_else(|error| panic!("{error}"));
-            *log.write().expect("the lock is not poisoned") = State { level, outputs };
+            *log.write() = State { level, outputs };
             with_default(&dispatch, || {
                 // This must run inside `with_default`: if the process has only one subscriber, `tracing` takes the
                 // levels from the default subscriber of the calling thread.

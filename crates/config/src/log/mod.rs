@@ -33,9 +33,10 @@ pub use rotate::{RotatingFile, Rotation};
 
 use line::{Line, caller};
 use output::OpenOutput;
+use parking_lot::RwLock;
 use serde_json::Value;
 use std::panic::{Location, PanicHookInfo};
-use std::sync::{OnceLock, PoisonError, RwLock};
+use std::sync::OnceLock;
 use tracing::level_filters::LevelFilter;
 
 /// The level, the format and the outputs of the log.
@@ -177,7 +178,7 @@ fn get_or_start() -> &'static RwLock<State> {
 /// logging has not been started.
 pub(crate) fn use_json() {
     if let Some(log) = LOG.get() {
-        let mut state = log.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = log.write();
         state.outputs = vec![output::initial(Format::Json)];
     }
 }
@@ -189,7 +190,7 @@ pub(crate) fn use_json() {
 pub fn configure(settings: &Settings) -> Result<(), String> {
     let outputs = output::open(settings)?;
     let state = State { level: settings.level, outputs };
-    *get_or_start().write().unwrap_or_else(PoisonError::into_inner) = state;
+    *get_or_start().write() = state;
     events::refresh_levels();
     Ok(())
 }
@@ -212,7 +213,7 @@ pub fn write<'a>(
 /// level is info or debug. The caller reports the same event to the other outputs with ordinary log lines.
 pub fn notice(text: &str) {
     if let Some(log) = LOG.get() {
-        log.read().unwrap_or_else(PoisonError::into_inner).write_notice(text);
+        log.read().write_notice(text);
     }
 }
 
@@ -245,7 +246,7 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
 fn emit(line: &Line<'_>) {
     // Do not wait for the lock: the panic hook calls this function, and the panicking thread may hold the lock. If the
     // lock is not available, or if logging was never started, write to stderr.
-    let state = LOG.get().and_then(|log| log.try_read().ok());
+    let state = LOG.get().and_then(RwLock::try_read);
     match state {
         Some(state) => state.write(line),
         None => output::log(&[output::initial(Format::Auto)], line),

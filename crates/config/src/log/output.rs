@@ -4,10 +4,10 @@ use super::line::Line;
 use super::rotate::RotatingFile;
 use super::{Format, Settings, journal, readable};
 use chrono::{DateTime, FixedOffset, Local};
+use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// An output of the log.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     let now = Local::now().fixed_offset();
     let texts: Vec<Option<String>> = outputs.iter().map(|output| output.text(line, &now)).collect();
     // Nothing must panic while this lock is held: the panic handler also writes a line, and would wait for it.
-    let _order = ORDER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _order = ORDER.lock();
     for (output, text) in outputs.iter().zip(texts) {
         match (&output.sink, text) {
             (_, None) => {}
@@ -108,9 +108,7 @@ impl Sink {
             }
             // A single call in append mode writes at the end of the file, even if another process also writes to it.
             Self::File(file) => (&*file).write_all(line),
-            Self::RotatingFile(file) => {
-                file.lock().unwrap_or_else(PoisonError::into_inner).write(line)
-            }
+            Self::RotatingFile(file) => file.lock().write(line),
         };
         drop(written);
     }

@@ -144,10 +144,9 @@ async fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::lock;
     use crate::receive::raft_queues;
     use crate::testing::{NullRaft, member_served_by, member_with_response, unresponsive_member};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use std::sync::atomic::Ordering;
     use testkit::Logs;
     use tokio::time::Instant;
@@ -252,7 +251,7 @@ mod tests {
         let dialed = Arc::clone(&times);
         // The peer closes each connection at once.
         let (peer, _) = member_served_by(&Arc::default(), move |_| {
-            lock(&dialed).push(start.elapsed().as_millis());
+            dialed.lock().push(start.elapsed().as_millis());
             std::future::ready(())
         });
         let peer = Arc::new(peer);
@@ -261,7 +260,7 @@ mod tests {
         timeout(Duration::from_millis(350), reading)
             .await
             .expect_err("the reader runs until it is dropped");
-        assert_eq!(*lock(&times), [0, 100, 200, 300]);
+        assert_eq!(*times.lock(), [0, 100, 200, 300]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,11 +12,11 @@
 //! - A crash cannot restore the name of a truncated file, because file systems keep their metadata changes in order.
 
 use nix::sys::statvfs::fstatvfs;
+use parking_lot::{Mutex, MutexGuard};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
@@ -31,7 +31,7 @@ limits::limit! {
 static QUEUE: Mutex<Option<Vec<File>>> = Mutex::new(None);
 
 fn queue() -> MutexGuard<'static, Option<Vec<File>>> {
-    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+    QUEUE.lock()
 }
 
 /// Frees a file in the background if it is removed and larger than one step (`FREE_STEP_BYTES`). Otherwise, does
