@@ -1,5 +1,5 @@
 //! Reads the server's settings from the command line, environment variables or a configuration file. Also contains the
-//! server's log (`log`) and the discovery of a new cluster's members (`discovery`).
+//! discovery of a new cluster's members (`discovery`).
 //!
 //! `quorate/src/main.rs` uses these functions at the start, in this order:
 //!
@@ -29,7 +29,6 @@ mod gates;
 mod help;
 mod hint;
 mod kind;
-pub mod log;
 mod logging;
 mod normalize;
 mod note;
@@ -50,6 +49,7 @@ pub use client_api::{Access, AuditSettings, ConsoleSettings, Tracing};
 pub use error::{ConfigError, FlagError, Phase};
 pub use gates::Gates;
 pub use help::help;
+pub use logger as log;
 pub use logging::check_log;
 pub use net::notify_ready;
 pub use note::Note;

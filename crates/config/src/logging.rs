@@ -158,4 +158,12 @@ mod tests {
             assert_eq!(format(explicit), Format::Json, "{explicit}");
         }
     }
+
+    #[test]
+    fn an_error_text_contains_the_os_error_only_once() {
+        let not_found = std::io::Error::from(std::io::ErrorKind::NotFound);
+        let disk = vfs::Error::new(vfs::Operation::Open, "/f".as_ref(), not_found);
+        let error = server::Fatal::Disk { path: "/f".into(), source: disk };
+        assert_eq!(log::error_text(&error), "data directory: cannot open /f: entity not found");
+    }
 }

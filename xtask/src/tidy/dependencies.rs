@@ -24,6 +24,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("quorate-vfs", 1),
     ("quorate-bolt", 2),
     ("quorate-console", 2),
+    ("quorate-logger", 2),
     ("quorate-net", 2),
     ("quorate-raft", 2),
     ("quorate-transcode", 2),

@@ -25,11 +25,13 @@ mod line;
 mod output;
 mod readable;
 mod rotate;
+mod user_info;
 
 pub use go::error_text;
 pub use line::timestamp_of;
 pub use output::Output;
 pub use rotate::{RotatingFile, Rotation};
+pub use user_info::{HIDDEN, hide_user_info_ignoring_quotes, without_user_info};
 
 use line::{Line, caller};
 use output::OpenOutput;
@@ -176,7 +178,8 @@ fn get_or_start() -> &'static RwLock<State> {
 
 /// Switches the initial log on stderr to JSON, even on a terminal, until [`configure`] is called. Does nothing if
 /// logging has not been started.
-pub(crate) fn use_json() {
+#[doc(hidden)]
+pub fn use_json() {
     if let Some(log) = LOG.get() {
         let mut state = log.write();
         state.outputs = vec![output::initial(Format::Json)];

@@ -1,7 +1,7 @@
 //! Formats a log line as zap (etcd's logging library) does, and collects the fields of a `tracing` event.
 
 use super::{Format, Severity};
-use crate::secrets::without_user_info;
+use crate::user_info::without_user_info;
 use chrono::{DateTime, FixedOffset, Local, TimeDelta, Utc};
 use go::error_text;
 use serde_json::Value;
@@ -195,14 +195,6 @@ mod tests {
     }
 
     #[test]
-    fn an_error_text_contains_the_os_error_only_once() {
-        let not_found = std::io::Error::from(std::io::ErrorKind::NotFound);
-        let disk = vfs::Error::new(vfs::Operation::Open, "/f".as_ref(), not_found);
-        let error = server::Fatal::Disk { path: "/f".into(), source: disk };
-        assert_eq!(error_text(&error), "data directory: cannot open /f: entity not found");
-    }
-
-    #[test]
     fn lines_have_the_format_of_zap() {
         let fields = vec![
             ("zone".to_owned(), json!(["http://a", "b"])),
@@ -234,7 +226,7 @@ mod tests {
         for text in [
             line.text_with_timestamp(Format::Json, ""),
             line.text_with_timestamp(Format::Console, ""),
-            crate::log::readable::format(&line, ""),
+            crate::readable::format(&line, ""),
         ] {
             assert!(!text.contains("secret"), "{text}");
             for kept in ["http://(hidden)@h:1", "http://h:2", "http://(hidden)@h:3", "a@b"] {
@@ -249,7 +241,7 @@ mod tests {
             (Severity::Info, "", false),
             (Severity::Warn, "", true),
             (Severity::Error, "", true),
-            (Severity::Warn, crate::log::DEFAULT_SETTINGS_TARGET, false),
+            (Severity::Warn, crate::DEFAULT_SETTINGS_TARGET, false),
         ] {
             let line = Line { level, target, ..line(Vec::new()) };
             assert_eq!(line.is_notable(), expected, "{level:?} {target}");

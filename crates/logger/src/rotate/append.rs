@@ -148,8 +148,8 @@ fn last_decompressed_bytes(file: File, count: usize) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Rotation;
-    use crate::log::rotate::compress;
+    use crate::Rotation;
+    use crate::rotate::compress;
     use std::fs::{self, OpenOptions};
     use std::path::PathBuf;
     use testkit::Rng;

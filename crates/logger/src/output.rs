@@ -179,7 +179,7 @@ fn open_file(path: &Path) -> Result<File, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Rotation, Severity, State};
+    use crate::{Rotation, Severity, State};
     use std::os::unix::net::UnixDatagram;
 
     #[test]

@@ -8,7 +8,7 @@
 
 use super::Severity;
 use super::line::{Line, redacted};
-use crate::secrets::without_user_info;
+use crate::user_info::without_user_info;
 use serde_json::Value;
 use std::fmt::Write as _;
 

@@ -89,7 +89,7 @@ impl Subscriber for Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Output, Settings};
+    use crate::{Output, Settings};
     use serde_json::{Value, json};
     use std::fs;
     use tracing::dispatcher::{Dispatch, with_default};
