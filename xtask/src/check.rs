@@ -8,7 +8,7 @@ pub fn run(tests: bool) -> Result<()> {
     shell::run(shell::cargo(&["fmt", "--all", "--check"]))?;
     tidy::run()?;
     api::run(false, None)?;
-    clippy(&["--workspace", "--all-targets"])?;
+    clippy(&["--workspace", "--all-targets", "--features=xtask/tools"])?;
     // Only the crates that these features change are compiled again.
     clippy(&["--workspace", "--features", "quorate-sim/planted-bugs", "--test", "planted"])?;
     clippy(&["--workspace", "--features", "quorate/heap-profiles", "--bin", "quorate"])?;

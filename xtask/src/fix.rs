@@ -7,7 +7,14 @@ use anyhow::Result;
 pub fn run() -> Result<()> {
     codegen::run()?;
     chart::run()?;
-    let clippy = ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty"];
+    let clippy = [
+        "clippy",
+        "--workspace",
+        "--all-targets",
+        "--features=xtask/tools",
+        "--fix",
+        "--allow-dirty",
+    ];
     shell::run(shell::cargo(&clippy))?;
     shell::run(shell::cargo(&["fmt", "--all"]))
 }

@@ -4,27 +4,37 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
+#[cfg(feature = "tools")]
+use tools::run as run_tool;
 
 mod api;
+#[cfg(feature = "tools")]
 mod bench;
 mod budget;
 mod chart;
 mod check;
 mod codegen;
+#[cfg(feature = "tools")]
 mod comparison;
 mod coverage;
 mod examples;
+#[cfg(feature = "tools")]
 mod first_put;
 mod fix;
 mod fuzz;
 mod long;
+#[cfg(feature = "tools")]
 mod mutants;
+#[cfg(feature = "tools")]
 mod package;
 mod peers;
+#[cfg(feature = "tools")]
 mod release;
 mod shell;
 mod test;
 mod tidy;
+#[cfg(feature = "tools")]
+mod tools;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Develop, check and measure Quorate")]
@@ -80,13 +90,7 @@ enum Command {
         args: Vec<String>,
     },
     /// Run all benchmarks, or one of them; or compare Quorate with the real etcd
-    Bench {
-        /// commits, append, store, compact, image, puts, server or auth; with --beside, a group such as cpu, or a row
-        /// such as put
-        name: Option<String>,
-        #[command(flatten)]
-        options: comparison::Options,
-    },
+    Bench(Unparsed),
     /// Draw the image of the README from the figures in docs/benchmarks.md
     Picture,
     /// Compare the public items of the crates with the lists of released ones
@@ -103,13 +107,7 @@ enum Command {
     /// Build the archive, the Debian package and the container image in target/package
     Package,
     /// Build all files of a release in target/package/release
-    Release {
-        /// The processors, amd64 or arm64; by default, that of this machine
-        platforms: Vec<package::Platform>,
-        /// Build even if there are uncommitted changes
-        #[arg(long)]
-        dirty: bool,
-    },
+    Release(Unparsed),
     /// Start a local cluster, and control its members interactively
     Cluster {
         /// Arguments of the cluster program; see --help
@@ -123,13 +121,9 @@ enum Command {
         write: bool,
     },
     /// Measure the time from a clone to the first put, compared with an earlier commit
-    FirstPut {
-        /// The earlier commit; by default, that of the first release
-        #[arg(default_value = "218204b")]
-        earlier: String,
-    },
+    FirstPut(Unparsed),
     /// Change the code in small ways, and list the changes that no test notices
-    Mutants(mutants::Options),
+    Mutants(Unparsed),
     /// Run the tests, and list the code that they rarely or never execute
     Coverage(coverage::Options),
     /// Run a fuzzer that searches for input that breaks a parser
@@ -143,6 +137,14 @@ enum Command {
         #[arg(long)]
         distill: bool,
     },
+}
+
+// The arguments of a command in `tools.rs`, which parses them.
+#[derive(clap::Args)]
+#[command(disable_help_flag = true)]
+struct Unparsed {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    _args: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -175,8 +177,6 @@ fn run(command: Command) -> Result<()> {
         Command::Picture => chart::run(),
         Command::Api { write, earlier } => api::run(write, earlier.as_deref()),
         Command::Outside => examples::run(),
-        Command::Package => package::run(),
-        Command::Release { platforms, dirty } => release::run(platforms, dirty),
         Command::Cluster { args } => {
             let run = ["run", "--quiet", "-p", "quorate-process", "--bin", "cluster", "--"];
             let mut cluster = shell::cargo(&run);
@@ -184,16 +184,23 @@ fn run(command: Command) -> Result<()> {
             shell::run(cluster)
         }
         Command::Budget { write } => budget::run(write),
-        Command::FirstPut { earlier } => first_put::run(&earlier),
-        Command::Mutants(options) => mutants::run(&options),
         Command::Coverage(options) => coverage::run(&options),
         Command::Fuzz { target, distill: true, .. } => fuzz::distill(&target),
         Command::Fuzz { target, seconds, distill: false } => fuzz::run(&target, seconds),
-        Command::Bench { name, options } if options.beside.is_some() => {
-            comparison::run(name.as_deref(), &options)
-        }
-        Command::Bench { name, .. } => bench::run(name.as_deref()),
+        Command::Bench(_)
+        | Command::FirstPut(_)
+        | Command::Mutants(_)
+        | Command::Package
+        | Command::Release(_) => run_tool(),
     }
+}
+
+/// Builds this program with the commands of `tools.rs`, and runs it with the same arguments.
+#[cfg(not(feature = "tools"))]
+fn run_tool() -> Result<()> {
+    use std::os::unix::process::CommandExt as _;
+    let mut cargo = shell::cargo(&["run", "--quiet", "--package=xtask", "--features=tools", "--"]);
+    Err(cargo.args(std::env::args_os().skip(1)).current_dir(".").exec().into())
 }
 
 /// Returns the root of the checkout from which this program was built.

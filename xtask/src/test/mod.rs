@@ -28,7 +28,7 @@ const INSTRUCTION_COUNTS: [&str; 2] = ["--test", "counts"];
 pub const COUNTS_TEST: &str = "instruction_counts_match_the_budget";
 
 /// This program, whose dependencies are already built.
-const XTASK: [&str; 2] = ["--package", env!("CARGO_PKG_NAME")];
+const XTASK: [&str; 3] = ["--package", env!("CARGO_PKG_NAME"), "--features=tools"];
 
 /// Runs `cargo test` with `args`, or all tests of the workspace without them.
 pub fn run(args: &[String]) -> Result<()> {
