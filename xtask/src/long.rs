@@ -289,6 +289,7 @@ fn run_step(step: &str, state: &Path, log: &Path) -> Result<()> {
         .args(["-c", step])
         .current_dir(root())
         .env("STATE", state)
+        .env("QUORATE_LONG_TEST", "1")
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)

@@ -73,6 +73,9 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Run a test program for `cargo test`, and end it if it hangs
+    #[command(hide = true)]
+    TestRunner { program: String, args: Vec<String> },
     /// Check the rules of the repository that no compiler checks
     Tidy,
     /// List the tests that take too long for `./test`, or run one of them
@@ -165,6 +168,7 @@ fn run(command: Command) -> Result<()> {
         Command::Codegen { check: false } => codegen::run(),
         Command::Codegen { check: true } => codegen::check(),
         Command::Test { args } => test::run(&args),
+        Command::TestRunner { program, args } => test::time_limit::run_for_cargo(&program, &args),
         Command::Peers => peers::run(),
         Command::Protoc { args } => peers::client::protoc(&args),
         Command::Tidy => tidy::run(),

@@ -69,8 +69,27 @@ const PEERS: [Peer; 4] = [
     },
 ];
 
-/// Installs all missing versions.
+type Install = fn() -> Result<()>;
+
+/// The groups of programs. `test/needs.rs` lists those that the tests of each package need.
+const GROUPS: &[(&str, Install)] = &[
+    ("etcd", install_etcd),
+    ("helm", kubernetes::run),
+    ("libraries", libraries::run),
+    ("client", client::run),
+];
+
+/// Installs all missing programs.
 pub fn run() -> Result<()> {
+    install(|_| true)
+}
+
+/// Installs the missing programs of some groups.
+pub fn install(is_needed: impl Fn(&str) -> bool) -> Result<()> {
+    GROUPS.iter().filter(|(name, _)| is_needed(name)).try_for_each(|(_, install)| install())
+}
+
+fn install_etcd() -> Result<()> {
     for Peer { version, programs, install, requirement } in PEERS {
         let home = crate::root().join("target/peers").join(format!("etcd-{version}"));
         let is_installed =
@@ -92,9 +111,7 @@ pub fn run() -> Result<()> {
         );
         println!("etcd {version} is now in {}", home.display());
     }
-    kubernetes::run()?;
-    libraries::run()?;
-    client::run()
+    Ok(())
 }
 
 /// Installs the release builds from the Python index in `home`.

@@ -3,10 +3,13 @@
 //!
 //! A figure is a file in `target/figures`, which `testkit::figures::note` writes.
 
+mod needs;
 pub mod programs;
+pub mod time_limit;
 
 use crate::{peers, root, shell};
 use anyhow::{Context, Result, anyhow};
+use needs::{Needs, selected_packages};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::{self, ScopedJoinHandle};
@@ -38,11 +41,15 @@ pub fn run(args: &[String]) -> Result<()> {
     if figures.exists() {
         fs::remove_dir_all(&figures).context("removing the figures of the previous run")?;
     }
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let needs = Needs::of(&args);
+    let mut install = shell::command("sh", &["scripts/prepare"]);
+    install.args(&needs.tools);
+    shell::run(install)?;
     let tests = if args.is_empty() {
         run_all(&target, started)
     } else {
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        peers::run().and_then(|()| test(&[&["--no-fail-fast"], &args[..]].concat(), None))
+        run_selected(&args, &needs, &target)
     };
     for line in read_figures(&figures)? {
         println!("{line}");
@@ -89,6 +96,29 @@ fn run_all(target: &Path, started: Instant) -> Result<()> {
     result.and(documentation)
 }
 
+/// Runs `cargo test` with `args`, after it has installed and built the programs that these tests need.
+fn run_selected(args: &[&str], needs: &Needs, target: &Path) -> Result<()> {
+    peers::install(|group| needs.peers.contains(group))?;
+    // Otherwise, the tests use the server that the caller has selected, or make a release build.
+    let builds_server = needs.server
+        && !has_selected_server()
+        && !time_limit::is_long_test()
+        && !args.contains(&"--release");
+    if builds_server {
+        shell::run(shell::cargo(&["build", "--package=quorate", "--features=failpoints"]))?;
+    }
+    let mut options = vec!["--no-fail-fast"];
+    let packages = selected_packages(args);
+    if packages.is_empty() || packages.contains(&"xtask") {
+        options.push("--features=xtask/tools");
+    }
+    test(&[&options, args].concat(), builds_server.then(|| target.join("debug/quorate")).as_deref())
+}
+
+fn has_selected_server() -> bool {
+    ["QUORATE_BIN", "QUORATE_SUBJECT"].iter().any(|name| env::var_os(name).is_some())
+}
+
 fn join(thread: ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
     thread.join().unwrap_or_else(|_| Err(anyhow!("a thread panicked")))
 }
@@ -96,7 +126,10 @@ fn join(thread: ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
 /// Runs `cargo test`.
 fn test(args: &[&str], server: Option<&Path>) -> Result<()> {
     let mut command = shell::cargo(&["test"]);
-    command.args(args);
+    // A build of xtask can replace the running file, so this path is not read from `current_exe`.
+    let this_program = std::path::absolute(env::args_os().next().unwrap_or_default())?;
+    let runner = serde_json::json!([this_program, "test-runner", "--"]);
+    command.arg(format!("--config=target.'cfg(unix)'.runner={runner}")).args(args);
     prepare(&mut command, server);
     shell::run(command)
 }
@@ -108,15 +141,13 @@ pub fn prepare(command: &mut Command, server: Option<&Path>) {
     {
         command.env("QUORATE_RAFT_SCRIPTS", scripts);
     }
-    let is_set = |name| env::var_os(name).is_some();
     if let Some(server) = server
-        && !is_set("QUORATE_BIN")
-        && !is_set("QUORATE_SUBJECT")
+        && !has_selected_server()
     {
         command.env("QUORATE_BIN", server);
     }
     // Most tests wait for servers, so the number of parallel tests exceeds the number of processors.
-    if !is_set("RUST_TEST_THREADS") {
+    if env::var_os("RUST_TEST_THREADS").is_none() {
         command.env("RUST_TEST_THREADS", (2 * processors() + 1).to_string());
     }
 }

@@ -2,7 +2,7 @@
 //! processors idle while tests wait for servers.
 
 use crate::shell;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Read as _, Seek as _};
@@ -38,8 +38,18 @@ impl Program {
 }
 
 /// The directories with the longest tests. These tests start first, so that processors are not idle at the end.
-const LONGEST: [&str; 5] =
-    ["tests/interop", "tests/sim", "tests/differential", "tests/process", "crates/backend"];
+const LONGEST: [&str; 10] = [
+    "tests/interop",
+    "tests/sim",
+    "tests/differential",
+    "tests/process",
+    "tests/kubernetes",
+    "tests/console",
+    "crates/backend",
+    "crates/raft",
+    "tests/tester",
+    "crates/mvcc",
+];
 
 /// Builds the test programs of `cargo test <arguments>`, and returns them.
 pub fn build(arguments: &[&str]) -> Result<Vec<Program>> {
@@ -129,8 +139,8 @@ pub fn run_and(
     Ok(())
 }
 
-/// Returns the lines of a test program's output that name the failed tests and their panics. The final error repeats
-/// them, because CI systems often show only the end of a log.
+/// Returns the lines of a test program's output that name the failed and unfinished tests, and the panics. The final
+/// error repeats them, because CI systems often show only the end of a log.
 fn failure_summary(output: &str) -> String {
     const LINES_PER_PANIC: usize = 8;
     const LINE_CHARACTERS_MAX: usize = 300;
@@ -142,7 +152,13 @@ fn failure_summary(output: &str) -> String {
         } else if line.starts_with("stack backtrace:") || line.starts_with("failures:") {
             remaining_panic_lines = 0;
         }
-        if remaining_panic_lines > 0 || line.ends_with("... FAILED") {
+        let slow_test = line.split_once(" has been running for over ").map(|(test, _)| test);
+        let is_unfinished = slow_test.is_some_and(|test| !output.contains(&format!("{test} ... ")));
+        if remaining_panic_lines > 0
+            || is_unfinished
+            || line.starts_with("error: ")
+            || line.ends_with("... FAILED")
+        {
             summary.extend(line.chars().take(LINE_CHARACTERS_MAX).chain(['\n']));
         }
         remaining_panic_lines = remaining_panic_lines.saturating_sub(1);
@@ -157,15 +173,17 @@ fn run_one(program: &Program, prepare: impl Fn(&mut Command)) -> Result<(String,
     program.set_folder(&mut command);
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
     prepare(&mut command);
-    let status = command.status().with_context(|| format!("starting {program}"))?;
+    let status = super::time_limit::run(&mut command);
     output.rewind()?;
     let mut output_text = Vec::new();
     output.read_to_end(&mut output_text)?;
     let mut output_text = String::from_utf8_lossy(&output_text).into_owned();
-    if !status.success() {
-        output_text += &format!("{program}: {status}\n");
+    match status {
+        Ok(status) if status.success() => return Ok((output_text, true)),
+        Ok(status) => output_text += &format!("{program}: {status}\n"),
+        Err(error) => output_text += &format!("\nerror: {error:#}\n"),
     }
-    Ok((output_text, status.success()))
+    Ok((output_text, false))
 }
 
 impl std::fmt::Display for Program {
@@ -208,6 +226,16 @@ mod tests {
         let output =
             format!("test a ... ok\n{failed}\nfailures:\nlog\n{panic}stack backtrace:\n   0: b\n");
         assert_eq!(failure_summary(&output), format!("{failed}{panic}"));
+    }
+
+    #[test]
+    fn the_summary_has_the_tests_that_hang() {
+        let [a, b] =
+            ["a", "b"].map(|name| format!("test {name} has been running for over 60 seconds\n"));
+        assert_eq!(
+            failure_summary(&format!("{a}{b}test a ... ok\nerror: x hangs\n")),
+            b + "error: x hangs\n"
+        );
     }
 
     #[test]
