@@ -103,10 +103,11 @@ impl Files {
     pub fn archive(&self, out: &Path, name: &str, options: &[&str]) -> Result<PathBuf> {
         let archive = out.join(format!("{name}.tar.gz"));
         let home = self.folder.parent().context("the folder has no parent directory")?;
-        // `gzip -n` omits the time of day.
-        let pack = "set -e; archive=$1; shift; tar \"$@\" | gzip -9n >\"$archive\"";
+        // `gzip -n` omits the time of day. Tests pack a large debug build.
+        let level = if cfg!(test) { 1 } else { 9 };
+        let pack = format!("set -e; archive=$1; shift; tar \"$@\" | gzip -{level}n >\"$archive\"");
         let mtime = format!("--mtime=@{}", self.time);
-        let mut command = shell::command("sh", &["-c", pack, "sh", &text(&archive)?]);
+        let mut command = shell::command("sh", &["-c", &pack, "sh", &text(&archive)?]);
         command.args(["--sort=name", &mtime, "--owner=0", "--group=0", "--numeric-owner"]);
         command.args(options).args(["-cf", "-", "-C", &text(home)?, &self.name()?]);
         shell::run(command)?;

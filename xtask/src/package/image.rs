@@ -95,7 +95,7 @@ pub fn build(tree: &Path, archive: &Path, time: &str) -> Result<()> {
     let layer = work.join("layer.tar");
     pack(&root, &layer, time)?;
     let unpacked = digest(&layer)?;
-    run(Command::new("gzip").arg("-n").arg(&layer))?;
+    run(Command::new("gzip").arg(if cfg!(test) { "-1n" } else { "-n" }).arg(&layer))?;
     let (layer, layer_size) = store_blob(&work.join("layer.tar.gz"), &blobs)?;
 
     let write = |name: &str, value: &Value| fs::write(layout.join(name), format!("{value}\n"));

@@ -69,7 +69,7 @@ pub fn count_instructions(write: bool) -> Result<()> {
 }
 
 /// Runs all tests, with parallel steps to use all processors: etcd is installed during the build, and the tests of this
-/// program are built while the others run, which mostly wait for servers.
+/// program and of the documentation are built while the others run, which mostly wait for servers.
 fn run_all(target: &Path, started: Instant) -> Result<()> {
     let packages = [&PACKAGES[..], &PLANTED_BUGS].concat();
     let programs = thread::scope(|scope| {
@@ -85,15 +85,14 @@ fn run_all(target: &Path, started: Instant) -> Result<()> {
         command.args(["--skip", COUNTS_TEST]);
         prepare(command, server);
     };
-    let result = thread::scope(|scope| {
-        let xtask = scope.spawn(|| programs::run(&programs::build(&XTASK)?, prepare));
+    thread::scope(|scope| {
+        let others = scope.spawn(|| {
+            let xtask = programs::build(&XTASK).and_then(|built| programs::run(&built, prepare));
+            xtask.and(test(&[&["--doc", "--quiet"], &packages[..]].concat(), server))
+        });
         // The other tests run even if one program has failed, so that their figures are printed too.
-        let result = programs::run(&programs, prepare);
-        result.and(join(xtask))
-    });
-    println!("tested: {} s", started.elapsed().as_secs());
-    let documentation = test(&[&["--doc"], &packages[..]].concat(), server);
-    result.and(documentation)
+        programs::run(&programs, prepare).and(join(others))
+    })
 }
 
 /// Runs `cargo test` with `args`, after it has installed and built the programs that these tests need.
