@@ -177,7 +177,8 @@ fn count(program: &Path, path: &str) -> f64 {
 /// Builds the program with a profile like that of releases, because counts of a debug build are meaningless.
 fn build() -> PathBuf {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--profile=budget", "--quiet", "-p", "quorate-budget"]);
+    // `cargo xtask budget` also tests the server of this build. In a separate build, its crates would have other features.
+    cargo.args(["build", "--profile=budget", "--quiet", "-p", "quorate-budget", "-p", "quorate"]);
     cargo.current_dir(folder());
     let built = cargo.status().expect("Cargo can be started");
     assert!(built.success(), "{cargo:?} failed; the error message is above");

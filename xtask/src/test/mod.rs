@@ -68,6 +68,12 @@ pub fn count_instructions(write: bool) -> Result<()> {
     shell::run(command)
 }
 
+/// Runs a few process tests on the server that [`count_instructions`] has built in release mode.
+pub fn run_on_release_build() -> Result<()> {
+    let tests = ["--test", "process", "--", "released::", "cluster::", "restore::", "tls::client_"];
+    test(&[&PACKAGES[..], &tests].concat(), Some(&target_directory()?.join("budget/quorate")))
+}
+
 /// Runs all tests, with parallel steps to use all processors: etcd is installed during the build, and the tests of this
 /// program and of the documentation are built while the others run, which mostly wait for servers.
 fn run_all(target: &Path, started: Instant) -> Result<()> {
