@@ -33,9 +33,6 @@ fn check(release: &str, name: &str, steps: &[Step]) -> Vec<String> {
     }
     let lines: usize = expected.iter().map(|outputs| outputs.lines().count()).sum();
     figures::note(&figure, format!("{lines} lines seen on {} as on {}", subject.name, judge.name));
-    if std::env::var_os("QUORATE_TOUR_SHOW").is_some() {
-        println!("{}", expected.join("\n"));
-    }
     expected
 }
 
