@@ -8,9 +8,10 @@ use bytes::Bytes;
 use client::Error;
 use client::pb::event::EventType;
 use client::pb::{Event, ResponseHeader, WatchResponse};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 
@@ -36,8 +37,8 @@ pub(super) struct ClientWatch {
     pub(super) wants_progress: bool,
     /// Whether the client was notified that the watch has started.
     pub(super) is_created: bool,
-    /// Set when the client is notified that the watch was canceled.
-    pub(super) has_ended: Arc<AtomicBool>,
+    /// Locked while a response is added to the queue, so that none follows the response to a cancel request.
+    pub(super) phase: Arc<Mutex<Phase>>,
     pub(super) progress_generation: ProgressGeneration,
     /// The queue of messages to the client.
     pub(super) sender: Sender<Bytes>,
@@ -45,6 +46,16 @@ pub(super) struct ClientWatch {
     /// before sending, another waiting watch of the client would get it. Two watches could then pass the slot back and
     /// forth forever, and neither would send anything.
     pub(super) space: Option<OwnedPermit<Bytes>>,
+}
+
+/// The state of a watch, according to the responses in the queue of its client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Requested,
+    Created,
+    /// The watch must send nothing more, because the client can use its id again.
+    Canceled,
 }
 
 /// A generation counter for the stream of one client. It never decreases. It increases whenever the client starts a
@@ -56,7 +67,7 @@ pub(super) struct ProgressGeneration(Arc<Mutex<u64>>);
 
 impl ProgressGeneration {
     fn generation(&self) -> MutexGuard<'_, u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Increases the counter for a watch that starts, or that falls behind its group.
@@ -111,16 +122,18 @@ impl ClientWatch {
         // A decoder merges the fields of concatenated messages. So all clients can share `bytes`.
         let id = WatchResponse { watch_id: self.id, ..WatchResponse::default() }.encode_to_vec();
         let message = grpc::frame(&[&id, bytes]);
-        if let Some(space) = self.space.take() {
-            space.send(message);
+        let (mut phase, space) = (self.phase.lock(), self.space.take());
+        if *phase == Phase::Canceled {
             return true;
         }
-        match self.sender.try_send(message) {
-            Ok(()) => true,
-            // The client has disconnected. Report success, because false would make the group start a separate watch.
-            Err(TrySendError::Closed(_)) => true,
-            Err(TrySendError::Full(_)) => false,
+        if let Some(space) = space {
+            space.send(message);
+        } else if let Err(error) = self.sender.try_send(message) {
+            // If the client has disconnected, report success, because false would make the group start a separate watch.
+            return matches!(error, TrySendError::Closed(_));
         }
+        *phase = Phase::Created;
+        true
     }
 
     /// Sends the `created` response, which notifies the client that the watch has started. Its header contains
@@ -135,8 +148,10 @@ impl ClientWatch {
     pub(super) async fn cancel(&self, error: &Error) {
         // This fails only if the client has disconnected.
         if let Ok(space) = self.sender.reserve().await {
-            self.has_ended.store(true, Ordering::Relaxed);
-            space.send(self.canceled_response(error));
+            let mut phase = self.phase.lock();
+            if std::mem::replace(&mut *phase, Phase::Canceled) != Phase::Canceled {
+                space.send(self.canceled_response(error));
+            }
         }
     }
 

@@ -8,17 +8,18 @@
 //! Invariant: a watcher receives each event from its start revision on exactly once, in order. The watcher's
 //! `next_revision` is the first revision that it has not received.
 
-use super::client_watch::{ClientWatch, ProgressRequest, revision_of};
+use super::client_watch::{ClientWatch, Phase, ProgressRequest, revision_of};
 use super::commands::{Command, Commands};
 use super::watches::{WatchRange, Watches};
 use bytes::Bytes;
 use client::pb::WatchResponse;
 use client::{Error, Watcher};
 use net::boxed;
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
@@ -469,8 +470,7 @@ async fn send_missing_events(
 pub(super) struct Membership {
     pub(super) commands: Commands,
     pub(super) number: u64,
-    /// Whether the client was notified that the watch was canceled.
-    pub(super) has_ended: Arc<AtomicBool>,
+    pub(super) phase: Arc<Mutex<Phase>>,
 }
 
 impl Drop for Membership {
@@ -507,7 +507,7 @@ mod tests {
                 no_delete: false,
                 wants_progress: false,
                 is_created: true,
-                has_ended: Arc::default(),
+                phase: Arc::default(),
                 progress_generation: ProgressGeneration::default(),
                 sender,
                 space: None,

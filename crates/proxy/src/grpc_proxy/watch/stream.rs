@@ -2,7 +2,7 @@
 //! watches of the same key range, which share one watch on the cluster.
 
 use super::super::messages::{self, Messages, frame};
-use super::client_watch::{ClientWatch, ProgressGeneration, ProgressRequest};
+use super::client_watch::{ClientWatch, Phase, ProgressGeneration, ProgressRequest};
 use super::commands::Command;
 use super::group::Membership;
 use super::watches::{WatchRange, Watches};
@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::task::JoinSet;
 
 limits::limit! {
     /// Maximum number of messages that may wait for a client of the gRPC proxy. If the queue is full, the client's
@@ -38,11 +39,12 @@ pub(in super::super) async fn serve(
     let mut stream_watches = StreamWatches::new(watches, sender);
     let result = loop {
         tokio::select! {
-            request = requests.next::<WatchRequest>() => match request {
+            request = requests.next::<WatchRequest>(), if stream_watches.delayed.is_empty() => match request {
                 Ok(Some(request)) => stream_watches.handle(request.request_union),
                 Ok(None) => break Ok(()),
                 Err(status) => break Err(status),
             },
+            Some(_) = stream_watches.delayed.join_next() => {}
             Some(frame) = frames.recv() => {
                 if !messages::send(&mut stream, frame).await {
                     return;
@@ -67,17 +69,27 @@ struct StreamWatches {
     /// when such a watch falls behind its group. A pending progress request then gets no response, because the response
     /// could confirm events that this watch has yet to send.
     progress_generation: ProgressGeneration,
+    /// The task with the responses that wait for space in the queue. The next request waits for it, because the
+    /// responses to that request must not overtake them.
+    delayed: JoinSet<()>,
 }
 
 impl StreamWatches {
     fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
         let (memberships, progress_generation) = (HashMap::new(), ProgressGeneration::default());
-        StreamWatches { shared_groups, sender, memberships, next_id: 0, progress_generation }
+        StreamWatches {
+            shared_groups,
+            sender,
+            memberships,
+            next_id: 0,
+            progress_generation,
+            delayed: JoinSet::new(),
+        }
     }
 
     fn handle(&mut self, request: Option<RequestUnion>) {
         // The client can use the ids of canceled watches again.
-        self.memberships.retain(|_, membership| !membership.has_ended.load(Ordering::Relaxed));
+        self.memberships.retain(|_, membership| *membership.phase.lock() != Phase::Canceled);
         match request {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
@@ -87,20 +99,31 @@ impl StreamWatches {
     }
 
     fn cancel(&mut self, id: i64) {
-        if self.memberships.remove(&id).is_some() {
-            self.respond(id, |response| response.canceled = true);
+        let Some(membership) = self.memberships.remove(&id) else { return };
+        let canceled = WatchResponse { canceled: true, ..response(id) };
+        let phase = std::mem::replace(&mut *membership.phase.lock(), Phase::Canceled);
+        match phase {
+            Phase::Requested => {
+                self.respond(&[WatchResponse { created: true, ..response(id) }, canceled])
+            }
+            Phase::Created => self.respond(&[canceled]),
+            Phase::Canceled => {}
         }
     }
 
-    /// Sends a response that does not come from a group. If the queue is full, a separate task waits until the client
+    /// Sends responses that do not come from a group. If the queue is full, a separate task waits until the client
     /// has read enough.
-    fn respond(&self, watch_id: i64, change: impl FnOnce(&mut WatchResponse)) {
-        let header = Some(ResponseHeader::default());
-        let mut response = WatchResponse { header, watch_id, ..WatchResponse::default() };
-        change(&mut response);
-        let (sender, frame) = (self.sender.clone(), frame(&response));
-        if let Err(error) = sender.try_send(frame) {
-            tokio::spawn(boxed(async move { drop(sender.send(error.into_inner()).await) }));
+    fn respond(&mut self, responses: &[WatchResponse]) {
+        let sender = self.sender.clone();
+        let frames = responses.iter().map(frame);
+        let unsent: Vec<Bytes> =
+            frames.skip_while(|frame| sender.try_send(frame.clone()).is_ok()).collect();
+        if !unsent.is_empty() {
+            self.delayed.spawn(boxed(async move {
+                for frame in unsent {
+                    drop(sender.send(frame).await);
+                }
+            }));
         }
     }
 
@@ -116,19 +139,22 @@ impl StreamWatches {
             }
             id if self.memberships.contains_key(&id) => {
                 // Compat: -1 is etcd's id for a response that belongs to no watch.
-                return self.respond(-1, |response| {
-                    (response.created, response.canceled) = (true, true);
-                    response.cancel_reason =
-                        "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-                });
+                let cancel_reason =
+                    "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
+                return self.respond(&[WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason,
+                    ..response(-1)
+                }]);
             }
             id => id,
         };
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let filters = |filter: FilterType| request.filters.contains(&filter.into());
-        let has_ended = Arc::default();
+        let phase = Arc::default();
         let watch = ClientWatch {
-            has_ended: Arc::clone(&has_ended),
+            phase: Arc::clone(&phase),
             progress_generation: self.progress_generation.clone(),
             number,
             id,
@@ -148,7 +174,7 @@ impl StreamWatches {
         let [key, end] = [key, &request.range_end].map(Bytes::copy_from_slice);
         let range = WatchRange { key, end, prev_kv: request.prev_kv };
         let commands = self.shared_groups.send(&range, Command::Join(watch));
-        self.memberships.insert(id, Membership { commands, number, has_ended });
+        self.memberships.insert(id, Membership { commands, number, phase });
     }
 
     /// Passes a progress request to the groups of all watches. The response has the lowest revision that a group
@@ -171,6 +197,10 @@ impl StreamWatches {
             }));
         }
     }
+}
+
+fn response(watch_id: i64) -> WatchResponse {
+    WatchResponse { header: Some(ResponseHeader::default()), watch_id, ..WatchResponse::default() }
 }
 
 #[cfg(test)]
