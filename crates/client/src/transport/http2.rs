@@ -105,11 +105,15 @@ impl Drop for ActiveCall {
     }
 }
 
+/// The number of consecutive waits into which the time limit of a ping is divided. If this process stalls, a wait ends
+/// before the connection has sent the ping or read the reply. That must not count as a failure of the member.
+const PING_CHECKS: u32 = 4;
+
 /// Sends pings, and returns once the member has neither replied to a ping nor sent other data for `limit`, or a ping
 /// has failed. Before each ping, waits for `interval()`. Omits the ping if `is_needed` then returns false, because
 /// servers close a connection that sends too many pings.
 ///
-/// The function checks for data once per `limit`, so it can return up to twice `limit` after the last data.
+/// The function can return up to one check (`PING_CHECKS`) later than `limit` after the last data.
 pub async fn unresponsive(
     pings: Pings,
     limit: Duration,
@@ -124,12 +128,14 @@ pub async fn unresponsive(
         }
         has_received.store(false, Ordering::Relaxed);
         let mut reply = pin!(pings.ping(Ping::opaque()));
+        let mut check = 1;
         loop {
-            match timeout(limit, &mut reply).await {
+            match timeout(limit / PING_CHECKS, &mut reply).await {
                 Ok(Ok(_)) => break,
                 // On a slow connection, the reply arrives after all earlier data, so the wait continues while data
                 // arrives. If the client closed such a connection, a watch or a download might never finish.
-                Err(_) if has_received.swap(false, Ordering::Relaxed) => {}
+                Err(_) if has_received.swap(false, Ordering::Relaxed) => check = 1,
+                Err(_) if check < PING_CHECKS => check += 1,
                 _ => return,
             }
         }

@@ -79,3 +79,24 @@ async fn a_request_on_a_closed_connection_is_unprocessed() {
     let result = connection.unary("/a.B/C", HeaderMap::new(), Bytes::new()).await;
     assert!(result.is_err_and(|failure| failure.unprocessed));
 }
+
+/// On an overloaded machine, the client can stall for longer than the time limit of a ping.
+#[tokio::test(start_paused = true)]
+async fn a_stall_of_the_client_does_not_close_a_working_connection() {
+    let server = FakeServer::default();
+    let dialer = Dialer::in_process(move || server.open());
+    let address = Address::parse("http://a.test:1").expect("the URL is valid");
+    let stream =
+        dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
+    let pings = PingSettings { interval: millis(50), timeout: millis(100) };
+    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings).await;
+    let (connection, run_connection) = opened.expect("the server responds");
+    let _call = connection.shared.calls.start();
+    let mut run_connection = Box::pin(run_connection);
+    // The second poll starts a ping, and the third one follows its time limit.
+    for stall in [0, 60, 1000] {
+        sleep(millis(stall)).await;
+        assert_eq!(futures_util::FutureExt::now_or_never(&mut run_connection), None);
+    }
+    assert!(tokio::time::timeout(millis(1000), run_connection).await.is_err());
+}
