@@ -4,9 +4,10 @@ use super::top::usage_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::StorageList;
-use api::quoratepb::{StorageRequest, StorageResponse};
+use api::quoratepb::{Storage, StorageRequest, StorageResponse};
 use bytes::Bytes;
 use client::{Client, Code, Error};
+use std::cmp::Reverse;
 
 /// Maximum number of levels (parts between slashes) by which `usage` descends into a prefix that all keys share. Each
 /// level needs a request, and a key can have a million slashes.
@@ -24,30 +25,51 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_flag_value("--limit must be at least 1, and --depth at least 0"));
     }
     let client = call.connect().await?;
-    let mut request = StorageRequest { prefix, limit, depth };
-    let mut response = request_storage(&client, &request).await;
-    // A `depth` of 0, the default, selects the level automatically. If all keys share a prefix, such as `/registry/`,
-    // the response has only one row. Then repeat the request with that prefix until there are several rows.
-    for _ in 0..SKIPPED_LEVELS_MAX {
-        let common = response.as_ref().ok().and_then(common_prefix);
-        // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
-        // another request would have the same response.
-        let should_descend = |common: &Bytes| depth == 0 && *common != request.prefix;
-        let Some(common) = common.filter(should_descend) else { break };
-        request.prefix = common;
-        response = request_storage(&client, &request).await;
-    }
-    // `usage_error_text` describes a failed request for usage statistics, not an invalid command line.
+    let response = measure(&client, StorageRequest { prefix, limit, depth }).await;
     let response = response.map_err(|error| Exit::error(usage_error_text(&error)))?;
     call.show(&StorageList(response))
 }
 
-/// Returns the prefix that all keys share, if the response has a single row, this row counts all keys, and its prefix
-/// ends with a slash.
-fn common_prefix(response: &StorageResponse) -> Option<Bytes> {
-    let ([row], Some(total)) = (&response.rows[..], &response.total) else { return None };
-    let covers_all_keys = (row.keys, row.old_revisions) == (total.keys, total.old_revisions);
-    (covers_all_keys && row.prefix.ends_with(b"/")).then(|| row.prefix.clone())
+/// Returns the rows to show. A `depth` of 0, the default, selects the level automatically: while there is only one
+/// folder, such as `/registry/`, its row is replaced by the rows of its content.
+async fn measure(client: &Client, mut request: StorageRequest) -> Result<StorageResponse, Error> {
+    let mut response = request_storage(client, &request).await?;
+    // The single keys beside the replaced folders, such as `compact_rev_key` of Kubernetes.
+    let mut outer_keys = Vec::new();
+    let outer_prefix = request.prefix.clone();
+    for _ in 0..SKIPPED_LEVELS_MAX {
+        // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
+        // another request would have the same response.
+        let should_descend = |folder: &Bytes| request.depth == 0 && *folder != request.prefix;
+        let Some(folder) = only_folder(&response).filter(should_descend) else { break };
+        request.prefix = folder;
+        outer_keys.extend(response.rows.drain(1..));
+        response = request_storage(client, &request).await?;
+    }
+    for key in outer_keys {
+        let total = response.total.get_or_insert_default();
+        total.prefix = outer_prefix.clone();
+        total.keys += key.keys;
+        total.bytes += key.bytes;
+        total.old_revisions += key.old_revisions;
+        total.old_bytes += key.old_bytes;
+        response.rows.push(key);
+    }
+    response.rows.sort_by_key(|row| Reverse(row.bytes + row.old_bytes));
+    response.rows.truncate(usize::try_from(request.limit).unwrap_or(usize::MAX));
+    Ok(response)
+}
+
+/// Returns the prefix of the largest row, if it is the only folder, and the rows count all keys.
+fn only_folder(response: &StorageResponse) -> Option<Bytes> {
+    let ([largest, others @ ..], Some(total)) = (&response.rows[..], &response.total) else {
+        return None;
+    };
+    let records = |row: &Storage| row.keys + row.old_revisions;
+    let is_folder = |row: &Storage| row.prefix.ends_with(b"/");
+    let covers_all_keys = response.rows.iter().map(records).sum::<i64>() == records(total);
+    (covers_all_keys && is_folder(largest) && !others.iter().any(is_folder))
+        .then(|| largest.prefix.clone())
 }
 
 /// Sends the request. If the member does not implement it, tries each endpoint in turn: in a mixed cluster, the members
@@ -116,6 +138,28 @@ mod tests {
         assert_eq!(prefixes, [&b""[..], b"/", b"/registry/"]);
         // With `--depth`, the single row of the last response is shown.
         assert!(test_server.succeed(&["usage", "--depth", "1"], "").contains("  /\n"));
+    }
+
+    #[test]
+    fn a_key_beside_the_only_folder_does_not_hide_its_content() {
+        let test_server = TestServer::start();
+        for (rows, total) in [
+            (
+                vec![storage(b"/", 5, 90, 0), storage(b"compact_rev_key", 1, 20, 0)],
+                storage(b"", 6, 110, 0),
+            ),
+            (
+                vec![storage(b"/pods/", 4, 80, 0), storage(b"/jobs/", 1, 10, 0)],
+                storage(b"/", 5, 90, 0),
+            ),
+        ] {
+            let response = StorageResponse { header: None, rows, total: Some(total) };
+            test_server.server.queue_outcome("Storage", Outcome::message(&response));
+        }
+        let output = test_server.succeed(&["usage"], "");
+        let names: Vec<&str> = output.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(names, ["PREFIX", "/pods/", "compact_rev_key", "/jobs/", "(total)"]);
+        assert!(output.contains("110 B     6"), "{output}");
     }
 
     #[test]
