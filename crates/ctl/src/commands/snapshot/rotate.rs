@@ -19,6 +19,13 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let keep = usize::try_from(call.number("keep")).ok().filter(|keep| *keep > 0);
     let keep = keep.ok_or_else(|| Exit::bad_args("--keep must be at least 1"))?;
     let new = Utc::now().format(NAME).to_string();
+    // The folder is not created: if a volume is not mounted, the backups would silently go to another disk.
+    if matches!(folder.try_exists(), Ok(false)) {
+        let folder = folder.display();
+        return Err(Exit::interrupted(format!(
+            "the folder {folder} does not exist: create it, or mount its volume"
+        )));
+    }
     delete_incomplete_backups(&folder);
     // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
     // With this order, the backup that is completed last always remains.
@@ -84,6 +91,13 @@ mod tests {
     fn snapshot() -> Outcome {
         let blob = [&b"image"[..], digest(&SHA256, b"image").as_ref()].concat().into();
         Outcome::message(&SnapshotResponse { blob, ..Default::default() })
+    }
+
+    #[test]
+    fn a_missing_folder_is_named() {
+        let result = TestServer::start().run(&["snapshot", "rotate", "no-backups"], "");
+        assert!(result.errors.contains("the folder no-backups does not exist"), "{result:?}");
+        assert_eq!(result.code, 5);
     }
 
     #[test]
