@@ -1,10 +1,12 @@
 //! `ls`, `search` and `undo`. The server finds the keys, so that a command reads only what it prints.
 
+use super::key_note::{KeyNote, LEASE_ENDED};
 use super::{one_argument, utf8_name};
 use crate::command::Call;
 use crate::exit::{Exit, error_text};
 use crate::key_text::message_text;
 use crate::output::{EntryList, UndoneChanges};
+use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
     ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
 };
@@ -70,7 +72,21 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         false => (key, Bytes::new()),
     };
     let dry_run = call.switch("dry-run");
-    let request = UndoRequest { key, range_end, revision, dry_run, ..UndoRequest::default() };
+    let busy_keys = match (call.switch("include-busy"), call.switch("prefix")) {
+        (true, _) => BusyKeys::Overwrite,
+        (false, true) => BusyKeys::Skip,
+        (false, false) => BusyKeys::Fail,
+    };
+    let (busy_keys, include_locks) = (busy_keys.into(), call.switch("include-locks"));
+    let request = UndoRequest {
+        key,
+        range_end,
+        revision,
+        dry_run,
+        busy_keys,
+        include_locks,
+        unchanged_since: 0,
+    };
     let mut config = call.prepare_config()?;
     if !call.is_set("command-timeout") {
         // An undo of many keys takes long and is not atomic: after a timeout, only some keys would be restored.
@@ -85,7 +101,54 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let undone =
         at_any_member(&client, time_limit, alternative, async |client| client.undo(&request).await);
     let response: UndoResponse = undone.await?;
-    call.show(&UndoneChanges { response, revision, dry_run })
+    call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
+    // The undo has succeeded, so a failure of these reads is no error.
+    if request.range_end.is_empty()
+        && let Ok(Ok(Some(note))) =
+            timeout(time_limit, single_key_note(&client, &request, &response)).await
+    {
+        call.io.print_error(note);
+    }
+    let is_incomplete = response.busy.is_some() && !dry_run;
+    for (keys, text) in [
+        (response.expired, "left out, because their leases have ended"),
+        (response.locks, "left out, because they can be locks (see --include-locks)"),
+        (response.busy, "left out, because another client has changed them at the same time"),
+    ] {
+        KeyNote::from(keys.unwrap_or_default()).print(&mut call.io, text);
+    }
+    if is_incomplete {
+        return Err(Exit::error(
+            "the undo is complete except for the keys that another client has changed; --include-busy overwrites them",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns a note if the undo of a single key makes it permanent, or if the user has probably meant a prefix.
+async fn single_key_note(
+    client: &Client,
+    request: &UndoRequest,
+    response: &UndoResponse,
+) -> Result<Option<&'static str>, Error> {
+    let get = |revision| client.get(&request.key[..]).revision(revision);
+    match (get(request.revision).await?.kvs.pop(), get(0).await?.kvs.pop()) {
+        (None, None) if response.deletes == 0 => {
+            let count = |revision| get(revision).prefix().count_only();
+            let is_prefix = count(0).await?.count > 0 || count(request.revision).await?.count > 0;
+            Ok(is_prefix.then_some(
+                "Note: no key has this name; add --prefix to restore the keys that start with it",
+            ))
+        }
+        (Some(old), present)
+            if response.puts > 0
+                && old.lease != 0
+                && present.as_ref().is_none_or(|kv| kv.lease == 0) =>
+        {
+            Ok((client.time_to_live(old.lease, false).await?.ttl < 0).then_some(LEASE_ENDED))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Returns the maximum number of entries to print.

@@ -61,15 +61,23 @@ pub(crate) async fn export(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "export accepts no arguments: use --prefix to select keys")?;
     let (prefix, revision) = (call.text("prefix").to_owned(), call.number("rev"));
     let client = call.connect().await?;
+    let skips_leased = call.switch("skip-leased");
     let io = &mut call.io;
     read_pages(&client, &prefix, revision, |kvs| {
         let line = |kv: &KeyValue| {
             let mut line = Map::new();
             insert_bytes(&mut line, "key", &kv.key);
             insert_bytes(&mut line, "value", &kv.value);
-            format!("{}\n", Value::Object(line))
+            let mut line = Value::Object(line).to_string();
+            if kv.lease != 0 {
+                // The lease is the last field, so that the other fields have the same position in all lines.
+                line.insert_str(line.len() - 1, &format!(r#","lease":"{:x}""#, kv.lease));
+            }
+            line + "\n"
         };
-        io.print(kvs.iter().map(line).collect::<String>())
+        io.print(
+            kvs.iter().filter(|kv| !skips_leased || kv.lease == 0).map(line).collect::<String>(),
+        )
     })
     .await
 }

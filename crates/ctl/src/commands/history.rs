@@ -1,5 +1,6 @@
 //! `history` and `revert`: earlier values of a key.
 
+use super::key_note::LEASE_ENDED;
 use super::one_argument;
 use crate::command::Call;
 use crate::exit::Exit;
@@ -118,12 +119,18 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     };
     let current_revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
     let is_unchanged = Compare::mod_revision(&key[..]).equal(current_revision);
+    let mut loses_lease = false;
     let (txn, success_message) = match target {
         Some(target) => {
             let mut put = Put::new(&key[..], &target.value[..]);
             if current.is_some() {
                 // The key keeps its current lease.
                 put = put.ignore_lease();
+            } else if target.lease != 0 {
+                loses_lease = client.time_to_live(target.lease, false).await?.ttl < 0;
+                if !loses_lease {
+                    put = put.lease(target.lease);
+                }
             }
             (
                 client.txn().then(put),
@@ -145,6 +152,9 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::error(
             "another client has changed the key at the same time, so nothing was restored",
         ));
+    }
+    if loses_lease {
+        call.io.print_error(LEASE_ENDED);
     }
     call.io.print(success_message + "\n")
 }

@@ -2,53 +2,58 @@
 //!
 //! The command parses one top-level JSON value at a time, so a file with many values can be larger than the memory.
 
+use super::key_note::KeyNote;
 use super::no_arguments;
 use super::put_batch::{KEYS_MAX, PutBatch};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::progress::Progress;
+use api::etcdserverpb::LeaseGrantRequest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use client::Client;
+use client::concurrency::steps::entry_key;
+use client::{Client, Error, EtcdError, Put};
 use serde_json::{Deserializer, Map, Value};
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::io::{BufRead, Read};
 use tokio::sync::mpsc;
 
 pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "import accepts no arguments: it reads standard input")?;
+    let lease_ttl = call.number("lease-ttl");
+    if lease_ttl < 0 {
+        return Err(Exit::bad_flag_value("--lease-ttl must not be negative"));
+    }
     let client = call.connect().await?;
     // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
     let mut import = Import {
         client,
-        batch: PutBatch::new(KEYS_MAX),
+        batch: PutBatch::new(KEYS_MAX).keeping_leases(),
         batch_lines: Vec::new(),
         count: 0,
         progress: Progress::new(),
+        lease_ttl,
+        includes_locks: call.switch("include-locks"),
+        existing_leases: HashMap::new(),
+        locks: KeyNote::default(),
+        missing_leases: KeyNote::default(),
     };
-    let mut values = parse(std::mem::replace(&mut call.io.input, Box::new(std::io::empty())));
-    loop {
-        let next = match values.try_recv() {
-            Ok(next) => Some(next),
-            // No further value is parsed yet, or the input has ended. Set the collected keys before waiting, because
-            // the program that writes the input can be slow.
-            Err(_) => {
-                import.send().await?;
-                values.recv().await
-            }
-        };
-        let Some((line, pairs)) = next else { break };
-        for pair in pairs {
-            match pair {
-                Ok((key, value)) => import.add(line, key, value).await?,
-                Err(reason) => return import.fail(line, &reason).await,
-            }
-        }
-    }
-    let count = import.count;
+    let values = parse(std::mem::replace(&mut call.io.input, Box::new(std::io::empty())));
+    let result = import.run(values).await;
+    let Import { count, progress, batch, locks, missing_leases, .. } = import;
     // Remove the progress from the terminal before the result is printed.
-    drop(import);
+    drop(progress);
+    locks.print(&mut call.io, "left out, because they are locks (see --include-locks)");
+    missing_leases.print(
+        &mut call.io,
+        "the leases of these keys do not exist, so they are permanent unless they have another lease (see --lease-ttl)",
+    );
+    batch
+        .kept_leases
+        .print(&mut call.io, "these keys keep their present leases, which are not in the input");
+    result?;
     call.io.print(format!("{count} keys set\n"))
 }
 
@@ -60,10 +65,76 @@ struct Import {
     /// The number of keys that were certainly set. A request with an unknown outcome may have set more.
     count: u64,
     progress: Progress,
+    /// The time to live in seconds with which missing leases are created, or 0 to create none.
+    lease_ttl: i64,
+    includes_locks: bool,
+    /// Whether each lease in the input so far exists.
+    existing_leases: HashMap<i64, bool>,
+    /// The locks that were left out.
+    locks: KeyNote,
+    /// The keys whose lease does not exist.
+    missing_leases: KeyNote,
 }
 
 impl Import {
-    async fn add(&mut self, line: usize, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Exit> {
+    async fn run(&mut self, mut values: mpsc::Receiver<(usize, Vec<Pair>)>) -> Result<(), Exit> {
+        loop {
+            let next = match values.try_recv() {
+                Ok(next) => Some(next),
+                // No further value is parsed yet, or the input has ended. Set the collected keys before waiting,
+                // because the program that writes the input can be slow.
+                Err(_) => {
+                    self.send().await?;
+                    values.recv().await
+                }
+            };
+            let Some((line, pairs)) = next else { return Ok(()) };
+            for pair in pairs {
+                match pair {
+                    Ok(entry) => self.add(line, entry).await?,
+                    Err(reason) => return self.fail(line, &reason).await,
+                }
+            }
+        }
+    }
+
+    /// Returns true if a lease exists, or was created because of `--lease-ttl`.
+    async fn find_lease(&mut self, id: i64) -> client::Result<bool> {
+        if let Some(exists) = self.existing_leases.get(&id) {
+            return Ok(*exists);
+        }
+        let exists = match self.lease_ttl {
+            0 => self.client.time_to_live(id, false).await?.ttl >= 0,
+            ttl => match self.client.grant_request(LeaseGrantRequest { id, ttl }).await {
+                Ok(_) | Err(Error::Refused(EtcdError::LeaseExist)) => true,
+                Err(error) => return Err(error),
+            },
+        };
+        self.existing_leases.insert(id, exists);
+        Ok(exists)
+    }
+
+    async fn add(&mut self, line: usize, entry: Entry) -> Result<(), Exit> {
+        let Entry { key, value, mut lease } = entry;
+        if lease != 0 {
+            if !self.includes_locks && key.ends_with(&entry_key(b"/", lease)) {
+                self.locks.add(&key);
+                return Ok(());
+            }
+            match self.find_lease(lease).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    self.missing_leases.add(&key);
+                    lease = 0;
+                }
+                Err(error) => {
+                    self.send().await?;
+                    return Err(
+                        Exit::from(error).map_text(|reason| self.error_at_line(line, reason))
+                    );
+                }
+            }
+        }
         if !self.batch.can_add(&key, value.as_deref().unwrap_or_default()) {
             self.send().await?;
         }
@@ -71,7 +142,7 @@ impl Import {
         if value.is_none() {
             self.check_has_no_value(line, &key).await?;
         }
-        self.batch.add(key, value.unwrap_or_default());
+        self.batch.add(Put::new(key, value.unwrap_or_default()).lease(lease));
         self.batch_lines.push(line);
         Ok(())
     }
@@ -125,9 +196,19 @@ impl Import {
     }
 }
 
-/// A key and its value, or the reason why they cannot be read. The value is `None` if it is either empty or was omitted
-/// by `get --keys-only`. The key is then set to the empty value, unless that would erase another value.
-type Pair = Result<(Vec<u8>, Option<Vec<u8>>), String>;
+/// A key of the input.
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    key: Vec<u8>,
+    /// `None` if the value is either empty or was omitted by `get --keys-only`. The key is then set to the empty value,
+    /// unless that would erase another value.
+    value: Option<Vec<u8>>,
+    /// 0 if the key had no lease.
+    lease: i64,
+}
+
+/// A key and its value, or the reason why they cannot be read.
+type Pair = Result<Entry, String>;
 
 /// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
 /// the line on which the value ends, and its keys with their values.
@@ -157,8 +238,9 @@ fn pairs(value: Value) -> Vec<Pair> {
         Value::Array(items) => {
             // `--keys-only` omits all values. So if one key of a list has a value, the omitted values are empty.
             let omitted = items.iter().any(|item| item.get("value").is_some()).then(Vec::new);
-            let complete =
-                |pair: Pair| pair.map(|(key, value)| (key, value.or_else(|| omitted.clone())));
+            let complete = |pair: Pair| {
+                pair.map(|entry| Entry { value: entry.value.or_else(|| omitted.clone()), ..entry })
+            };
             items.into_iter().flat_map(pairs).map(complete).collect()
         }
         // If no key matches, the response has no field `kvs`.
@@ -176,8 +258,11 @@ fn pairs(value: Value) -> Vec<Pair> {
 /// Returns the key and the value of an object. Objects of etcdctl have the field `mod_revision`, and those of `export`
 /// do not.
 fn pair(object: &Map<String, Value>) -> Pair {
+    let lease = object.get("lease").unwrap_or(&Value::Null);
     if !object.contains_key("mod_revision") {
-        return Ok((field_bytes(object, "key")?, Some(field_bytes(object, "value")?)));
+        let lease = lease.as_str().and_then(|id| u64::from_str_radix(id, 16).ok());
+        let (key, value) = (field_bytes(object, "key")?, Some(field_bytes(object, "value")?));
+        return Ok(Entry { key, value, lease: lease.map_or(0, u64::cast_signed) });
     }
     // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values.
     let decoded = |name: &str| match object.get(name) {
@@ -185,7 +270,9 @@ fn pair(object: &Map<String, Value>) -> Pair {
         // A field that is not a string is replaced by the text "?", which `decode` rejects as invalid base64.
         Some(text) => decode(name, text.as_str().unwrap_or("?")).map(Some),
     };
-    Ok((decoded("key")?.unwrap_or_default(), decoded("value")?))
+    // etcdctl writes a lease as a number, and the JSON API as a decimal string.
+    let lease = lease.as_i64().or_else(|| lease.as_str()?.parse().ok()).unwrap_or(0);
+    Ok(Entry { key: decoded("key")?.unwrap_or_default(), value: decoded("value")?, lease })
 }
 
 /// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in
@@ -245,7 +332,7 @@ mod tests {
     }
 
     fn ok_pair(key: &str, value: &str) -> Pair {
-        Ok((key.into(), Some(value.into())))
+        Ok(Entry { key: key.into(), value: Some(value.into()), lease: 0 })
     }
 
     #[test]
@@ -261,11 +348,26 @@ mod tests {
             [ok_pair("a", "1")]
         );
         assert_eq!(read(r#"{"header":{}}"#), []);
-        assert_eq!(read(r#"{"key":"YQ==","mod_revision":2}"#), [Ok((b"a".to_vec(), None))]);
+        assert_eq!(
+            read(r#"{"key":"YQ==","mod_revision":2}"#),
+            [Ok(Entry { key: b"a".to_vec(), value: None, lease: 0 })]
+        );
         for wrong in
             ["1", r#"{"key":"a"}"#, r#"{"key":"a","value":2}"#, r#"{"key":"a!","mod_revision":2}"#]
         {
             assert!(matches!(&read(wrong)[..], [Err(_)]), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn leases_are_read_in_all_formats() {
+        for (text, lease) in [
+            (r#"{"key":"a","value":"","lease":"10"}"#, 16),
+            (r#"{"key":"a","value":"","lease":"ffffffffffffffff"}"#, -1),
+            (r#"{"key":"YQ==","mod_revision":2,"lease":10}"#, 10),
+            (r#"{"key":"YQ==","mod_revision":"2","lease":"10"}"#, 10),
+        ] {
+            assert_eq!(read(text).remove(0).map(|entry| entry.lease), Ok(lease), "{text}");
         }
     }
 

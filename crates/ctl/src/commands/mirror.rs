@@ -4,7 +4,10 @@ use super::put_batch::{KEYS_MAX, PutBatch};
 use crate::command::Call;
 use crate::connect::tls;
 use crate::exit::Exit;
+use crate::io::Io;
+use crate::key_text::key_text;
 use api::etcdserverpb::{RequestOp, TxnRequest};
+use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use client::{Client, Delete, Get, Kv as _, Put};
 use std::time::Duration;
@@ -29,6 +32,8 @@ struct Mirror {
     ops_max: usize,
     /// The number of changes that were copied. Each key of the initial copy counts as one change.
     changes: u64,
+    /// Whether the note about leases was printed.
+    has_noted_leases: bool,
 }
 
 pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
@@ -58,12 +63,13 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         destination_prefix: destination_prefix.as_bytes().to_vec(),
         ops_max: usize::try_from(call.number("max-txn-ops")).unwrap_or_default().max(1),
         changes: 0,
+        has_noted_leases: false,
     };
     // Compat: as in etcdctl, `--rev=1` is treated like no `--rev`: all present keys are copied first. With a higher
     // revision, only the changes from that revision on are copied.
     let first_revision = match call.number("rev") {
         revision @ 2.. => revision,
-        _ => mirror.copy(&from).await? + 1,
+        _ => mirror.copy(&mut call.io, &from).await? + 1,
     };
     mirror.follow(call, &from, first_revision).await
 }
@@ -75,8 +81,19 @@ impl Mirror {
         [&self.destination_prefix[..], rest].concat()
     }
 
+    /// Prints a note at the first key with a lease. Compat: as in etcdctl, copies have no lease, because no client would
+    /// renew it at the destination.
+    fn note_lease(&mut self, io: &mut Io, kv: &KeyValue) {
+        if kv.lease != 0 && !std::mem::replace(&mut self.has_noted_leases, true) {
+            io.print_error(&format!(
+                "Note: keys with a lease, such as {}, are copied without it: their copies expire only while this command runs",
+                key_text(&kv.key)
+            ));
+        }
+    }
+
     /// Copies all keys with `prefix` as they are at the present revision, and returns this revision.
-    async fn copy(&mut self, from: &Client) -> Result<i64, Exit> {
+    async fn copy(&mut self, io: &mut Io, from: &Client) -> Result<i64, Exit> {
         // 0 reads the latest revision. All later pages are read at the revision of the first one.
         let mut revision = 0;
         let mut next_key = self.prefix.clone();
@@ -95,11 +112,12 @@ impl Mirror {
             }
             let mut batch = PutBatch::new(self.ops_max.min(KEYS_MAX));
             for kv in &page.kvs {
+                self.note_lease(io, kv);
                 let key = self.destination_key(&kv.key);
                 if !batch.can_add(&key, &kv.value) {
                     self.copy_batch(&mut batch).await?;
                 }
-                batch.add(key, kv.value.to_vec());
+                batch.add(Put::new(key, &kv.value[..]));
             }
             self.copy_batch(&mut batch).await?;
             match page.kvs.last() {
@@ -142,6 +160,7 @@ impl Mirror {
                     self.send_txn(std::mem::take(&mut operations)).await?;
                 }
                 previous_revision = kv.mod_revision;
+                self.note_lease(&mut call.io, &kv);
                 let key = self.destination_key(&kv.key);
                 operations.push(match event.r#type() {
                     EventType::Put => Put::new(key, kv.value).into(),

@@ -10,6 +10,7 @@ pub(crate) mod explore;
 pub(crate) mod files;
 pub(crate) mod history;
 pub(crate) mod import;
+mod key_note;
 pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod lock;

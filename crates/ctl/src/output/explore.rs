@@ -74,7 +74,7 @@ pub(crate) struct UndoneChanges {
 
 impl Printable for UndoneChanges {
     fn simple(&self, out: &mut TextOutput) {
-        let UndoResponse { changes, puts, deletes, .. } = &self.response;
+        let UndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
         for change in changes {
             let action = if change.deleted { "DELETE" } else { "PUT" };
             out.line(format_args!("{action:<7} {}", key_text(&change.key)));
@@ -86,6 +86,9 @@ impl Printable for UndoneChanges {
         }
         let revision = self.revision;
         let summary = match (puts + deletes, self.dry_run) {
+            (0, _) if busy.is_some() || locks.is_some() => {
+                format!("The keys are the same as at revision {revision}, except those left out")
+            }
             (0, _) => format!("The keys are the same as at revision {revision}"),
             (_, true) => format!("Would put {puts} and delete {deletes} keys"),
             (_, false) => {

@@ -7,7 +7,7 @@ use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
-use api::quoratepb::{KeyEntry, Storage, StorageResponse, UndoResponse};
+use api::quoratepb::{KeyEntry, SkippedKeys, Storage, StorageResponse, UndoResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -275,7 +275,11 @@ messages! {
         key "key" folder "folder" keys "keys" create_revision "create_revision" mod_revision "mod_revision"
         version "version" bytes "bytes" deleted "deleted"
     }
-    UndoResponse { header "header" changes "changes" puts "puts" deletes "deletes" }
+    UndoResponse {
+        header "header" changes "changes" puts "puts" deletes "deletes"
+        busy "busy" locks "locks" expired "expired"
+    }
+    SkippedKeys { keys "keys" count "count" }
     pb::AuthStatusResponse { header "header" enabled "enabled" auth_revision "authRevision" }
     pb::AuthUserAddResponse { header "header" }
     pb::AuthUserGetResponse { header "header" roles "roles" }

@@ -25,7 +25,7 @@ pub(super) static REVERT: Command = Command::leaf(
 .details(
     "Without [revision], the command undoes the last change of the key. If the key did not exist\n\
      before, the command deletes the key. If another client changes the key at the same time, the\n\
-     command changes nothing and fails.",
+     command changes nothing and fails. A deleted key gets its lease back, if that still exists.",
 )
 .examples(&[
     "revert greeting # undoes the last change; a second revert restores that change",
@@ -78,11 +78,12 @@ pub(super) static EXPORT: Command = Command::leaf(
 .details(
     "Each line contains the fields key and value. If a key or value is not valid UTF-8, the line\n\
      contains the field key64 or value64 with the base64 encoding instead. All keys have the values of\n\
-     the same revision.",
+     the same revision. A key with a lease also has the field lease, with the id in hexadecimal.",
 )
 .examples(&["export --prefix app/ > app.jsonl # `import` can read this file"])
 .flags(&[
     Flag::text("prefix", "prefix of the keys to print"),
+    Flag::switch("skip-leased", "omits keys with a lease, such as locks and heartbeats"),
     Flag::number("rev", "revision to read; 0 for the latest"),
 ])
 .only_in_quorate();
@@ -94,8 +95,15 @@ pub(super) static IMPORT: Command = Command::leaf(
     "Sets keys from the JSON output of `export` or `etcdctl get -w json`",
 )
 .details(
-    "The command reads standard input. After an error, it prints the number of the line and exits.",
+    "The command reads standard input. After an error, it prints the number of the line and exits.\n\
+     \n\
+     A key that has a lease keeps it. Other keys get the lease in the input, if it exists. The command\n\
+     names the keys that become permanent. It also names locks, and leaves them out.",
 )
+.flags(&[
+    Flag::number("lease-ttl", "creates missing leases with this time to live in seconds"),
+    Flag::switch("include-locks", "also sets the keys of locks and elections"),
+])
 .examples(&["import < app.jsonl # keys that are not in the file do not change"])
 .only_in_quorate();
 

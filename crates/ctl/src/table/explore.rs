@@ -52,11 +52,11 @@ pub(super) static UNDO: Command = Command::leaf(
 .details(
     "Keys that did not exist at the revision are deleted. A key that the command recreates gets its\n\
      old lease if that lease still exists; other keys keep their present lease. With --prefix, the\n\
-     keys of expired leases, such as old locks, are not restored.\n\
+     command names and leaves out locks, new keys with a lease, and the keys of expired leases.\n\
      \n\
-     Many keys are restored in several transactions. If another client changes one of the keys at the\n\
-     same time, the command fails and prints how many keys it has already restored. You can then run\n\
-     it again. Without --command-timeout, the command waits until all keys are restored.",
+     Many keys are restored in several transactions. If another client changes a key at the same time,\n\
+     the command names it, restores the other keys, and exits with 1.\n\
+     Without --command-timeout, the command waits until all keys are restored.",
 )
 .examples(&[
     "undo /app/ --prefix --revision 1042 --dry-run # prints the changes without making them",
@@ -65,6 +65,8 @@ pub(super) static UNDO: Command = Command::leaf(
 .flags(&[
     Flag::number("revision", "revision whose values to restore").required(),
     Flag::switch("prefix", "restores all keys with this prefix"),
+    Flag::switch("include-busy", "also overwrites keys that another client changes at the same time"),
+    Flag::switch("include-locks", "also restores and deletes locks; two clients can then hold one"),
     Flag::switch("dry-run", "prints the changes without making them"),
 ])
 .only_in_quorate();

@@ -126,7 +126,9 @@ fn an_expired_key_is_restored_without_its_lease() {
     test_server.succeed(&["lease", "grant", "60"], "");
     test_server.succeed(&["put", "a", "1", "--lease", "1"], "");
     test_server.server.expire(1);
-    assert_eq!(test_server.succeed(&["revert", "a"], ""), "Restored the value of revision 2\n");
+    let result = test_server.run(&["revert", "a"], "");
+    assert_eq!((result.code, &*result.output), (0, "Restored the value of revision 2\n"));
+    assert!(result.errors.contains("the restored key is permanent"), "{result:?}");
     assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n1\n");
 }
 

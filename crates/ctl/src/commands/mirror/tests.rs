@@ -5,6 +5,7 @@
 
 use super::{COPY_PAGE_KEYS, Mirror, run};
 use crate::exit::Exit;
+use crate::io::Io;
 use crate::testing::{call, connect, millis};
 use api::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest, WatchResponse,
@@ -22,7 +23,14 @@ use tokio::time::{sleep, timeout};
 /// transaction.
 fn mirror(to: &FakeServer, ops_max: usize) -> Mirror {
     let (prefix, destination_prefix) = (b"k/".to_vec(), b"copy/".to_vec());
-    Mirror { to: connect(to), prefix, destination_prefix, ops_max, changes: 0 }
+    Mirror {
+        to: connect(to),
+        prefix,
+        destination_prefix,
+        ops_max,
+        changes: 0,
+        has_noted_leases: false,
+    }
 }
 
 /// Returns all keys with their values.
@@ -44,7 +52,7 @@ async fn all_keys_with_the_prefix_are_copied_in_pages() {
         }
         let mut mirror = mirror(&to, 128);
         // `copy` returns the revision of the source. The put of `outside` has revision 2.
-        assert_eq!(mirror.copy(&connect(&from)).await, Ok(2 + i64::from(count)));
+        assert_eq!(mirror.copy(&mut Io::none(), &connect(&from)).await, Ok(2 + i64::from(count)));
         let expected: Vec<_> =
             (0..count).map(|nth| (format!("copy/{nth}"), nth.to_string())).collect();
         assert_eq!(keys(&to).await, expected);
@@ -127,7 +135,7 @@ async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
         let (mut call, _) = call("make-mirror other:2379");
         let mut mirror = mirror(&to, ops_max);
         let copying = timeout(millis(1000), async {
-            let first = mirror.copy(&client).await? + 1;
+            let first = mirror.copy(&mut Io::none(), &client).await? + 1;
             mirror.follow(&mut call, &client, first).await
         });
         let changing = async {

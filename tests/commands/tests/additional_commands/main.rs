@@ -1,5 +1,7 @@
 //! Commands that only `quoratectl` has, and a continuous mirror.
 
+mod busy;
+
 use process::{Options, Program, Run, Server, subject};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
