@@ -30,15 +30,21 @@ export class ApiError extends Error {
   }
 }
 
+/** The code of gRPC for a member that is unreachable, or has no leader. */
+const UNAVAILABLE = 14;
+
 const REMEDIES = [
   [/permission denied/, "Log in as another user, or ask an administrator for a role with this permission."],
   [/database space exceeded/, "Compact old revisions or delete keys, then disarm the alarm on the Cluster page."],
   [/has been compacted/, "Choose a newer revision."],
   [/future revision/, "Choose a revision that exists already."],
   [/no answer within|connection .*lost|certificate/, "Check that the member runs, and that this member can connect to its client URL."],
-  [/no leader|leader changed|timed out/, "The members elect a leader. Try again in a few seconds."],
+  [/leader changed/, "The members have elected another leader. Try again."],
+  [/no leader|timed out/, "This needs a leader, and more than half of the members. The Cluster page shows which ones are missing."],
   [/too many requests/, "The cluster is overloaded. Try again later."],
   [/request is too large/, "Split the value, or raise --max-request-bytes on all members."],
+  [/proxy .* 413/, "Raise its limit for the size of requests: client_max_body_size in nginx."],
+  [/proxy .* 50[234]/, "Check that the member is running, then try again."],
   [/not leader/, "Another member became the leader. Refresh the page and try again."],
   [/not supported for learner/, "This member is a learner. Open the console of a voting member."],
   [/can only promote a learner member which is in sync/, "Wait until the learner has caught up."],
@@ -57,12 +63,14 @@ async function send(path, body, options = {}) {
   if (member) headers["X-Quorate-Member"] = member;
   let response;
   try {
-    response = await fetch(`/v3/${path}`, { method: "POST", headers, body: JSON.stringify(body ?? {}), signal: limited(signal, timeout) });
+    // The address is relative, because a proxy can serve the console below a path.
+    response = await fetch(`v3/${path}`, { method: "POST", headers, body: JSON.stringify(body ?? {}), signal: limited(signal, timeout) });
   } catch (error) {
     throw disconnected(error);
   }
   if (response.ok) return response;
   const error = await readError(response);
+  if (error.code === UNAVAILABLE) dispatchEvent(new Event("unavailable"));
   if (!error.needsLogin || isBackground || path === "auth/authenticate") throw error;
   await logIn(sentToken);
   return send(path, body, options);
@@ -75,10 +83,16 @@ function limited(signal, timeout) {
 
 /** Returns the error for a lost connection, unless the page has stopped the call. */
 function disconnected(error) {
-  return isAborted(error) ? error : new ApiError(0, 14, "The member does not respond.");
+  if (isAborted(error)) return error;
+  dispatchEvent(new Event("unavailable"));
+  return new ApiError(0, UNAVAILABLE, "The member does not respond.");
 }
 
 async function readError(response) {
+  // A member never sends its errors as HTML.
+  if (response.headers.get("Content-Type")?.startsWith("text/html")) {
+    return new ApiError(response.status, UNAVAILABLE, `A proxy has responded with status ${response.status}.`);
+  }
   const text = await response.text();
   try {
     const parsed = JSON.parse(text);

@@ -18,6 +18,8 @@ const CHANGES_MAX = 5000;
 const RECENT_REVISIONS = 50;
 /** The factor by which "Earlier changes" extends them. */
 const EARLIER_FACTOR = 10;
+/** A watch whose connection is lost continues on a new one, if it has lasted for this time. */
+const RECONNECT_MS = 500;
 
 export function open(main, state) {
   const prefix = el("input", { placeholder: "all keys", spellcheck: "false", autocomplete: "off", "aria-label": "Prefix" });
@@ -105,6 +107,7 @@ export function open(main, state) {
     fill(errors);
     setPaused(paused && next > 0);
     while (!signal.aborted) {
+      let createdAt = Infinity;
       try {
         const now = await currentRevision(range, signal);
         next ||= Math.max(oldest, now + 1 - recent);
@@ -112,6 +115,7 @@ export function open(main, state) {
         drawSoon();
         const request = { ...prefixRange(range), filters: filter ? [filter] : [], start_revision: next };
         for await (const reply of stream("watch", { create_request: request }, { signal })) {
+          if (reply.created) createdAt = performance.now();
           const compacted = Number(reply.compact_revision ?? 0);
           if (compacted && !seen) {
             [oldest, next, start] = [compacted, compacted, compacted];
@@ -134,6 +138,8 @@ export function open(main, state) {
         }
       } catch (error) {
         if (isAborted(error) || signal.aborted) return;
+        // Proxies close idle connections, nginx after a minute.
+        if (error.status === 0 && performance.now() - createdAt > RECONNECT_MS) continue;
         fill(errors, problem(error, () => watch(next)));
         return;
       }

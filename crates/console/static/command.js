@@ -40,10 +40,29 @@ export function getCommand(key, revision) {
 /** Bytes of the longest argument that Linux accepts. */
 const ARGUMENT_MAX = (128 << 10) - 1;
 
-export function putCommand(key, value) {
-  if (value.length <= ARGUMENT_MAX || key.includes(0) || value.includes(0)) return command("put", [key, value]);
+/**
+ * Returns a command that writes a key. Without a flag for its lease, the key becomes permanent.
+ * @param {Uint8Array} key
+ * @param {Uint8Array} value
+ */
+export function putCommand(key, value, flags = "") {
+  if (value.length <= ARGUMENT_MAX || key.includes(0) || value.includes(0)) return command("put", [key, value], flags);
   // This limit does not apply to builtins of the shell, and etcdctl reads a missing value from stdin.
-  return `${command("put", [key])} < <(printf %s ${quote(value)})`;
+  return `${command("put", [key], flags)} < <(printf %s ${quote(value)})`;
+}
+
+/**
+ * Returns commands that write a key with a new lease.
+ * @param {Uint8Array} key
+ * @param {Uint8Array} value
+ * @param {number} seconds
+ */
+export function putWithLeaseCommand(key, value, seconds) {
+  const grant = `lease=$(etcdctl lease grant ${seconds} -w simple | cut -d ' ' -f 2)`;
+  // The shell expands no variables in the input of a transaction.
+  const put = putCommand(key, value, "--lease=$lease")
+    .replace(/^etcdctl txn <<'END'/, () => `sed "s/[$]lease/$lease/" <<'END' | etcdctl txn`);
+  return `${grant} && ${put}`;
 }
 
 /** Returns a command for all keys with a prefix. */
@@ -57,10 +76,10 @@ export function prefixCommand(words, prefix, flags = "") {
  * Returns a command that restores a key or a range as it was at a revision. For a name with a zero byte, there is none: the
  * shell would shorten it, and so restore other keys.
  */
-export function undoCommand(key, rangeEnd, revision) {
+export function undoCommand(key, rangeEnd, revision, flags = "") {
   const prefix = equal(key, ALL_KEYS) && equal(rangeEnd, ALL_KEYS) ? EMPTY : key;
   if (prefix.includes(0)) return null;
-  return command("undo", [prefix], `${rangeEnd.length ? "--prefix " : ""}--revision ${revision}`).replace("etcdctl", "quoratectl");
+  return command("undo", [prefix], `${rangeEnd.length ? "--prefix " : ""}--revision ${revision}${flags}`).replace("etcdctl", "quoratectl");
 }
 
 /** Characters of a command that are shown. A copy contains all. */

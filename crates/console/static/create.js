@@ -4,12 +4,17 @@ import { button, el, field } from "./dom.js";
 import { copyButton, dialog, problem } from "./dialog.js";
 import { EMPTY, nameText, parseName } from "./bytes.js";
 import { call } from "./api.js";
-import { putCommand } from "./command.js";
+import { putCommand, putWithLeaseCommand } from "./command.js";
 import { codec, jsonQuestion, notifyWritten, putIfUnchanged } from "./edit.js";
 import * as route from "./route.js";
 
-/** Asks for a name and a value. `start` is the beginning of the name: a folder, or a key to duplicate with the value `source`. */
-export function createKey(start, source = EMPTY) {
+/**
+ * Asks for a name and a value.
+ * @param {Uint8Array} start The beginning of the name: a folder, or a key to duplicate.
+ * @param {Uint8Array} source The value of the key to duplicate.
+ * @param {boolean} hasLease Whether the key to duplicate has a lease.
+ */
+export function createKey(start, source = EMPTY, hasLease = false) {
   const { toEditor, toBytes } = codec(source);
   const name = el("input", {
     value: nameText(start), required: true, autofocus: true, autocomplete: "off", spellcheck: "false", class: "mono",
@@ -18,13 +23,15 @@ export function createKey(start, source = EMPTY) {
   const ttl = el("input", { type: "number", min: 1, placeholder: "never" });
   const errors = el("div");
   const bytes = () => toBytes(value.value, source);
+  const command = () => (ttl.value ? putWithLeaseCommand(parseName(name.value), bytes(), Number(ttl.value))
+    : putCommand(parseName(name.value), bytes()));
   const box = dialog("New key", {
     wide: true,
     body: [
       field("Name", name, "For other bytes, write \\x00, and \\\\ for a backslash."),
-      field("Value", value), field("Delete after (seconds)", ttl), errors,
+      field("Value", value), field("Delete after (seconds)", ttl, hasLease && "The original has a lease. Without a time, the copy is permanent."), errors,
     ],
-    actions: [copyButton("Copy command", () => putCommand(parseName(name.value), bytes())), button("Create", null, { type: "submit", class: "primary" })],
+    actions: [copyButton("Copy command", command), button("Create", null, { type: "submit", class: "primary" })],
     onsubmit: async () => {
       const question = !errors.querySelector("[type=checkbox]") && jsonQuestion(value, source);
       if (question) {

@@ -11,7 +11,8 @@ import { diffView, merge, restoreLineEnds } from "./diff.js";
 import { keysChanged, keyValue } from "./explore.js";
 import { number } from "./format.js";
 import { painted } from "./timer.js";
-import { undoChange } from "./history.js";
+import { undoChange } from "./restore.js";
+import { leaseEndedNote, readLease } from "./lease.js";
 import * as json from "./json.js";
 
 /**
@@ -138,26 +139,26 @@ export function editKey(kv) {
     }
     step = "review";
     errors.replaceChildren();
-    box.show([jsonQuestion(input, base.value), diffView(...comparison(base.value, value)), commandLine(putCommand(kv.key, value)), errors], [
+    box.show([jsonQuestion(input, base.value), diffView(...comparison(base.value, value)), commandLine(putCommand(kv.key, value, base.lease ? "--ignore-lease" : "")), errors], [
       button("Back", () => edit(() => input.value)), button("Save", null, { type: "submit", class: "primary", autofocus: true }),
     ]);
     box.element.querySelector("[type=submit]").focus();
   }
 
-  async function save(revision) {
+  async function save(revision, lease = "") {
     const text = input.value;
     try {
       const value = read();
-      const { revision: saved, other } = await putIfUnchanged(kv.key, value, revision);
+      const { revision: saved, other } = await putIfUnchanged(kv.key, value, revision, lease);
       // If the value is the same, an earlier attempt has saved it, and its response was lost.
       if (other && (other.isDeleted || !equal(other.value, value))) {
-        conflict(other);
+        await conflict(other);
         return;
       }
       const written = saved ?? other.revision;
       // The user can go back and change the text before the response arrives.
       if (input.value === text) box.close();
-      else base = { ...kv, value, revision: written };
+      else base = { ...base, value, revision: written };
       notifyWritten("Saved", kv.key, written);
     } catch (error) {
       errors.replaceChildren(problem(error));
@@ -165,7 +166,9 @@ export function editKey(kv) {
   }
 
   /** Shows the change of another client, and lets the user decide. */
-  function conflict(other) {
+  async function conflict(other) {
+    const oldLease = other.isDeleted ? base.lease : "";
+    const lease = oldLease && await readLease(oldLease, {}, false) ? oldLease : "";
     step = "conflict";
     const theirs = other.isDeleted ? null : toEditor(other.value);
     const mergeBoth = () => {
@@ -180,10 +183,11 @@ export function editKey(kv) {
       el("p", { role: "alert" }, el("strong", null, other.isDeleted
         ? "Another client has deleted this key since you opened it."
         : "Another client has changed this value since you opened it."), " Its change:"),
-      other.isDeleted ? longText("(deleted)") : diffView(...comparison(base.value, other.value)), errors,
+      other.isDeleted ? longText("(deleted)") : diffView(...comparison(base.value, other.value)),
+      oldLease !== lease && leaseEndedNote(), errors,
     ], [
       theirs !== null && button("Merge both", mergeBoth, { class: "primary" }),
-      button(other.isDeleted ? "Create it again" : "Overwrite with yours", () => save(other.revision), { class: "danger" }),
+      button(other.isDeleted ? "Create it again" : "Overwrite with yours", () => save(other.revision, lease), { class: "danger" }),
     ].filter(Boolean));
     box.element.querySelector(".actions .primary, .actions .danger").focus();
   }

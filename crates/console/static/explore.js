@@ -49,11 +49,14 @@ export async function history({ key, before = 0, limit = 100 }, options) {
 }
 
 /** Restores the keys of a range as they were at a revision, or returns what that would change. */
-export async function undo({ key, rangeEnd = EMPTY, revision, dryRun = false, unchangedSince = 0 }, options) {
+export async function undo({ key, rangeEnd = EMPTY, revision, dryRun = false, unchangedSince = 0, busyKeys = "FAIL", includeLocks = false }, options) {
   const reply = await call("explore/undo", {
     key: toBase64(key), range_end: toBase64(rangeEnd), revision, dry_run: dryRun, unchanged_since: unchangedSince,
+    busy_keys: busyKeys, include_locks: includeLocks,
   }, options);
+  const skipped = (message) => ({ keys: (message?.keys ?? []).map(fromBase64), count: Number(message?.count ?? 0) });
   return {
+    leftOut: { busy: skipped(reply.busy), locks: skipped(reply.locks), expired: skipped(reply.expired) },
     changes: (reply.changes ?? []).map(entry),
     puts: Number(reply.puts ?? 0),
     deletes: Number(reply.deletes ?? 0),

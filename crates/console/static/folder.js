@@ -11,7 +11,7 @@ import { createKey } from "./create.js";
 import { keyValue } from "./explore.js";
 import { CLIENTS_NOTE, leaseClients, leaseLink, readLease } from "./lease.js";
 import { removePrefix } from "./remove.js";
-import { restoreFolder, restorePrefix } from "./history.js";
+import { restoreFolder, restorePrefix } from "./restore.js";
 import { preview } from "./value.js";
 import * as route from "./route.js";
 

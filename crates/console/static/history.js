@@ -1,10 +1,10 @@
 // The revisions of a key, with their differences. The user can restore each of them.
 
-import { button, el, field, fill } from "./dom.js";
-import { dialog, notify, problem, typedConfirmation } from "./dialog.js";
-import { ALL_KEYS, EMPTY, nameText, prefixEnd } from "./bytes.js";
-import { count, name, number, size } from "./format.js";
-import { commandLine, undoCommand } from "./command.js";
+import { button, el, fill } from "./dom.js";
+import { problem } from "./dialog.js";
+import { EMPTY } from "./bytes.js";
+import { number, size } from "./format.js";
+import { restoreRange } from "./restore.js";
 import { diffView } from "./diff.js";
 import { comparison, displayText, longText } from "./value.js";
 import { isAborted } from "./api.js";
@@ -96,110 +96,4 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
 export async function lastState(key, options) {
   const { revisions: [deletion, last] } = await explore.history({ key, limit: 2 }, options);
   return deletion?.isDeleted && last ? { ...last, until: deletion.revision - 1 } : null;
-}
-
-/** Returns a text that names the restored or deleted keys of a range. */
-export function rangeText(total, { key, rangeEnd }) {
-  if (!rangeEnd.length) return nameText(key);
-  return key.length && key !== ALL_KEYS ? `${count(total, "key")} below ${nameText(key)}` : count(total, "key");
-}
-
-/** The code of gRPC for a conflict with another client. */
-const ABORTED = 10;
-
-/** Reverts the change that this page has just made to a key or range at a revision. */
-export async function undoChange(range, revision) {
-  try {
-    const { puts, deletes } = await explore.undo({ ...range, revision: revision - 1, unchangedSince: revision });
-    notify(deletes && !puts ? `Deleted ${rangeText(deletes, range)}` : `Restored ${rangeText(puts, range)}`);
-    explore.keysChanged();
-  } catch (error) {
-    // Another client has changed a key since: the user sees all changes before they are made.
-    if (error.code === ABORTED) return restoreRange({ ...range, revision: revision - 1 });
-    notify(`The change could not be undone: ${error.message} ${error.remedy ?? ""}`, {
-      text: "Try again", run: () => undoChange(range, revision),
-    });
-  }
-}
-
-/** Shows what a restore would change, and makes the changes if the user agrees. */
-export async function restoreRange({ key, rangeEnd, revision }) {
-  const errors = el("div");
-  const isRange = rangeEnd.length > 0;
-  const question = isRange ? "Restore these keys" : "Restore this key";
-  const box = dialog(question, {
-    wide: true, body: el("p", null, "Comparing …"),
-    onsubmit: async () => {
-      try {
-        const { puts, deletes } = await explore.undo({ key, rangeEnd, revision, unchangedSince: preview.revision });
-        box.close();
-        notify(`Restored ${rangeText(puts + deletes, { key, rangeEnd })}`, {
-          text: "Undo", run: () => restoreRange({ key, rangeEnd, revision: preview.revision }),
-        });
-        explore.keysChanged();
-      } catch (error) {
-        errors.replaceChildren(problem(error));
-      }
-    },
-  });
-  let preview;
-  let difference;
-  try {
-    preview = await explore.undo({ key, rangeEnd, revision, dryRun: true });
-    if (!isRange && preview.changes.length) difference = await singleDiff(key, revision);
-  } catch (error) {
-    const retry = () => {
-      box.close();
-      restoreRange({ key, rangeEnd, revision });
-    };
-    box.show(problem(error, retry), []);
-    return;
-  }
-  const { changes, puts, deletes } = preview;
-  if (!changes.length) {
-    box.show(el("p", null, `${isRange ? "These keys have" : "This key has"} the same state now as at revision ${number(revision)}.`), []);
-    return;
-  }
-  const rest = puts + deletes - changes.length;
-  const command = undoCommand(key, rangeEnd, revision);
-  box.show([
-    el("p", null, isRange ? [key === ALL_KEYS ? "All keys" : ["Keys that start with ", el("strong", { class: "mono" }, name(key))], ` will be as they were at revision ${number(revision)}: ${count(puts, "key")} restored, ${number(deletes)} deleted.`]
-      : [el("strong", { class: "mono" }, name(key)), deletes ? ` will be deleted, because it did not exist at revision ${number(revision)}.`
-        : ` will be as it was at revision ${number(revision)}, with the value written at revision ${number(difference.written)}. Other keys do not change.`]),
-    isRange ? el("ul", { class: "key-list", tabindex: 0, "aria-label": "Changed keys" }, changes.map((change) =>
-      el("li", { class: change.isDeleted ? "removed" : "added" }, change.isDeleted ? "Delete " : "Restore ", name(change.key))))
-      : difference.view,
-    rest > 0 && el("p", null, `… and ${count(rest, "other key")}`), command && commandLine(command), typedConfirmation(deletes, key === ALL_KEYS ? "all keys" : nameText(key)), errors,
-  ], button(question, null, { type: "submit", class: "primary" }));
-  box.element.querySelector("[autofocus], [type=submit]").focus();
-}
-
-/** Returns `view`, the changes that restore a key, and `written`, the revision of the put that wrote the restored value. */
-async function singleDiff(key, revision) {
-  const [then, now] = await Promise.all([explore.get(key, revision), explore.get(key)]);
-  await prepare(then.kv?.value, now.kv?.value);
-  const texts = now.kv && then.kv ? comparison(now.kv.value, then.kv.value)
-    : [now, then].map(({ kv }) => (kv ? displayText(kv.value) : ""));
-  return { view: diffView(...texts), written: then.kv?.revision };
-}
-
-/** Restores all keys with a prefix. */
-export function restorePrefix(prefix, revision) {
-  return restoreRange({ key: prefix.length ? prefix : ALL_KEYS, rangeEnd: prefixEnd(prefix), revision });
-}
-
-/** Asks for the revision to which a folder is restored. */
-export function restoreFolder(prefix, current) {
-  const input = el("input", { type: "number", min: 1, max: current, value: Math.max(1, current - 1), required: true, autofocus: true });
-  const box = dialog(`Restore ${nameText(prefix) || "all keys"}`, {
-    body: [
-      el("p", null, "All keys below this prefix get the values that they had at a revision. You see the changes first."),
-      field(`Revision (now ${number(current)})`, input),
-    ],
-    actions: [button("Show changes", null, { type: "submit", class: "primary" })],
-    onsubmit: () => {
-      box.close();
-      restorePrefix(prefix, Number(input.value));
-    },
-  });
 }

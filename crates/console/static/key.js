@@ -7,7 +7,8 @@ import { commandLine, getCommand } from "./command.js";
 import { createKey } from "./create.js";
 import { editKey, isEditable } from "./edit.js";
 import { editCommand, prepare } from "./kubernetes.js";
-import { historyView, lastState, restoreRange } from "./history.js";
+import { historyView, lastState } from "./history.js";
+import { restoreRange } from "./restore.js";
 import { call, isAborted } from "./api.js";
 import { leaseClients, leaseLink, readLease } from "./lease.js";
 import { number, name, size } from "./format.js";
@@ -66,7 +67,7 @@ export async function keyPanel(pane, key, { signal, revision, refresh }) {
   fill(tools,
     copyButton("Copy name", () => nameText(key)),
     !isEarlierRevision && kv && !kubectl && button("Edit", () => editKey(kv), { "aria-keyshortcuts": "e", class: "edit" }),
-    !isEarlierRevision && kv && !kubectl && isEditable(kv.value) && button("Duplicate", () => createKey(key, kv.value)),
+    !isEarlierRevision && kv && !kubectl && isEditable(kv.value) && button("Duplicate", () => createKey(key, kv.value, Boolean(kv.lease))),
     !isEarlierRevision && kv && button("Delete", () => removeKey(kv), { class: "danger delete", "aria-keyshortcuts": "d" }),
     isEarlierRevision && kv && restore(revision),
     last && restore(last.until));

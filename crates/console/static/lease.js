@@ -40,6 +40,11 @@ export async function lockOwners(leases, options) {
   return new Map(owners);
 }
 
+/** Returns the warning for a key that is written again after the end of its lease. */
+export function leaseEndedNote() {
+  return el("p", { class: "notice" }, "The lease of this key has ended, so the key will be permanent.");
+}
+
 /** The shortest time between two reads of a lease in seconds. */
 const READ_SECONDS_MIN = 3;
 /** A lease was renewed if its end has moved by more seconds. Smaller differences come from rounding and slow responses. */

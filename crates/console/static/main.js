@@ -1,9 +1,9 @@
 // Starts the page: chooses the view for the address, and handles the shortcuts.
 
-import { button, el, fill } from "./dom.js";
+import { button, el, fill, keepFocus } from "./dom.js";
 import { call } from "./api.js";
 import { dialog } from "./dialog.js";
-import { health, readCluster } from "./members.js";
+import { health, lostQuorum, readCluster } from "./members.js";
 import { logIn, logOut, user } from "./session.js";
 import { nameText } from "./bytes.js";
 import { repeat } from "./timer.js";
@@ -21,6 +21,7 @@ const main = document.getElementById("main");
 const links = Object.entries(VIEWS).map(([view, { title }]) => [view, el("a", { href: route.link(view) }, title)]);
 const revisionInput = el("input", { type: "number", min: 1, placeholder: "now", id: "revision", "aria-label": "Revision", title: "Shows the store as it was at a revision" });
 const banner = el("div", { class: "banner", role: "status", hidden: true });
+const quorumWarning = el("div", { class: "problem", role: "alert" });
 /** Links to the last state of each view. */
 const lastStates = {};
 let current = null;
@@ -118,20 +119,36 @@ revisionInput.addEventListener("change", () => {
 /** Time between two reads of the members' states. */
 const HEALTH_MS = 15_000;
 
+let isReadingHealth = false;
+
+/** Reads the states of the members. `readCluster` announces them with an event. */
+async function readHealth() {
+  if (isReadingHealth) return;
+  isReadingHealth = true;
+  await readCluster({ isBackground: true }).catch((error) => {
+    // Before the login, the state is unknown.
+    if (error.needsLogin) fill(document.getElementById("health"));
+    else showHealth({ members: [], alarms: [] });
+  });
+  isReadingHealth = false;
+}
+
 /** Shows how many members are healthy, on every page. */
-async function showHealth() {
-  const state = await readCluster({ isBackground: true }).catch((error) => (error.needsLogin ? null : { members: [], alarms: [] }));
-  // Before the login, the state is unknown.
-  if (!state) fill(document.getElementById("health"));
-  else {
-    const { members, alarms } = state;
-    const healthy = members.filter((member) => health(member)[1] === "good").length;
-    const kind = members.length === 0 || healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
-    const text = alarms.length ? "Alarm" : members.length ? `${healthy}/${members.length}` : "No response";
-    fill(document.getElementById("health"), el("a", {
-      href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: "Healthy members",
-    }, text));
-  }
+function showHealth(state) {
+  const { members, alarms } = state;
+  const healthy = members.filter((member) => health(member)[1] === "good").length;
+  const kind = healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
+  const text = alarms.length ? "Alarm" : members.length ? `${healthy}/${members.length}` : "No response";
+  const badge = document.getElementById("health");
+  keepFocus(badge, () => fill(badge, el("a", {
+    href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: "Healthy members", "data-action": "health",
+  }, text)));
+  const warning = lostQuorum(state);
+  // Screen readers announce the warning each time when it is drawn.
+  if (warning === quorumWarning.textContent) return;
+  quorumWarning.textContent = warning;
+  if (warning) main.before(quorumWarning);
+  else quorumWarning.remove();
 }
 
 async function showUser() {
@@ -151,9 +168,11 @@ main.before(banner);
 document.getElementById("skip").addEventListener("click", () => main.focus());
 addEventListener("session", () => {
   showUser();
-  showHealth();
+  readHealth();
 });
+addEventListener("cluster", (/** @type {CustomEvent} */ event) => showHealth(event.detail));
+addEventListener("unavailable", readHealth);
 addEventListener("hashchange", show);
 showUser();
 show();
-repeat(showHealth, HEALTH_MS);
+repeat(readHealth, HEALTH_MS);

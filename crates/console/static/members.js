@@ -11,7 +11,7 @@ const LIST_MS = 10_000;
 
 /**
  * Returns the state of the cluster: `{members, leader, alarms, id}`. Each member has its id, name, URLs, and either
- * `status` or `error`.
+ * `status` or `error`. Also announces the state with the event `cluster`, so that all parts of the page agree.
  */
 export async function readCluster(options) {
   const [list, alarms] = await Promise.all([
@@ -42,10 +42,20 @@ export async function readCluster(options) {
     member.isLeader = member.id === leader;
     member.lag = member.status ? committed - member.status.applied : null;
   }
-  return {
+  const cluster = {
     id: list.header.cluster_id, members, leader,
     alarms: (alarms.alarms ?? []).filter(({ alarm }) => alarm && alarm !== "NONE"),
   };
+  dispatchEvent(new CustomEvent("cluster", { detail: cluster }));
+  return cluster;
+}
+
+/** Returns a text with the remedy if too few members respond to elect a leader, and otherwise an empty text. */
+export function lostQuorum({ members, leader }) {
+  const voters = members.filter((member) => !member.isLearner);
+  const missing = voters.filter((member) => member.error).map((member) => member.name);
+  if (leader || !missing.length || missing.length * 2 < voters.length) return "";
+  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them again or, if their data is lost, restore a backup.`;
 }
 
 /** Calls a method on all members. Returns the `name` of each member, with either its `reply` or an `error`. */
@@ -53,7 +63,7 @@ export async function callMembers(path, body, options) {
   const { header, members } = await call("cluster/member/list", { linearizable: false }, options);
   return Promise.all(members.map(async ({ ID, name }) => {
     const member = ID === header.member_id ? undefined : ID;
-    const result = await call(path, body, { ...options, member, timeout: RESPONSE_MS }).then((reply) => ({ reply }), (error) => ({ error }));
+    const result = await call(path, body, { ...options, member, timeout: RESPONSE_MS + (body.period ?? 0) }).then((reply) => ({ reply }), (error) => ({ error }));
     return { name: name || hexId(ID), ...result };
   }));
 }

@@ -5,7 +5,8 @@ import { button, el, field } from "./dom.js";
 import { dialog } from "./dialog.js";
 import { ApiError, call } from "./api.js";
 
-const STORAGE_KEY = "quorate";
+/** A proxy can serve the consoles of several clusters below different paths, which must not share a token. */
+const STORAGE_KEY = `quorate${location.pathname}`;
 /** The name and the token of the user, or `null`. */
 let session = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "null");
 /** The promise of the open dialog, which all calls without a valid token share. */

@@ -1,4 +1,4 @@
-// Which prefixes, clients and users cause the load of a member, and what the store contains.
+// Which prefixes, clients and users cause the load of the members, and what the store contains.
 
 import { button, el, fill, keepFocus, stackRow, tableHead } from "./dom.js";
 import { problem } from "./dialog.js";
@@ -14,6 +14,9 @@ export const title = "Usage";
 
 /** The period for the activity "Now", and the time between two reads of that since the start. */
 const PERIOD_MS = 2000;
+
+/** Rows of the table with the activity. */
+const ROWS_MAX = 50;
 
 /** The columns with their fields in the rows of the service Usage. */
 const COLUMNS = [
@@ -64,11 +67,10 @@ async function activity(body, state, signal) {
   const rows = el("tbody");
   const status = el("p", { class: "status" }, "Measuring …");
   const member = route.text(state, "member");
-  const members = el("select", { "aria-label": "Member", "data-action": "member" }, el("option", { value: "" }, "This member"));
+  const members = el("select", { "aria-label": "Member", "data-action": "member" }, el("option", { value: "" }, "All members"));
   members.addEventListener("change", () => route.go(route.change({ member: members.value })));
-  call("cluster/member/list", { linearizable: false }, { signal }).then(({ header, members: all }) => {
-    const others = all.filter(({ ID }) => ID !== header.member_id);
-    members.append(...others.map(({ ID, name: label }) => el("option", { value: ID }, label || hexId(ID))));
+  call("cluster/member/list", { linearizable: false }, { signal }).then(({ members: all }) => {
+    members.append(...all.map(({ ID, name: label }) => el("option", { value: ID }, label || hexId(ID))));
     members.value = member;
   }, () => {});
   const isNow = route.text(state, "time") === "now";
@@ -79,15 +81,41 @@ async function activity(body, state, signal) {
     el("p", { class: "note" }, "Load is an estimate of the member's work: a put of a small value is 1. Events are changes that the member has sent to watchers. “No prefix” stands for keys without a slash, and for requests for all keys, such as searches in this console. Each member only counts its own clients.")));
   for (;;) {
     // The member sends the figures of a period at its end.
-    const reply = await call("usage/activity", { group, period: isNow ? PERIOD_MS : 0, limit: 50 }, { signal, member });
-    const seconds = Number(reply.period ?? 0) / 1000;
-    fill(status, isNow ? `The last ${Math.round(seconds)} seconds` : `Since the start of the member ${duration(seconds)} ago`,
-      ", including the requests of this console");
-    const found = (reply.rows ?? []).map((row) => activityRow(columns, row, group, isNow ? seconds : 0));
+    const request = { group, period: isNow ? PERIOD_MS : 0, limit: ROWS_MAX };
+    const results = member ? [{ reply: await call("usage/activity", request, { signal, member }) }]
+      : await callMembers("usage/activity", request, { signal });
+    signal.throwIfAborted();
+    const replies = results.flatMap(({ reply }) => reply ?? []);
+    if (!replies.length) throw results[0].error;
+    const missing = results.filter(({ error }) => error).map((result) => result.name);
+    const seconds = Math.max(...replies.map(({ period }) => Number(period ?? 0))) / 1000;
+    const start = results.length > 1 ? "each member" : `the member ${duration(seconds)} ago`;
+    fill(status, isNow ? `The last ${Math.round(seconds)} seconds` : `Since the start of ${start}`,
+      ", including the requests of this console", missing.length > 0 && `. No figures from ${missing.join(", ")}`);
+    const found = sumRows(replies, group).map((row) => activityRow(columns, row, group, isNow ? seconds : 0));
+    const none = member ? "This member had no requests." : missing.length ? "The other members had no requests." : "There were no requests.";
     keepFocus(rows, () => fill(rows, found.length ? found
-      : el("tr", null, el("td", { colspan: COLUMNS.length + 2, class: "empty" }, "There were no requests."))));
+      : el("tr", null, el("td", { colspan: COLUMNS.length + 2, class: "empty" }, none))));
     await pause(isNow ? 0 : PERIOD_MS, signal);
   }
+}
+
+/**
+ * Adds the rows of several members that have the same prefix, client or user. The other names in a sum are those of its
+ * busiest row.
+ * @param {{rows?: Record<string, any>[]}[]} replies
+ * @param {string} group
+ */
+function sumRows(replies, group) {
+  const byLoad = (a, b) => (b.load ?? 0) - (a.load ?? 0);
+  const sums = new Map();
+  for (const row of replies.flatMap(({ rows }) => rows ?? []).sort(byLoad)) {
+    const id = row[group.toLowerCase()];
+    const sum = sums.get(id);
+    if (sum) for (const [, field] of COLUMNS) sum[field] = Number(sum[field] ?? 0) + Number(row[field] ?? 0);
+    else sums.set(id, row);
+  }
+  return [...sums.values()].sort(byLoad).slice(0, ROWS_MAX);
 }
 
 /** Returns buttons of which one is pressed. They set a parameter of the address, which is omitted for the first one. */

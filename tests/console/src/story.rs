@@ -1,4 +1,5 @@
-//! The setting of a user's story: three members, a client that writes all the time, and a member that is killed.
+//! The setting of a user's story: three members, a client that writes, holds a lock and renews its lease all the time,
+//! and a member that is killed.
 
 use crate::console::JsonClient;
 use crate::{Browser, Console, base64};
@@ -14,8 +15,12 @@ use std::time::{Duration, Instant};
 /// The member that is killed. Member 0 serves the console, and member 1 the other requests of a test.
 const VICTIM: usize = 2;
 
-/// The only key of the writer, so that stories can expect exact numbers of keys.
+/// The only key that the writer changes, so that stories can expect exact numbers of keys.
 const WRITER_KEY: &str = "/writer/counter";
+
+/// The lease of the writer, and the key of its lock.
+const WRITER_LEASE: i64 = 0x7777_7777;
+const WRITER_LOCK: &str = "/writer/lock/77777777";
 
 /// The pause of the writer grows by this time with each write. So a story gets fewer than 400 revisions from the writer
 /// in two minutes, and its own changes stay among the recent ones on a slow machine.
@@ -33,24 +38,35 @@ pub enum Role {
 /// A [`Console`] with three members and a writer.
 ///
 /// Dropping it asserts that the story has killed a member, that the writer still succeeds, and that the remaining
-/// members have all its acknowledged writes.
+/// members have its lock and all its acknowledged writes.
 #[derive(Debug)]
 pub struct Story {
     console: Console,
     writer: Writer,
+    has_lock: bool,
 }
 
 impl Story {
-    /// Starts the members, a browser, and the writer. The key of the writer exists when this returns.
+    /// Starts the members, a browser, and the writer. The two keys of the writer exist when this returns.
     #[must_use]
     pub fn start() -> (Story, Browser) {
+        let (mut story, browser) = Story::start_without_lock();
+        story.call(1, "lease/grant", &json!({"ID": WRITER_LEASE, "TTL": 60}));
+        story.call(1, "lock/lock", &json!({"name": base64("/writer/lock"), "lease": WRITER_LEASE}));
+        story.has_lock = true;
+        (story, browser)
+    }
+
+    /// Starts a story that has its own locks and leases, and must know all of them.
+    #[must_use]
+    pub fn start_without_lock() -> (Story, Browser) {
         let console = Console::start_cluster();
         // This can wait for other tests, so the writer starts after it.
         let browser = Browser::start();
         let endpoints = [VICTIM, 1].map(|member| console.cluster.members[member].client_address());
         let writer = Writer::start(console.client.clone(), endpoints);
         writer.wait_for_writes(1);
-        (Story { console, writer }, browser)
+        (Story { console, writer, has_lock: false }, browser)
     }
 
     /// Gives the member `m2` a role, and kills it. Returns when the writer, which was its client, has succeeded on
@@ -112,6 +128,7 @@ impl Drop for Story {
         assert!(!self.console.cluster.members[VICTIM].runs(), "the story has killed no member");
         let acknowledged = self.writer.wait_for_writes(1);
         self.writer.stop();
+        assert_eq!(self.get(WRITER_LOCK).is_some(), self.has_lock, "the lock of the writer");
         for member in [0, 1] {
             let reply = self.call(member, "kv/range", &json!({"key": base64(WRITER_KEY)}));
             let version = reply["kvs"][0]["version"].as_str().and_then(|text| text.parse().ok());
@@ -147,6 +164,10 @@ impl Writer {
             let (mut endpoint, mut count) = (endpoints[0], 0);
             while stopped.recv_timeout(PAUSE_STEP * (count + 1)) == Err(RecvTimeoutError::Timeout) {
                 let put = json!({"key": base64(WRITER_KEY), "value": base64(count.to_string())});
+                if count % 8 == 0 {
+                    // A failed renewal is repeated long before the lease ends.
+                    drop(client.call(endpoint, "lease/keepalive", &json!({"ID": WRITER_LEASE})));
+                }
                 let result = client.call(endpoint, "kv/put", &put);
                 let mut progress = shared.0.lock().expect("the test has not failed");
                 match result {

@@ -36,7 +36,8 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     browser.wait(&format!("{leader} >= 0 && {leader} !== {before}"));
 
     console.kill(Role::Follower);
-    browser.see("Unreachable");
+    let badge = "document.body.innerText.includes('Unreachable') && document.getElementById('health').innerText";
+    assert_ne!(browser.wait(badge), "3/3");
     browser.wait("document.querySelectorAll('tbody .state.good').length === 2");
     // The others still form a majority.
     console.put("a", "1");
@@ -44,6 +45,17 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     browser.click("Make leader");
     let _ = browser.run("document.querySelector('dialog [type=submit]').click()");
     browser.wait(&format!("{leader} === 1 - {before}"));
+
+    // A follower notices at once that the process of its leader has ended.
+    if browser.run(&format!("return {leader}")) == 0 {
+        browser.click("Make leader");
+        browser.click("Make m1 the leader");
+        browser.wait(&format!("{leader} === 1"));
+    }
+    console.cluster.members[1].kill();
+    browser.see("The cluster has lost its quorum: no response from m1, m2");
+    console.cluster.members[1].restart();
+    browser.see_no("lost its quorum");
 }
 
 #[test]

@@ -77,8 +77,8 @@ fn a_folder_is_seen_and_restored_as_it_was() {
     console.delete("/app/b");
     console.put("/app/c", "new");
     browser.open(&format!("{}/#keys?at={revision}", console.url));
-    // The third key is that of the writer.
-    browser.see(&format!("Keys at revision {revision}\n3\n"));
+    // The other two keys are those of the writer.
+    browser.see(&format!("Keys at revision {revision}\n4\n"));
     browser.open(&format!("{}/#keys?prefix=/app/&at={revision}", console.url));
     let banner = format!("You see the store as it was at revision {revision}");
     browser.see(&banner);

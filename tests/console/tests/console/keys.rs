@@ -14,7 +14,7 @@ fn a_key_is_found_by_a_part_of_its_name_and_changed() {
     browser.open(&console.url);
     browser.see("3 of 3 healthy");
     browser.type_text("/pay host");
-    browser.see("1 found in 7 keys");
+    browser.see("1 found in 8 keys");
     browser.click("/services/payment/hosts");
     browser.see("a\nb\nc\nd\ne");
 
@@ -307,7 +307,7 @@ fn keys_are_browsed_and_searched_by_prefix() {
     browser.click("host");
     browser.wait("document.querySelector('pre.value')?.innerText === 'value of /eu/rome/host'");
     browser.fill("Search names", "host");
-    browser.see("3 found in 4 keys");
+    browser.see("3 found in 5 keys");
     browser.fill("Only below this prefix", "/eu/");
     browser.see("2 found");
     browser.see("/eu/paris/host");

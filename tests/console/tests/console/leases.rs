@@ -9,7 +9,7 @@ use std::time::Instant;
 
 #[test]
 fn the_owner_of_a_lock_is_visible() {
-    let (mut console, browser) = Story::start();
+    let (mut console, browser) = Story::start_without_lock();
     // Below two minutes, the console shows seconds.
     let leases = [(100, "ann"), (600, "")].map(|(ttl, name)| {
         let lease = console.call(0, "lease/grant", &json!({"TTL": ttl}))["ID"].clone();
@@ -56,7 +56,7 @@ fn the_owner_of_a_lock_is_visible() {
 
 #[test]
 fn leases_that_expire_together_are_removed_with_one_request() {
-    let (mut console, browser) = Story::start();
+    let (mut console, browser) = Story::start_without_lock();
     let leases =
         [(); 8].map(|()| console.call(0, "lease/grant", &json!({"TTL": 600}))["ID"].clone());
     browser.open(&format!("{}/#leases", console.url));
@@ -113,7 +113,7 @@ fn connect(
 
 #[test]
 fn the_client_that_holds_a_lock_is_found() {
-    let (mut console, browser) = Story::start();
+    let (mut console, browser) = Story::start_without_lock();
     let token = console.enable_auth().to_owned();
     browser.open(&format!("{}/#leases", console.url));
     browser.fill("User", "root");

@@ -1,10 +1,11 @@
 //! Stories of users of the console, in a real browser. Each feature has a `Story`: it runs on three members, while
-//! another client writes and one member is killed.
+//! another client writes, holds a lock and renews its lease, and one member is killed.
 //!
 //! The browser is Debian's Chromium, which `./scripts/prepare test` installs. The tests share its processes, because
 //! their start takes seconds. Tests of functions, of the layout and of unusual data use a single member.
 
 mod accessibility;
+mod busy;
 mod cluster;
 mod formats;
 mod history;
@@ -14,4 +15,5 @@ mod layout;
 mod leases;
 mod login;
 mod names;
+mod proxy;
 mod usage;

@@ -66,6 +66,11 @@ fn the_largest_prefix_is_found() {
     browser.wait("window.isMeasured");
     browser.click("Activity");
     browser.see("Load is an estimate");
+    // Only another member has received this write.
+    browser.wait(
+        "[...document.querySelectorAll('tbody th')].some((one) => one.innerText === '/small/')",
+    );
+    browser.see("No figures from m2");
     browser.choose("Member", "m1");
     browser.see("/large/");
     browser.click("Now");
