@@ -5,8 +5,9 @@ use crate::pb::{KeyValue, WatchResponse};
 use crate::{Error, EtcdError, Kv, Mirror, Result};
 use bytes::Bytes;
 use net::boxed;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
@@ -125,12 +126,12 @@ impl Cache {
 }
 
 impl Inner {
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<Bytes, KeyValue>> {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, BTreeMap<Bytes, KeyValue>> {
+        self.keys.read()
     }
 
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<Bytes, KeyValue>> {
-        self.keys.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> parking_lot::RwLockWriteGuard<'_, BTreeMap<Bytes, KeyValue>> {
+        self.keys.write()
     }
 
     fn set_state(&self, state: Result<i64>) {

@@ -3,7 +3,8 @@
 //! The queue has no size limit of its own. It stays short because each watch or lease has at most a few commands in it.
 
 use net::{Boxed, boxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The queue. Clones share it.
@@ -38,7 +39,7 @@ impl<C> Default for CommandQueue<C> {
 
 impl<C> CommandQueue<C> {
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Adds a command, and wakes the task.

@@ -16,10 +16,10 @@ use crate::{Error, Result};
 use api::etcdserverpb::{LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use futures_util::future::select_all;
 use net::{Boxed, boxed};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::future::pending;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -143,7 +143,7 @@ impl Renewals {
     }
 
     fn grants(&self) -> MutexGuard<'_, VecDeque<(i64, Instant)>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.grants.lock()
     }
 
     /// Records a new lease, so that its time to live is known before the first response to a renewal. `sent_at` is the

@@ -6,8 +6,9 @@ use crate::transport::{Connection, decode, encode};
 use crate::{Config, Error, Result};
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use http::{HeaderMap, HeaderValue};
+use parking_lot::RwLock;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::Mutex;
 
 const AUTHENTICATE: Method = Method::repeatable("/etcdserverpb.Auth/Authenticate");
@@ -64,11 +65,11 @@ impl Login {
     }
 
     fn current(&self) -> Token {
-        self.token.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.token.read().clone()
     }
 
     fn set(&self, token: Token) {
-        *self.token.write().unwrap_or_else(PoisonError::into_inner) = token;
+        *self.token.write() = token;
     }
 
     /// Returns the token for a request. If the client must log in first, sends an `Authenticate` request with `headers`
@@ -125,7 +126,7 @@ impl Login {
     /// Discards the token that a rejected request has sent, so that the next request logs in again. Has no effect if
     /// another login has replaced that token already. Call it only if [`Self::can_renew`] is true.
     pub(crate) fn discard(&self, sent: &SentToken) {
-        let mut token = self.token.write().unwrap_or_else(PoisonError::into_inner);
+        let mut token = self.token.write();
         let is_current = match (&*token, sent) {
             (Token::Present(current), Some(sent)) => Arc::ptr_eq(current, sent),
             // Authentication was disabled at the last login, and was enabled afterwards.

@@ -3,9 +3,9 @@
 use crate::exit::Exit;
 use crate::stop::Stop;
 use go::io_error_text;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{BufRead, BufReader, IsTerminal as _, Read as _, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Byte-order marks: UTF-8, and UTF-16 in both byte orders.
 const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
@@ -148,7 +148,7 @@ impl Io {
 static SETTINGS_BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
 
 fn settings_before_prompt() -> MutexGuard<'static, Option<Termios>> {
-    SETTINGS_BEFORE_PROMPT.lock().unwrap_or_else(PoisonError::into_inner)
+    SETTINGS_BEFORE_PROMPT.lock()
 }
 
 /// Turns off the terminal's echo until it is dropped.

@@ -7,9 +7,10 @@ use crate::address::{parse_each, parse_endpoint, without_empty};
 use crate::stop::run_until_stopped;
 use ctl::{Call, Exit};
 use net::{Address, Dialer, Endpoint, Listener, Security, Service, SocketOptions, Stream, boxed};
+use parking_lot::Mutex;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::lookup_host;
 
@@ -201,7 +202,7 @@ impl Gateway {
         let all = || self.members.iter().enumerate().filter(usable);
         let priority = all().map(|(_, member)| member.priority).min()?;
         let best = || all().filter(move |(_, member)| member.priority == priority);
-        let mut credits = self.credits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut credits = self.credits.lock();
         best().for_each(|(index, member)| credits[index] += member.share);
         // `max_by_key` returns the last of equal maxima, so the order is reversed to let the first member win a tie.
         let (chosen, _) = best().rev().max_by_key(|(index, _)| credits[*index])?;

@@ -4,11 +4,12 @@ use crate::PROXY;
 use ctl::{CommandLine, Io};
 use net::{Endpoint, Listener, Security, SocketOptions};
 use nix::sys::socket::{Shutdown, shutdown};
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io::Write;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -18,7 +19,7 @@ struct Output(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+        self.0.lock().write(bytes)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -44,7 +45,7 @@ pub(crate) fn error_of_command(words: &[&str]) -> String {
     let code = exited.recv_timeout(Duration::from_secs(10));
     assert_ne!(code, Ok(0), "{words:?}");
     code.unwrap_or_else(|_| panic!("the proxy has started with {words:?}"));
-    String::from_utf8_lossy(&output.0.lock().expect("no panic")).into_owned()
+    String::from_utf8_lossy(&output.0.lock()).into_owned()
 }
 
 /// Returns a listener that fails to accept connections, as with too many open files.

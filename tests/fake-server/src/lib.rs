@@ -16,10 +16,11 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::Request;
 use messages::{Body, Status};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
@@ -113,7 +114,7 @@ impl Outcome {
 
 impl FakeServer {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Opens a connection, and returns the client's end.

@@ -11,9 +11,10 @@ use super::{Error, Result};
 use crate::{Client, EtcdError, KeepAlive};
 use api::etcdserverpb::{Compare, TxnResponse};
 use net::boxed;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -131,14 +132,14 @@ impl Session {
     }
 
     fn active_cleanups(&self) -> Vec<Cleanup> {
-        let mut cleanups = self.0.cleanups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cleanups = self.0.cleanups.lock();
         // `has_changed` fails if the channel is closed, which means that the cleanup is complete.
         cleanups.retain(|cleanup| cleanup.has_changed().is_ok());
         cleanups.clone()
     }
 
     fn add_cleanup(&self, cleanup: Cleanup) {
-        self.0.cleanups.lock().unwrap_or_else(PoisonError::into_inner).push(cleanup);
+        self.0.cleanups.lock().push(cleanup);
     }
 
     /// Deletes a key, with retries until the lease may be lost. If the store rejects the deletion, the key remains

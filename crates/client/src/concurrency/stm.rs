@@ -7,8 +7,8 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The view of the keys in one attempt: the data of a single revision, with the changes of this attempt.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ type Conflict = (i64, BTreeMap<Bytes, Option<KeyValue>>);
 
 impl<K: Kv> Stm<K> {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the value of a key, or `None` if the key does not exist.
@@ -163,8 +163,7 @@ impl<K: Kv> Stm<K> {
 
     /// Applies the changes. Returns the conflict that prevented this, or `None` if there was no conflict.
     async fn commit(self) -> Result<Option<Conflict>> {
-        let State { revision, reads, writes, needs_deleted_key, .. } =
-            self.state.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let State { revision, reads, writes, needs_deleted_key, .. } = self.state.into_inner();
         if needs_deleted_key {
             return Err(api::Error::KeyNotFound.into());
         }

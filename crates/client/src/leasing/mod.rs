@@ -26,9 +26,10 @@ use crate::{Client, Code, Compare, Delete, Error, Get, KeepAlive, Kv, Put, Resul
 use bytes::Bytes;
 use net::boxed;
 use owned_keys::{ActiveChange, KeyRange, OwnedKeys, Value};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -110,7 +111,7 @@ impl Leasing {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Returns the lease for owner keys. If the lease was lost, requests a new one, and forgets all owned keys.

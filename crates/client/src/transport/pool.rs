@@ -6,8 +6,9 @@
 
 use super::{Connection, PingSettings};
 use net::{Address, Dialer, boxed};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -69,7 +70,7 @@ impl Endpoint {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -93,7 +94,7 @@ impl Pool {
     }
 
     fn endpoints(&self) -> Arc<[Arc<Endpoint>]> {
-        Arc::clone(&self.0.endpoints.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.endpoints.read())
     }
 
     /// Returns the URLs of the endpoints.
@@ -111,7 +112,7 @@ impl Pool {
                 None => Endpoint::new(address),
             };
         let endpoints = addresses.into_iter().map(reuse_or_create).collect();
-        *self.0.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
+        *self.0.endpoints.write() = endpoints;
         self.0.changed.send_replace(());
     }
 

@@ -9,8 +9,9 @@
 use crate::command_queue::CommandQueue;
 use crate::{Error, Result};
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 // `random_min` is the lowest value that a simulation may choose for the limit.
@@ -105,7 +106,7 @@ impl Drop for ResponseQueue {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 /// The reader's end of the queue of responses. Dropping it closes the watch.

@@ -6,10 +6,11 @@ use client::http2::{self, ActiveCall, ActiveCalls, Windows};
 use h2::Reason;
 use h2::client::SendRequest;
 use net::{Address, Dialer, Stream, boxed};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::io;
 use std::io::ErrorKind::TimedOut;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -110,7 +111,7 @@ impl Members {
     }
 
     fn all(&self) -> Arc<[Arc<Member>]> {
-        Arc::clone(&self.all.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.all.read())
     }
 
     /// Replaces the list of members. Members that are in both lists keep their connections.
@@ -121,7 +122,7 @@ impl Members {
             None => Arc::new(Member::new(address, self.keep_alive.interval)),
         };
         let all = addresses.into_iter().map(member).collect();
-        *self.all.write().unwrap_or_else(PoisonError::into_inner) = all;
+        *self.all.write() = all;
         // A call may be waiting for a member that was just removed, while an added member could serve it.
         self.changed.send_replace(());
     }
@@ -213,7 +214,7 @@ impl Member {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Removes a connection, so that no further calls use it. `id` is the `Arc` from its `State::Connected`. Does
@@ -293,7 +294,7 @@ impl Member {
 
 impl PingState {
     fn interval(&self) -> MutexGuard<'_, Duration> {
-        self.ping_interval.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ping_interval.lock()
     }
 
     /// Doubles the time between pings after a member closed a connection because of too many pings. Compat:
@@ -364,7 +365,7 @@ mod tests {
         let silent = Mutex::new(Vec::new());
         let dialer = Dialer::in_process(move || {
             let (near, far) = tokio::io::duplex(1 << 16);
-            let mut silent = silent.lock().expect("the mutex is not poisoned");
+            let mut silent = silent.lock();
             if silent.is_empty() {
                 silent.push(far);
             } else {

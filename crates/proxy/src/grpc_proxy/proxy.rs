@@ -6,8 +6,9 @@ use super::members::Members;
 use super::registry::Registry;
 use super::watch::Watches;
 use grpc::Status;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The kind of requests that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(super) struct Proxy {
 impl Proxy {
     /// Returns the watches that clients with this token share, and creates them if no client uses them yet.
     pub(super) fn watches(&self, token: Option<&str>) -> Result<Arc<Watches>, Status> {
-        let mut all = self.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.watches.lock();
         let key = token.map(str::to_owned);
         if let Some(watches) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(watches);

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use client::naming::{Endpoint, Service, Update};
 use client::pb::{Member, MemberListResponse};
 use client::{Client, Namespace, Result};
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -55,7 +56,7 @@ impl Registry {
     /// Returns the encoded response to a request for the member list, with each registered proxy as a member. If none
     /// is registered, the list contains only this proxy.
     pub(super) fn member_list_frame(&self) -> Bytes {
-        let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
+        let endpoints = self.endpoints.read();
         let member = |name: String, url: &str| Member {
             name,
             client_urls: vec![url.to_owned()],
@@ -123,7 +124,7 @@ impl Registry {
     /// Reads the whole list, and then applies its changes.
     async fn watch_until_error(&self, service: &Service<Namespace<Client>>) -> Result<Infallible> {
         let (all, revision) = service.list().await?;
-        let lock = || self.endpoints.write().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.endpoints.write();
         *lock() = all.into_iter().collect();
         let mut updates = service.updates(revision).await?;
         loop {

@@ -12,7 +12,8 @@ use crate::stop::run_until_stopped;
 use client::{Client, Config, Leasing, Ordered, Tls};
 use ctl::{Call, Exit};
 use net::{Address, Dialer, Endpoint, Listener, Security, SocketOptions, TlsOptions, boxed};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 limits::limit! {

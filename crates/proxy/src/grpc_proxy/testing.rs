@@ -8,7 +8,8 @@ use super::registry::Registry;
 use super::start::connect_for_calls;
 use client::{Client, Config};
 use net::{Address, Dialer, TlsOptions};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{DuplexStream, duplex};
 

@@ -82,7 +82,7 @@ async fn watches_are_shared_per_token_and_dropped_when_unused() {
     assert!(Arc::ptr_eq(&ann, &watches(Some("ann"))), "connections with one token share watches");
     assert!(Arc::ptr_eq(&without_token, &watches(None)));
     // Bob's entry was removed, because no client uses it.
-    assert_eq!(proxy.watches.lock().expect("the mutex is not poisoned").len(), 2);
+    assert_eq!(proxy.watches.lock().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,7 @@ fn client_of(servers: &[FakeServer], change: impl FnOnce(Config) -> Config) -> (
     let (dials, all) = (Dials::default(), servers.to_vec());
     let opened = Arc::clone(&dials);
     let config = Config::in_process(move || {
-        let mut opened = opened.lock().expect("the mutex is not poisoned");
+        let mut opened = opened.lock();
         opened.push(Instant::now());
         all.get(opened.len() - 1).unwrap_or(&all[0]).open()
     });
@@ -34,7 +34,7 @@ fn client_of(servers: &[FakeServer], change: impl FnOnce(Config) -> Config) -> (
 }
 
 fn count(dials: &Dials) -> usize {
-    dials.lock().expect("the mutex is not poisoned").len()
+    dials.lock().len()
 }
 
 /// Sends reads, and returns how many of them each server has received.
@@ -75,14 +75,14 @@ async fn a_client_reconnects_with_exponential_backoff() {
         client_of(std::slice::from_ref(&server), |config| config.timeout(millis(200)));
     // The second round shows that a successful connection resets the backoff delay.
     for _ in 0..2 {
-        dials.lock().expect("the mutex is not poisoned").clear();
+        dials.lock().clear();
         server.stop();
         // The client notices that its connection is closed.
         sleep(millis(1)).await;
         let start = Instant::now();
         let error = client.get("a").await.expect_err("the member is stopped").to_string();
         assert!(error.starts_with("no answer within 200ms: http://member-0:1: "), "{error}");
-        let times = dials.lock().expect("the mutex is not poisoned").clone();
+        let times = dials.lock().clone();
         let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
         // The backoff delay doubles from 10 ms, up to the limit of 50 ms.
         assert_eq!(times, [0, 10, 30, 70, 120, 170]);
@@ -107,7 +107,7 @@ async fn each_endpoint_has_its_own_backoff() {
     };
     let (result, ()) = tokio::join!(client.get("a").into_future(), add_endpoint);
     result.expect_err("the members are stopped");
-    let times = dials.lock().expect("the mutex is not poisoned").clone();
+    let times = dials.lock().clone();
     let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
     // The first endpoint is tried at 0, 10, 30, 70 and 150 ms, and the new one at 100, 110, 130 and 170 ms.
     assert_eq!(times, [0, 10, 30, 70, 100, 110, 130, 150, 170]);
@@ -235,7 +235,7 @@ async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     let first = Mutex::new(Some(respond_rx));
     let config = Config::in_process(move || {
         dial_count.fetch_add(1, Ordering::Relaxed);
-        let Some(respond_rx) = first.lock().expect("the mutex is not poisoned").take() else {
+        let Some(respond_rx) = first.lock().take() else {
             return member.open();
         };
         let (near, far) = duplex(1 << 16);

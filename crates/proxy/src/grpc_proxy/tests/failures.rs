@@ -16,7 +16,6 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::Response;
 use net::{Address, Dialer, Endpoint, Listener, Security, SocketOptions};
 use prost::Message as _;
-use std::sync::PoisonError;
 use testkit::Logs;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -349,7 +348,7 @@ async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
         }
         sleep(SECOND).await;
         assert_eq!(Arc::strong_count(&proxy), 1, "a task of a client still runs");
-        let watches = proxy.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let watches = proxy.watches.lock();
         assert!(watches.values().all(|watches| watches.strong_count() == 0));
     }
 }

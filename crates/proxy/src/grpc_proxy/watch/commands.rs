@@ -2,8 +2,9 @@
 //! *group* consists of the watchers of the same keys, which share one watch at a member.
 
 use super::client_watch::{ClientWatch, ProgressRequest};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// A command for a group.
@@ -40,7 +41,7 @@ struct Queue {
 
 impl Commands {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.queue.lock()
     }
 
     /// Adds a command to the queue. Returns `None` on success. If the group has ended, returns the rejected command.

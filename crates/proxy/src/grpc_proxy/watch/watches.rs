@@ -5,8 +5,9 @@ use super::super::counters::Counters;
 use super::commands::Commands;
 use bytes::Bytes;
 use client::{Client, Kv, Namespace, Result, Watcher, pb};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The key that identifies a group in `Watches`. All watches of a group have the same range and the same `prev_kv`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -39,7 +40,7 @@ impl Watches {
     }
 
     pub(super) fn groups(&self) -> MutexGuard<'_, HashMap<WatchRange, Commands>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock()
     }
 
     /// Starts an upstream watch. It reports the changes from `start_revision` on; 0 means from now on.
