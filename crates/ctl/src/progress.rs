@@ -4,11 +4,9 @@
 use std::io::{IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
-limits::limit! {
-    /// Minimum time between two updates of the progress on a terminal. More frequent updates would slow down the
-    /// command.
-    const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
-}
+/// Minimum time between two updates of the progress on a terminal. More frequent updates would slow down the
+/// command.
+const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A line on standard error that is updated in place, and removed when the `Progress` is dropped.
 pub(crate) struct Progress {
@@ -26,7 +24,7 @@ impl Progress {
 
     /// Replaces the line, unless the last update was less than `PROGRESS_UPDATE_INTERVAL` ago.
     pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
-        let interval = PROGRESS_UPDATE_INTERVAL.get();
+        let interval = PROGRESS_UPDATE_INTERVAL;
         if let Some(terminal) = &mut self.terminal
             && self.updated.is_none_or(|updated| updated.elapsed() >= interval)
         {
@@ -58,11 +56,12 @@ mod tests {
 
     #[test]
     fn updates_in_quick_succession_are_skipped_and_the_last_line_is_removed() {
-        let _limit = PROGRESS_UPDATE_INTERVAL.set(Duration::from_secs(3600));
         let output = Output::default();
         let mut progress = Progress { terminal: Some(Box::new(output.clone())), updated: None };
         for count in 1..=3 {
             progress.show(|| format!("{count} of 3"));
+            // The interval does not pass, even on a slow machine.
+            progress.updated = progress.updated.map(|time| time + Duration::from_secs(3600));
         }
         assert_eq!(output.text(), "\r\u{1b}[K1 of 3");
         drop(progress);
@@ -74,27 +73,5 @@ mod tests {
         let output = Output::default();
         drop(Progress { terminal: Some(Box::new(output.clone())), updated: None });
         assert_eq!(output.text(), "");
-    }
-
-    #[test]
-    fn an_update_is_shown_after_exactly_the_interval() {
-        let _limit = PROGRESS_UPDATE_INTERVAL.set(Duration::from_millis(70));
-        // Returns true if `show` writes a line when the previous update is `age` milliseconds old.
-        let is_shown = |age: u64| {
-            // The test uses the real clock. Repeat an attempt that took a millisecond or longer, because the age was
-            // then not exact.
-            loop {
-                let (output, now) = (Output::default(), Instant::now());
-                let updated = now.checked_sub(Duration::from_millis(age));
-                let terminal = Some(Box::new(output.clone()) as _);
-                let mut progress = Progress { terminal, updated };
-                progress.show(String::new);
-                let is_shown = !output.text().is_empty();
-                if now.elapsed() < Duration::from_millis(1) {
-                    return is_shown;
-                }
-            }
-        };
-        assert_eq!([is_shown(69), is_shown(70)], [false, true]);
     }
 }

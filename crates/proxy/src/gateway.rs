@@ -14,15 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::lookup_host;
 
-limits::limit! {
-    /// Connect timeout of the gateway for a member. With a longer one, clients would give up before the gateway tries
-    /// the next member.
-    const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
+/// Connect timeout of the gateway for a member. With a longer one, clients would give up before the gateway tries
+/// the next member.
+const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// Pause of the gateway after the system fails to accept a connection, as with too many open files. It is also the
-    /// minimum, not the default, of `--retry-delay`: the time between attempts to reach failed members.
-    const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
-}
+/// Pause of the gateway after the system fails to accept a connection, as with too many open files. It is also the
+/// minimum, not the default, of `--retry-delay`: the time between attempts to reach failed members.
+const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The `Member::share` for weight 0 in an SRV record. Other weights are multiplied by 100, so that a member with weight
 /// 0 has only "a very small chance" of being selected (RFC 2782).
@@ -33,7 +31,7 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
     let (domain, suffix) = (call.text("discovery-srv"), call.text("discovery-srv-name"));
     let endpoints = without_empty(call.list("endpoints"));
     let listen = call.text("listen-addr").to_owned();
-    let retry = call.duration("retry-delay").max(GATEWAY_RETRY_DELAY.get());
+    let retry = call.duration("retry-delay").max(GATEWAY_RETRY_DELAY);
     ctl::block_on(async {
         let members = if domain.is_empty() {
             parse_each(&endpoints, Member::of_endpoint)?
@@ -96,7 +94,7 @@ impl Member {
     }
 
     async fn connect(&self, dialer: &Dialer) -> Option<Stream> {
-        let connected = dialer.connect(&self.address, GATEWAY_CONNECT_TIMEOUT.get()).await;
+        let connected = dialer.connect(&self.address, GATEWAY_CONNECT_TIMEOUT).await;
         let had_failed = self.has_failed.swap(connected.is_err(), Ordering::Relaxed);
         let address = self.address.authority();
         match &connected {
@@ -165,7 +163,7 @@ impl Gateway {
                 }
                 Err(error) => {
                     tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
-                    tokio::time::sleep(GATEWAY_RETRY_DELAY.get()).await;
+                    tokio::time::sleep(GATEWAY_RETRY_DELAY).await;
                 }
             }
         }
@@ -486,7 +484,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_member_without_a_response_fails_after_the_connect_timeout() {
-        let _limit = GATEWAY_CONNECT_TIMEOUT.set(Duration::from_millis(70));
         let socket = TcpSocket::new_v4().expect("a socket can be created");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
         // The system accepts one connection for the listener, and ignores all others.
@@ -496,15 +493,14 @@ mod tests {
         let member = Member::of_endpoint(&address.to_string()).expect("the address is valid");
         let (gateway, start) = (Gateway::new(vec![member]), Instant::now());
         assert!(gateway.connect().await.is_none());
-        assert_eq!(start.elapsed(), Duration::from_millis(70));
+        assert_eq!(start.elapsed(), GATEWAY_CONNECT_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_gateway_pauses_after_each_failure_to_accept_a_connection() {
-        let _limit = GATEWAY_RETRY_DELAY.set(Duration::from_millis(70));
         let accepting = Arc::new(Gateway::new(Vec::new())).run(failing_listener().await);
         let times = active_times(accepting, Duration::from_millis(230)).await;
-        assert_eq!(times, [0, 70, 140, 210]);
+        assert_eq!(times, [0, 100, 200]);
     }
 
     #[tokio::test]

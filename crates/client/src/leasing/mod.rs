@@ -37,7 +37,6 @@ use tokio::time::sleep;
 /// The value that a client writes to another client's owner key to request the key.
 const REVOKE: &[u8] = b"REVOKE";
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Pause before a failed deletion or watch of an owner key is repeated. Other clients may be waiting for the key.
     const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-// Tests can draw random values for these limits. `random_min` is the lowest such value.
 limits::limit! {
     /// HTTP/2 window of a response: the bytes that a server may send before the client has read them. With a smaller
     /// window, large responses would wait for round trips.

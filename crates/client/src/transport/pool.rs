@@ -13,7 +13,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-// `random_min` is the lowest value that tests with random limits can choose.
 limits::limit! {
     /// Pause after the first failed attempt to connect to an endpoint; each further failure doubles it. It is short,
     /// because a member that restarts can be back after milliseconds.

@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Maximum bytes of events in the queue of a watch. Events that were read still count until the queue is empty.
     /// Above this limit, the hub cancels the watch at the server until the reader has emptied the queue.

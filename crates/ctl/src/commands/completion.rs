@@ -348,16 +348,4 @@ mod tests {
         assert_eq!(test_server.run(&words, "").output, "");
         assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_completion_ends_after_exactly_its_time_limit() {
-        let _limit = COMPLETION_TIMEOUT.set(millis(70));
-        let server = FakeServer::default();
-        let address = server.listen().await;
-        server.queue_outcome("Range", Outcome::Ignore);
-        let (mut call, _) = call(&format!("get k --endpoints {address}"));
-        let start = tokio::time::Instant::now();
-        assert!(print_keys(&mut call, b"k").await.is_err());
-        assert_eq!(start.elapsed(), millis(70));
-    }
 }

@@ -13,11 +13,9 @@ use go::parse_int;
 use std::time::Duration;
 use tokio::time::interval;
 
-limits::limit! {
-    /// Time between two progress requests on the watch that reads a key's history. The server responds to one only
-    /// after it has sent all events, so the response shows that the history is complete.
-    const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
-}
+/// Time between two progress requests on the watch that reads a key's history. The server responds to one only
+/// after it has sent all events, so the response shows that the history is complete.
+const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns all changes of a key that are not compacted, oldest first, up to the revision in the returned header. If the
 /// key existed at the last compaction, the list starts with its value at that time.
@@ -57,7 +55,7 @@ async fn changes_between(
 ) -> client::Result<Vec<Event>> {
     let mut watcher = client.watch(key).revision(first).await?;
     let mut events: Vec<Event> = Vec::new();
-    let mut progress = interval(HISTORY_PROGRESS_INTERVAL.get());
+    let mut progress = interval(HISTORY_PROGRESS_INTERVAL);
     loop {
         let response = tokio::select! {
             response = watcher.next() => response?,

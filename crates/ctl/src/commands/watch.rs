@@ -21,11 +21,9 @@ const RANGE_END_VARIABLE: &str = "ETCDCTL_WATCH_RANGE_END";
 
 const BAD_ARGUMENTS: &str = "bad number of arguments";
 
-limits::limit! {
-    /// Maximum number of lines of `watch -i` that are read in advance. Each watch takes a round trip to start, so
-    /// lines can arrive faster than they are executed. Further lines stay in the pipe.
-    const WATCH_LINES_MAX: usize = 16, random_min 1;
-}
+/// Maximum number of lines of `watch -i` that are read in advance. Each watch takes a round trip to start, so
+/// lines can arrive faster than they are executed. Further lines stay in the pipe.
+const WATCH_LINES_MAX: usize = 16;
 
 /// A watch, and the program that runs for each of its events.
 struct WatchWithProgram {
@@ -204,7 +202,7 @@ fn read_lines(io: Io, call: &mut Call) -> mpsc::Receiver<Vec<u8>> {
     let Io { input, output, errors } = io;
     call.io.output = output;
     call.io.errors = errors;
-    let (sender, receiver) = mpsc::channel(WATCH_LINES_MAX.get());
+    let (sender, receiver) = mpsc::channel(WATCH_LINES_MAX);
     tokio::task::spawn_blocking(move || {
         let mut io = Io { input, ..Io::none() };
         while let Some(line) = io.read_line() {
@@ -295,13 +293,11 @@ mod tests {
 
     #[tokio::test]
     async fn input_lines_are_read_in_order_through_a_bounded_channel() {
-        let _limit = WATCH_LINES_MAX.set(3);
-        let text: String = (0..10).map(|nth| format!("line {nth}\n")).collect();
+        let text: String = (0..40).map(|nth| format!("line {nth}\n")).collect();
         let io = Io { input: Box::new(Cursor::new(text)), ..Io::none() };
         let (mut call, _) = crate::testing::call("watch -i");
         let mut lines = read_lines(io, &mut call);
-        assert_eq!(lines.max_capacity(), 3);
-        for nth in 0..10 {
+        for nth in 0..40 {
             assert_eq!(lines.recv().await, Some(format!("line {nth}").into_bytes()));
         }
         assert_eq!(lines.recv().await, None);

@@ -11,15 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-// `random_min` is the lowest value that a test build can choose at random for a limit.
-limits::limit! {
-    /// Time that a client has to send its first bytes, which distinguish HTTP/1 from HTTP/2. Without this limit, unused
-    /// connections would occupy the proxy's file descriptors.
-    pub(super) const PROXY_OPENING_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(1);
+/// Pause of the gRPC proxy after the system fails to accept a connection, as with too many open files.
+pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-    /// Pause of the gRPC proxy after the system fails to accept a connection, as with too many open files.
-    pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
-}
+/// Time that a client has to send its first bytes, which distinguish HTTP/1 from HTTP/2. Without this limit, unused
+/// connections would occupy the proxy's file descriptors.
+pub(super) const PROXY_OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts connections and serves them, each in a task of its own. `port` selects the requests that are served: gRPC
 /// calls and monitoring pages, or only the pages.
@@ -29,7 +26,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
             Ok(incoming) => incoming,
             Err(error) => {
                 tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
-                sleep(PROXY_ACCEPT_RETRY_DELAY.get()).await;
+                sleep(PROXY_ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -47,7 +44,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
 
 /// Serves a connection until the client closes it.
 pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> io::Result<()> {
-    let first_bytes = timeout(PROXY_OPENING_TIMEOUT.get(), read_preface(&mut stream));
+    let first_bytes = timeout(PROXY_OPENING_TIMEOUT, read_preface(&mut stream));
     let first_bytes = first_bytes.await.map_err(|_| io::ErrorKind::TimedOut)??;
     let is_http2 = first_bytes == PREFACE[..];
     // `Rewound` replays the bytes that `read_preface` has consumed. Both the HTTP/1 and the HTTP/2 server need them.

@@ -15,14 +15,12 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-limits::limit! {
-    /// Time limit of the read that checks the health of the cluster for the page `/health`. It is the value of etcd's
-    /// proxy. If the check falls back to a member's health page, that request has the same limit.
-    pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_secs(1);
+/// Time limit of the gRPC proxy for fetching the metrics of a member. It is Prometheus's default scrape timeout.
+pub(super) const PROXY_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Time limit of the gRPC proxy for fetching the metrics of a member. It is Prometheus's default scrape timeout.
-    pub(super) const PROXY_METRICS_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(1);
-}
+/// Time limit of the read that checks the health of the cluster for the page `/health`. It is the value of etcd's
+/// proxy. If the check falls back to a member's health page, that request has the same limit.
+pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Compat: Go's error text for a timeout.
 const TIMED_OUT: &str = "context deadline exceeded";
@@ -40,7 +38,7 @@ impl Proxy {
             "/health" | "/proxy/health" => self.health().await,
             "/proxy/metrics" => metrics_response(self.counters.page()),
             "/metrics" => {
-                match timeout(PROXY_METRICS_TIMEOUT.get(), self.page_of_member("/metrics")).await {
+                match timeout(PROXY_METRICS_TIMEOUT, self.page_of_member("/metrics")).await {
                     Ok(Ok(page)) => metrics_response(page.into_body()),
                     _ => http_error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error"),
                 }
@@ -56,13 +54,13 @@ impl Proxy {
         // The key need not exist: any successful linearizable read shows that the cluster has a quorum.
         let key = [self.keys.namespace.as_bytes(), b"a"].concat();
         let reading = async { self.keys.client.get(key).await };
-        let error = match timeout(PROXY_HEALTH_TIMEOUT.get(), reading).await {
+        let error = match timeout(PROXY_HEALTH_TIMEOUT, reading).await {
             Ok(Ok(_)) => None,
             Ok(Err(error)) if error.code() == Code::PermissionDenied => None,
             // Members return this code if authentication is enabled, because the read has no token. Their own health
             // page needs no authentication, so use it instead.
             Ok(Err(error)) if error.code() == Code::InvalidArgument => {
-                match timeout(PROXY_HEALTH_TIMEOUT.get(), self.page_of_member("/health")).await {
+                match timeout(PROXY_HEALTH_TIMEOUT, self.page_of_member("/health")).await {
                     Ok(Ok(page)) if page.status() == StatusCode::OK => None,
                     Ok(Ok(_)) => Some("the member is not healthy".to_owned()),
                     Ok(Err(error)) => Some(go::error_text(&error)),

@@ -16,11 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-limits::limit! {
-    /// Pause after a proxy could not register, or could not watch the other proxies. Shorter pauses would load a
-    /// cluster that recovers.
-    pub(super) const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
-}
+/// Pause after a proxy could not register, or could not watch the other proxies. Shorter pauses would load a
+/// cluster that recovers.
+pub(super) const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Registry {
@@ -107,7 +105,7 @@ impl Registry {
                     tracing::warn!(error = go::error_text(&error), "cannot register the proxy")
                 }
             }
-            sleep(REGISTRY_RETRY_DELAY.get()).await;
+            sleep(REGISTRY_RETRY_DELAY).await;
         }
     }
 
@@ -117,7 +115,7 @@ impl Registry {
         loop {
             let Err(error) = self.watch_until_error(&service).await;
             tracing::warn!(error = go::error_text(&error), "cannot watch the other proxies");
-            sleep(REGISTRY_RETRY_DELAY.get()).await;
+            sleep(REGISTRY_RETRY_DELAY).await;
         }
     }
 

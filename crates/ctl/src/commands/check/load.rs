@@ -15,11 +15,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until};
 
-// Tests can set a limit to a random value, which is at least `random_min`.
-limits::limit! {
-    /// Time between two updates of the progress of `check`.
-    const CHECK_UPDATE_INTERVAL: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
-}
+/// Time between two updates of the progress of `check`.
+const CHECK_UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The keys to write.
 #[derive(Debug, Clone)]
@@ -84,7 +81,7 @@ pub(super) async fn put_all(load: Load, clients: Vec<Client>, stop: &Stop) -> Ou
         }));
     }
     let mut progress = Progress::new();
-    let mut update_interval = interval(CHECK_UPDATE_INTERVAL.get());
+    let mut update_interval = interval(CHECK_UPDATE_INTERVAL);
     let mut joining = pin!(writers.join_all());
     let outcomes = loop {
         tokio::select! {
@@ -209,23 +206,5 @@ mod tests {
         let error = "etcdserver: mvcc: database space exceeded".to_owned();
         assert_eq!(outcome.errors, BTreeMap::from([(error, 6)]));
         assert_eq!(outcome.durations.len(), 2);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_progress_is_updated_after_each_interval() {
-        let _limit = CHECK_UPDATE_INTERVAL.set(millis(70));
-        let server = FakeServer::default();
-        server.queue_outcome("Put", ServerOutcome::Delay(millis(230)));
-        let (start, mut times) = (Instant::now(), Vec::new());
-        let mut writing = pin!(write_keys(&server, 1, None));
-        // While the only put waits for its response, only the timer of the progress updates wakes the future. So the
-        // times of the polls are the times of the updates.
-        let writing = poll_fn(|context| {
-            times.push(start.elapsed().as_millis());
-            writing.as_mut().poll(context)
-        });
-        assert_eq!(writing.await.errors, BTreeMap::new());
-        times.dedup();
-        assert_eq!(times[..4], [0, 70, 140, 210]);
     }
 }

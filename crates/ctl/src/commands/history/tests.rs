@@ -154,7 +154,6 @@ fn the_history_has_the_formats_and_errors_of_a_watch() {
 /// and 140 ms, and responds to the one at 210 ms.
 #[tokio::test(start_paused = true)]
 async fn progress_requests_are_repeated() {
-    let _interval = HISTORY_PROGRESS_INTERVAL.set(millis(70));
     let server = FakeServer::default();
     for value in ["1", "2"] {
         server.put("a", value);
@@ -167,5 +166,5 @@ async fn progress_requests_are_repeated() {
     let events = changes_between(&connect(&server), b"a", 1, last_revision)
         .await
         .expect("the server responds");
-    assert_eq!((events.len(), start.elapsed()), (2, millis(210)));
+    assert_eq!((events.len(), start.elapsed()), (2, HISTORY_PROGRESS_INTERVAL * 3));
 }

@@ -12,15 +12,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-limits::limit! {
-    /// Maximum number of rows that `top` requests from each member. Further rows would lengthen the responses, and
-    /// describe only a small part of the load.
-    pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000, random_min 1;
+/// Maximum time to wait for the response of a member, in addition to the measured period. A longer time would delay
+/// the output of `top --once` if a member has failed.
+pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2);
 
-    /// Maximum time to wait for the response of a member, in addition to the measured period. A longer time would delay
-    /// the output of `top --once` if a member has failed.
-    pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2), random_min Duration::from_millis(1);
-}
+/// Maximum number of rows that `top` requests from each member. Further rows would lengthen the responses, and
+/// describe only a small part of the load.
+pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000;
 
 /// The response of the member at an endpoint, or the reason why there is none.
 #[derive(Debug, Clone)]
@@ -36,7 +34,7 @@ async fn activity(
     period: Duration,
 ) -> Result<ActivityResponse, String> {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-    let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX.get() };
+    let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX };
     client.activity(&request).await.map_err(|error| usage_error_text(&error))
 }
 
@@ -168,16 +166,5 @@ mod tests {
         assert!(first.result.is_err_and(|why| why.contains("no usage statistics")));
         let (_, second) = sampler.next().await.expect("the task runs");
         assert_eq!(second.result.map(|response| response.period), Ok(7));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_rows_of_each_member_are_limited() {
-        let _limit = ACTIVITY_ROWS_MAX.set(7);
-        let server = FakeServer::default();
-        server.queue_outcome("Activity", response(100));
-        let members = [("m".to_owned(), connect(&server))];
-        all_replies(&members, Group::Client, millis(100)).await;
-        let sent: Vec<ActivityRequest> = server.requests("Activity");
-        assert_eq!(sent.iter().map(|request| request.limit).collect::<Vec<_>>(), [7]);
     }
 }

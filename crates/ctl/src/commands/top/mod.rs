@@ -99,7 +99,7 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_flag_value("--interval must be at most 10m"));
     }
     // A member responds only at the end of the interval that it measures, so the timeout must be longer.
-    let config = config.timeout(options.interval.saturating_add(ACTIVITY_DELAY_MAX.get()));
+    let config = config.timeout(options.interval.saturating_add(ACTIVITY_DELAY_MAX));
     let client = call.connect_with(config).await?;
     let mut members: Vec<(String, Client)> = Vec::new();
     for endpoint in endpoints(call, &client).await? {

@@ -130,12 +130,11 @@ fn invalid_flags_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_member_times_out_after_the_interval_plus_the_delay_limit() {
-    let _limit = ACTIVITY_DELAY_MAX.set(millis(70));
     let server = FakeServer::default();
     let address = server.listen().await;
     server.queue_outcome("Activity", Outcome::Ignore);
     let (mut call, _) = call(&format!("top --once --interval 100ms --endpoints {address}"));
     let start = tokio::time::Instant::now();
     assert!(top(&mut call).await.is_err());
-    assert_eq!(start.elapsed(), millis(170));
+    assert_eq!(start.elapsed(), millis(100) + ACTIVITY_DELAY_MAX);
 }

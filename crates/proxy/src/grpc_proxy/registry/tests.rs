@@ -72,7 +72,6 @@ async fn the_list_contains_all_running_proxies() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_registrations_and_reads_are_retried_after_the_retry_delay() {
-    let _limit = REGISTRY_RETRY_DELAY.set(Duration::from_millis(70));
     let server = FakeServer::default();
     for method in ["LeaseGrant", "Range"] {
         for _ in 0..3 {
@@ -84,9 +83,9 @@ async fn failed_registrations_and_reads_are_retried_after_the_retry_delay() {
     let start = tokio::time::Instant::now();
     tokio::spawn(boxed(Arc::clone(&registry).register(connect(&server), keys.clone(), 9)));
     tokio::spawn(boxed(registry.follow(connect(&server), keys)));
-    sleep(Duration::from_secs(1)).await;
+    sleep(REGISTRY_RETRY_DELAY * 4).await;
     for method in ["LeaseGrant", "Range"] {
         let times = server.times(method).into_iter().map(|time| (time - start).as_millis());
-        assert_eq!(times.collect::<Vec<_>>(), [0, 70, 140, 210], "{method}");
+        assert_eq!(times.collect::<Vec<_>>(), [0, 1000, 2000, 3000], "{method}");
     }
 }

@@ -17,34 +17,33 @@ const fn millis(millis: u64) -> Duration {
 /// The opening timeout limits the wait for the first bytes of a new connection.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_sends_nothing_is_disconnected_at_the_opening_timeout() {
-    let _limit = PROXY_OPENING_TIMEOUT.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let (mut stream, start) = (open(&proxy, Port::Clients), Instant::now());
     assert_eq!(stream.read(&mut [0; 8]).await.expect("the connection ends"), 0);
-    assert_eq!(start.elapsed(), millis(70));
+    assert_eq!(start.elapsed(), PROXY_OPENING_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_proxy_pauses_after_each_failure_to_accept_a_connection() {
-    let _limit = PROXY_ACCEPT_RETRY_DELAY.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let accepting = accept(failing_listener().await, proxy, Port::Clients);
     // The times, in milliseconds, at which the accept loop runs during the first 230 ms.
-    assert_eq!(active_times(accepting, millis(230)).await, [0, 70, 140, 210]);
+    assert_eq!(
+        active_times(accepting, millis(230)).await,
+        [0, 1, 2].map(|nth| nth * PROXY_ACCEPT_RETRY_DELAY.as_millis())
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn health_and_metrics_requests_fail_at_their_timeouts() {
-    let _health = PROXY_HEALTH_TIMEOUT.set(millis(70));
-    let _metrics = PROXY_METRICS_TIMEOUT.set(millis(90));
     let server = FakeServer::default();
     let proxy = with_namespace(&server, "");
     server.pause();
-    for (path, limit) in [("/health", 70), ("/metrics", 90)] {
+    for (path, limit) in [("/health", PROXY_HEALTH_TIMEOUT), ("/metrics", PROXY_METRICS_TIMEOUT)] {
         let start = Instant::now();
         // `page` returns the proxy's response to an HTTP request.
         assert!(proxy.page(&Method::GET, path).await.status().is_server_error());
-        assert_eq!(start.elapsed(), millis(limit), "{path}");
+        assert_eq!(start.elapsed(), limit, "{path}");
     }
 }
 
