@@ -278,8 +278,7 @@ impl Caller {
             }
         };
         let mut call = self.with_timeout(opening).await?;
-        // `true`: this is the last message of the request.
-        call.send(frame, true).map_err(|failure| failure.error)?;
+        call.send_last(frame).map_err(|failure| failure.error)?;
         Ok(call)
     }
 

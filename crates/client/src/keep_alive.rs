@@ -399,7 +399,7 @@ impl Leases {
                         let frame = encode(&LeaseKeepAliveRequest { id: lease });
                         // If sending fails, the stream has ended, and the next read returns the reason. The log line
                         // reports only the attempt; `handle_response` processes the result.
-                        let is_sent = frame.map(|frame| call.send(frame, false).is_ok());
+                        let is_sent = frame.map(|frame| call.send(frame).is_ok());
                         tracing::trace!(lease, ?is_sent, "renewed a lease");
                     }
                 }
@@ -451,7 +451,7 @@ pub(crate) async fn renew_once(caller: &Caller, lease: i64) -> Result<LeaseKeepA
         let frame = encode(&LeaseKeepAliveRequest { id: lease })?;
         let exchange = async {
             let mut call = caller.stream(KEEP_ALIVE).await?;
-            call.send(frame, true)?;
+            call.send_last(frame)?;
             call.message().await
         };
         match exchange.await.map_err(|failure| failure.error) {

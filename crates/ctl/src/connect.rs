@@ -121,13 +121,18 @@ impl Call {
         }
         let user = self.credentials("user", "password", "Password: ")?;
         self.read_format()?;
-        let [cert, key, cacert] = names.map(|name| self.text(name));
-        let tls = tls(
-            [cert, key, cacert],
-            self.switch("insecure-transport"),
-            self.switch("insecure-skip-tls-verify"),
-        )?;
+        let tls = self.tls()?;
         self.cluster_config(endpoints, tls, user, self.text("auth-jwt-token"))
+    }
+
+    /// Returns the TLS settings from the shared flags, or `None` if no flag requires TLS.
+    pub(crate) fn tls(&self) -> Result<Option<Tls>, Exit> {
+        let files = ["cert", "key", "cacert"].map(|flag| self.text(flag));
+        let tls = tls(files, self.switch("insecure-transport"))?;
+        if self.switch("insecure-skip-tls-verify") {
+            return Ok(Some(tls.unwrap_or_default().insecure_skip_verify()));
+        }
+        Ok(tls)
     }
 
     /// Returns the client configuration for the given cluster, with the timeouts and limits from the flags.
@@ -246,12 +251,8 @@ fn variable_name(flag: &Flag) -> String {
 pub(crate) fn tls(
     [cert, key, cacert]: [&str; 3],
     allows_plaintext: bool,
-    skip_verification: bool,
 ) -> Result<Option<Tls>, Exit> {
-    if [cert, key, cacert].iter().all(|file| file.is_empty())
-        && allows_plaintext
-        && !skip_verification
-    {
+    if [cert, key, cacert].iter().all(|file| file.is_empty()) && allows_plaintext {
         return Ok(None);
     }
     if cert.is_empty() != key.is_empty() {
@@ -271,7 +272,7 @@ pub(crate) fn tls(
     if !cacert.is_empty() {
         tls = tls.ca_file(cacert);
     }
-    Ok(Some(if skip_verification { tls.insecure_skip_verify() } else { tls }))
+    Ok(Some(tls))
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ fn draw_charts(
             let column = sizes.range(..size).count() as f64;
             let row = connection_counts.range(..count).count() as f64;
             let corner = (left + column * SQUARE, top + row * SQUARE);
-            image += &draw_square(corner, chart, *value, zero_centered);
+            image += &draw_square(corner.0, corner.1, chart, *value, zero_centered);
         }
     }
     for (row, table) in tables.iter().enumerate() {
@@ -157,7 +157,7 @@ fn draw_charts(
 }
 
 /// Returns a square with its value. `x` and `y` are its upper left corner.
-fn draw_square((x, y): (f64, f64), chart: &Chart, value: f64, zero_centered: bool) -> String {
+fn draw_square(x: f64, y: f64, chart: &Chart, value: f64, zero_centered: bool) -> String {
     let (colour, is_dark) = colour(chart, value, zero_centered);
     let value = if chart.is_change {
         // A change that is rounded to zero has no sign.

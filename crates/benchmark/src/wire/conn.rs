@@ -79,7 +79,7 @@ struct QueuedCall {
     method: Method,
     message: Vec<u8>,
     /// See `Conn::start`.
-    count_only: bool,
+    lengths_only: bool,
 }
 
 // Frame types.
@@ -160,15 +160,14 @@ impl Conn {
     }
 
     /// Starts a call with a single request message, such as a unary call, or queues it if the server's limit of
-    /// concurrent streams is reached. With `count_only`, only the lengths of the response messages are reported. The
-    /// parameter is unrelated to `RangeRequest::count_only`.
-    pub(super) fn start(&mut self, token: u32, method: Method, message: &[u8], count_only: bool) {
+    /// concurrent streams is reached. With `lengths_only`, only the lengths of the response messages are reported.
+    pub(super) fn start(&mut self, token: u32, method: Method, message: &[u8], lengths_only: bool) {
         if self.streams.len() >= self.peer.streams_max {
             let message = message.to_vec();
-            self.queued_calls.push_back(QueuedCall { token, method, message, count_only });
+            self.queued_calls.push_back(QueuedCall { token, method, message, lengths_only });
             return;
         }
-        self.start_stream(token, method, message, true, count_only);
+        self.start_stream(token, method, message, true, lengths_only);
     }
 
     /// Starts a streaming call, whose request stays open (`Stream::open`) so that `send` can add messages. Returns the
@@ -185,7 +184,7 @@ impl Conn {
         method: Method,
         message: &[u8],
         end: bool,
-        count_only: bool,
+        lengths_only: bool,
     ) -> u32 {
         let id = self.next_stream;
         self.next_stream += 2;
@@ -194,7 +193,7 @@ impl Conn {
         // Append the request headers in HPACK encoding.
         self.encoder.block(method as usize, method.path(), &mut self.out);
         self.patch_length(position);
-        let stream = Stream::new(token, self.peer.stream_window, !end, count_only);
+        let stream = Stream::new(token, self.peer.stream_window, !end, lengths_only);
         self.streams.insert(id, stream);
         self.send_message(id, message, end);
         id
@@ -282,7 +281,7 @@ impl Conn {
     fn start_queued(&mut self) {
         while self.streams.len() < self.peer.streams_max {
             let Some(call) = self.queued_calls.pop_front() else { return };
-            self.start_stream(call.token, call.method, &call.message, true, call.count_only);
+            self.start_stream(call.token, call.method, &call.message, true, call.lengths_only);
         }
     }
 

@@ -127,20 +127,20 @@ impl Pool {
         self.conns.iter().find_map(|conn| conn.lost.as_ref())
     }
 
-    /// Starts a call with one request message. With `count_only`, the response messages are only counted and not kept.
+    /// Starts a call with one request message. With `lengths_only`, the response messages are only counted and not kept.
     pub(crate) fn start(
         &mut self,
         conn: usize,
         token: u32,
         method: Method,
         message: &[u8],
-        count_only: bool,
+        lengths_only: bool,
     ) {
         if let Some(lost) = &self.conns[conn].lost {
             self.failed.push((token, lost.clone()));
             return;
         }
-        self.conns[conn].start(token, method, message, count_only);
+        self.conns[conn].start(token, method, message, lengths_only);
         self.mark_for_flush(conn);
     }
 

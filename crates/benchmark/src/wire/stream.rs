@@ -34,9 +34,9 @@ enum MessageReader {
 }
 
 impl Stream {
-    /// Creates the state of a call. With `count_only`, the contents of received messages are discarded.
-    pub(super) fn new(token: u32, window: i64, open: bool, count_only: bool) -> Self {
-        let reader = if count_only {
+    /// Creates the state of a call. With `lengths_only`, the contents of received messages are discarded.
+    pub(super) fn new(token: u32, window: i64, open: bool, lengths_only: bool) -> Self {
+        let reader = if lengths_only {
             MessageReader::Count { prefix: Vec::new(), length: 0, left: 0 }
         } else {
             MessageReader::Keep(Vec::new())
@@ -130,7 +130,7 @@ mod tests {
     fn messages_do_not_depend_on_the_sizes_of_frames() {
         for size in 1..=DATA.len() {
             let mut events = Events::default();
-            // The last argument is `count_only`. The other arguments do not matter here.
+            // The last argument is `lengths_only`. The other arguments do not matter here.
             let mut kept = Stream::new(1, 0, false, false);
             let mut counted = Stream::new(2, 0, false, true);
             for piece in DATA.chunks(size) {

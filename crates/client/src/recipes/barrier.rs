@@ -3,6 +3,7 @@
 use super::{create, revision_of, wait_for_event};
 use crate::pb::event::EventType;
 use crate::{Kv, Result};
+use bytes::Bytes;
 
 /// A barrier, which is closed while its key exists. The key has no lease, so the barrier stays closed until a client
 /// releases it, even if the client that closed it crashes.
@@ -47,9 +48,9 @@ impl<K: Kv> Barrier<K> {
             }
             let next = revision_of(&found) + 1;
             // The deletion ends the wait even if a client has closed the barrier again since then. If the events were
-            // compacted, `wait_for_event` returns false, and the loop reads the key again. The argument `false` watches
-            // only this key, and not a prefix.
-            if wait_for_event(&self.store, &self.key, false, next, EventType::Delete).await? {
+            // compacted, `wait_for_event` returns false, and the loop reads the key again.
+            if wait_for_event(&self.store, &self.key, Bytes::new(), next, EventType::Delete).await?
+            {
                 return Ok(());
             }
         }

@@ -8,6 +8,7 @@ use crate::pb::event::EventType;
 use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::pb::{KeyValue, RangeResponse};
 use crate::{Client, Compare, Delete, Error, Get, Put, Result};
+use bytes::Bytes;
 
 /// A barrier that a fixed number of programs enter together and leave together. A program that crashes no longer counts
 /// once its session has expired.
@@ -100,9 +101,14 @@ impl DoubleBarrier {
                         break;
                     }
                     let next_revision = revision_of(&found) + 1;
-                    // `false`: watch only this key, not a prefix.
-                    wait_for_event(self.client(), &ready, false, next_revision, EventType::Put)
-                        .await?;
+                    wait_for_event(
+                        self.client(),
+                        &ready,
+                        Bytes::new(),
+                        next_revision,
+                        EventType::Put,
+                    )
+                    .await?;
                 }
             }
         }
@@ -156,7 +162,8 @@ impl DoubleBarrier {
                 self.left_at = Some(deleted.header.unwrap_or_default().revision);
             }
             let KeyValue { key, .. } = if is_oldest { youngest } else { oldest };
-            wait_for_event(self.client(), key, false, next_revision, EventType::Delete).await?;
+            wait_for_event(self.client(), key, Bytes::new(), next_revision, EventType::Delete)
+                .await?;
         }
     }
 }

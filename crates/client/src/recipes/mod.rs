@@ -95,7 +95,7 @@ async fn wait_for_first<K: Kv>(store: &K, prefix: &[u8], target: SortTarget) -> 
         if let Some(value) = item {
             return Ok(value);
         }
-        wait_for_event(store, prefix, true, revision + 1, EventType::Put).await?;
+        wait_for_event(store, prefix, prefix_end(prefix), revision + 1, EventType::Put).await?;
     }
 }
 
@@ -104,11 +104,10 @@ async fn wait_for_first<K: Kv>(store: &K, prefix: &[u8], target: SortTarget) -> 
 async fn wait_for_event<K: Kv>(
     store: &K,
     key: &[u8],
-    is_prefix: bool,
+    range_end: Bytes,
     start_revision: i64,
     kind: EventType,
 ) -> Result<bool> {
-    let range_end = if is_prefix { prefix_end(key) } else { Bytes::new() };
     let key = Bytes::copy_from_slice(key);
     let request =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };

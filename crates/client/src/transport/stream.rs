@@ -44,9 +44,14 @@ impl Call {
         &self.endpoint
     }
 
-    /// Sends a message. If `last` is true, the client sends no further messages.
-    pub(crate) fn send(&mut self, message: Bytes, last: bool) -> Result<(), Failure> {
-        self.sender.send_data(message, last).map_err(|error| Failure::lost(&self.endpoint, &error))
+    /// Sends a message.
+    pub(crate) fn send(&mut self, message: Bytes) -> Result<(), Failure> {
+        self.sender.send_data(message, false).map_err(|error| Failure::lost(&self.endpoint, &error))
+    }
+
+    /// Sends the last message of the request.
+    pub(crate) fn send_last(&mut self, message: Bytes) -> Result<(), Failure> {
+        self.sender.send_data(message, true).map_err(|error| Failure::lost(&self.endpoint, &error))
     }
 
     /// Returns the next message, or `None` when the server has ended the call without an error. Cancel safe: if the

@@ -220,7 +220,7 @@ async fn serve(
 fn send(call: &mut Call, request: RequestUnion) {
     let frame = encode(&WatchRequest { request_union: Some(request) });
     // If sending fails, the stream has ended, and the next read returns the reason.
-    let sent = frame.map(|frame| call.send(frame, false).is_ok());
+    let sent = frame.map(|frame| call.send(frame).is_ok());
     tracing::trace!(?sent, "sent a request on the watch stream");
 }
 

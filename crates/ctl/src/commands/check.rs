@@ -8,7 +8,6 @@ mod load;
 
 use super::ignore_arguments;
 use crate::command::Call;
-use crate::connect::tls;
 use crate::exit::{Exit, error_text};
 use crate::stop::Stop;
 use client::Client;
@@ -232,20 +231,18 @@ fn resident_memory(metrics: &str) -> Option<f64> {
 async fn metrics(call: &Call) -> Result<String, String> {
     let endpoints = call.endpoints().map_err(|exit| exit.text)?;
     let endpoint = endpoints.first().map(String::as_str).unwrap_or_default();
-    let files = ["cert", "key", "cacert"].map(|flag| call.text(flag));
-    let skips_verification = call.switch("insecure-skip-tls-verify");
     // An endpoint without a scheme uses TLS if the client does.
-    let tls = tls(files, call.switch("insecure-transport"), skips_verification);
-    let is_secure = tls.map_err(|exit| exit.text)?.is_some();
+    let is_secure = call.tls().map_err(|exit| exit.text)?.is_some();
     let address =
         Address::parse_endpoint(endpoint, is_secure).map_err(|error| error.to_string())?;
-    let [cert_file, key_file, trusted_ca_file] =
-        files.map(|file| Some(file).filter(|file| !file.is_empty()).map(Into::into));
+    let [cert_file, key_file, trusted_ca_file] = ["cert", "key", "cacert"]
+        .map(|flag| call.text(flag))
+        .map(|file| Some(file).filter(|file| !file.is_empty()).map(Into::into));
     let options = TlsOptions {
         cert_file,
         key_file,
         trusted_ca_file,
-        insecure_skip_verify: skips_verification,
+        insecure_skip_verify: call.switch("insecure-skip-tls-verify"),
         ..TlsOptions::default()
     };
     let dialer = if address.secure { Dialer::new(&options) } else { Ok(Dialer::plain()) };

@@ -3,7 +3,6 @@
 use super::files::read_pages;
 use super::utf8_name;
 use crate::command::Call;
-use crate::connect::tls;
 use crate::exit::Exit;
 use crate::size::size;
 use api::mvccpb::KeyValue;
@@ -43,9 +42,7 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
 
 /// Connects to another cluster, with the certificates, user and timeouts of the first cluster.
 async fn connect_to_other_cluster(call: &mut Call, endpoint: String) -> Result<Client, Exit> {
-    let files = ["cert", "key", "cacert"].map(|flag| call.text(flag));
-    let tls =
-        tls(files, call.switch("insecure-transport"), call.switch("insecure-skip-tls-verify"))?;
+    let tls = call.tls()?;
     let user = call.credentials("user", "password", "Password: ")?;
     let config = call.cluster_config(vec![endpoint], tls, user, call.text("auth-jwt-token"))?;
     call.connect_with(config).await

@@ -42,9 +42,8 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let from_config = call.prepare_config()?;
     let user = call.credentials("dest-user", "dest-password", "Destination Password: ")?;
     let files = ["dest-cert", "dest-key", "dest-cacert"].map(|flag| call.text(flag));
-    // The last argument is `skip_verification`: no flag disables the check of the destination's certificate.
-    let tls = tls(files, call.switch("dest-insecure-transport"), false)?;
-    // The last argument is the token. It is empty, because `--auth-jwt-token` applies only to the source.
+    let tls = tls(files, call.switch("dest-insecure-transport"))?;
+    // `--auth-jwt-token` applies only to the source.
     let to_config = call.cluster_config(vec![destination], tls, user, "")?;
     let (to, from) = (call.connect_with(to_config).await?, call.connect_with(from_config).await?);
     let (destination_prefix, strips_prefix) =

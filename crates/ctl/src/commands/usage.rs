@@ -1,6 +1,6 @@
 //! `usage`: shows how much space in the store the keys with each prefix use, as `du` does for folders.
 
-use super::top::usage_error_text;
+use super::top::statistics_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::StorageList;
@@ -26,7 +26,7 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     }
     let client = call.connect().await?;
     let response = measure(&client, StorageRequest { prefix, limit, depth }).await;
-    let response = response.map_err(|error| Exit::error(usage_error_text(&error)))?;
+    let response = response.map_err(|error| Exit::error(statistics_error_text(&error)))?;
     call.show(&StorageList(response))
 }
 

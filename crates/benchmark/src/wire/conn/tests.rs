@@ -61,7 +61,7 @@ impl Peer {
 
     /// Starts a call. `token` identifies the call in events. The client sends `message` after gRPC's prefix of 5 bytes.
     fn start(&mut self, token: u32, message: &[u8]) {
-        // `count_only` is false, so the events contain the response messages, not only their lengths.
+        // `lengths_only` is false, so the events contain the response messages, not only their lengths.
         self.conn.start(token, Method::Put, message, false);
     }
 

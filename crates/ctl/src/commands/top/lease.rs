@@ -1,6 +1,6 @@
 //! `top --lease`: lists the clients that have granted or renewed a lease.
 
-use super::usage_error_text;
+use super::statistics_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::key_text::message_text;
@@ -31,7 +31,7 @@ pub(super) async fn show(
                 clients.extend(response.rows.into_iter().map(|row| (row, endpoint.clone())));
             }
             Err(error) => {
-                let note = format!("Note: {endpoint}: {}", usage_error_text(&error));
+                let note = format!("Note: {endpoint}: {}", statistics_error_text(&error));
                 call.io.print_error(&message_text(&note));
             }
         }

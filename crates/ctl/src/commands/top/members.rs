@@ -35,12 +35,11 @@ async fn activity(
 ) -> Result<ActivityResponse, String> {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX };
-    client.activity(&request).await.map_err(|error| usage_error_text(&error))
+    client.activity(&request).await.map_err(|error| statistics_error_text(&error))
 }
 
-/// Returns the message for a failed request for usage statistics, in the commands `top` and `usage`. Despite the name,
-/// this does not describe an invalid command line.
-pub(crate) fn usage_error_text(error: &Error) -> String {
+/// Returns the message for a failed request for usage statistics, in the commands `top` and `usage`.
+pub(crate) fn statistics_error_text(error: &Error) -> String {
     match error {
         Error::Other { code: Code::Unimplemented, .. } => {
             "this member has no usage statistics, as it does not run a current version of Quorate"
@@ -151,8 +150,8 @@ mod tests {
     fn timeouts_and_invalid_settings_are_shown_with_their_error_text() {
         // `patience` is the timeout of the call.
         let timed_out = Error::TimedOut { patience: millis(7), cause: None };
-        assert_eq!(usage_error_text(&timed_out), "no answer within 7ms");
-        assert_eq!(usage_error_text(&Error::Invalid("no port".to_owned())), "no port");
+        assert_eq!(statistics_error_text(&timed_out), "no answer within 7ms");
+        assert_eq!(statistics_error_text(&Error::Invalid("no port".to_owned())), "no port");
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ mod rows;
 mod sum;
 mod table;
 
-pub(super) use members::usage_error_text;
+pub(super) use members::statistics_error_text;
 
 use super::endpoint::endpoints;
 use super::no_arguments;
