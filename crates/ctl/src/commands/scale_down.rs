@@ -17,8 +17,10 @@ use crate::commands::utf8_name;
 use crate::exit::Exit;
 use api::etcdserverpb::Member;
 use client::Code;
+use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
 use go::io_error_text;
 use std::io::{Error, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,11 +44,6 @@ limits::limit! {
     /// Kubernetes waits for a pod to stop, so either the pod or its node is gone.
     const POD_LOST_TIME: Duration = Duration::from_secs(45), random_min Duration::from_millis(1);
 }
-
-/// The texts of `getaddrinfo` for a host name that does not exist, or has no address. Rust's error has no code for
-/// them.
-const NO_SUCH_HOST: [&str; 2] =
-    ["Name or service not known", "No address associated with hostname"];
 
 /// The errors of connections to a host that does not respond.
 const UNREACHABLE: [ErrorKind; 3] =
@@ -214,10 +211,11 @@ async fn probe_peer_port(member: &Member) -> PeerPort {
     let mut port = PeerPort::Closed;
     for url in &member.peer_urls {
         let address = url.split("://").nth(1).unwrap_or_default();
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let connected = timeout(CONNECT_TIMEOUT, connect(address)).await;
         match connected.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
             Ok(_) => return PeerPort::Open,
-            Err(error) if is_closed(&error) => {}
+            Err(error)
+                if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) => {}
             Err(error) if UNREACHABLE.contains(&error.kind()) => {
                 if matches!(port, PeerPort::Closed) {
                     port = PeerPort::Unreachable;
@@ -229,10 +227,28 @@ async fn probe_peer_port(member: &Member) -> PeerPort {
     port
 }
 
-fn is_closed(error: &Error) -> bool {
-    let text = error.to_string();
-    error.kind() == ErrorKind::ConnectionRefused
-        || NO_SUCH_HOST.iter().any(|suffix| text.ends_with(suffix))
+/// Connects to `host:port`. The error has the kind `NotFound` if the host name does not exist, or has no address. The
+/// lookup of the standard library reports that only as a text, which depends on the system.
+async fn connect(address: &str) -> Result<TcpStream, Error> {
+    let parts = address.rsplit_once(':').filter(|_| address.parse::<SocketAddr>().is_err());
+    let Some((host, port)) = parts else { return TcpStream::connect(address).await };
+    let port: u16 = port.parse().map_err(|_| Error::other("invalid port value"))?;
+    let host = host.trim_matches(['[', ']']).to_owned();
+    let lookup = tokio::task::spawn_blocking(move || {
+        let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+        let found =
+            getaddrinfo(Some(&host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)?;
+        found.map(|info| Ok(info?.sockaddr)).collect::<Result<Vec<SocketAddr>, Error>>()
+    });
+    let addresses = lookup.await??;
+    TcpStream::connect(&addresses[..]).await
+}
+
+fn lookup_error(error: LookupError) -> Error {
+    match error.kind() {
+        LookupErrorKind::NoName | LookupErrorKind::NoData => ErrorKind::NotFound.into(),
+        _ => Error::other(Error::from(error)),
+    }
 }
 
 #[cfg(test)]

@@ -288,3 +288,17 @@ fn missing_or_invalid_numbers_of_replicas_are_rejected() {
     let text = "no member of db has a number below 1: the number of replicas is wrong";
     assert!(ended.code == 1 && ended.errors.contains(text), "{ended:?}");
 }
+
+#[tokio::test]
+async fn only_a_name_that_does_not_exist_counts_as_a_missing_pod() {
+    use super::{ErrorKind, LookupError, connect, lookup_error};
+    use nix::libc::{EAI_AGAIN, EAI_FAIL, EAI_NODATA, EAI_NONAME};
+    let is_missing = |code| lookup_error(LookupError::new(code)).kind() == ErrorKind::NotFound;
+    assert_eq!(
+        [EAI_NONAME, EAI_NODATA, EAI_AGAIN, EAI_FAIL].map(is_missing),
+        [true, true, false, false]
+    );
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = listener.local_addr().expect("the socket is bound").port();
+    assert!(connect(&format!("localhost:{port}")).await.is_ok());
+}
