@@ -15,7 +15,8 @@ mod usage;
 mod users;
 mod utility;
 
-pub use utility::{COMPLETION, GLOBAL};
+pub use cli::completion::COMPLETION;
+pub use utility::GLOBAL;
 
 use crate::command::Command;
 

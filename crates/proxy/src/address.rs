@@ -1,6 +1,6 @@
 //! Parses endpoints and listen addresses as users write them.
 
-use ctl::Exit;
+use cli::Exit;
 use net::{Address, AddressError, Endpoint};
 
 /// Parses an endpoint as etcd's clients do: `host:port`, the URL of a unix socket, or an HTTP URL whose path is

@@ -5,7 +5,7 @@
 
 use crate::address::{parse_each, parse_endpoint, without_empty};
 use crate::stop::run_until_stopped;
-use ctl::{Call, Exit};
+use cli::{Call, Exit};
 use net::{Address, Dialer, Endpoint, Listener, Security, Service, SocketOptions, Stream, boxed};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
     let endpoints = without_empty(call.list("endpoints"));
     let listen = call.text("listen-addr").to_owned();
     let retry = call.duration("retry-delay").max(GATEWAY_RETRY_DELAY);
-    ctl::block_on(async {
+    cli::block_on(async {
         let members = if domain.is_empty() {
             parse_each(&endpoints, Member::of_endpoint)?
         } else {

@@ -10,7 +10,7 @@ mod stop;
 #[cfg(test)]
 mod testing;
 
-use ctl::{Command, Flag, Kind, Program};
+use cli::{Command, Flag, Kind, Program};
 use grpc_proxy::NO_EFFECT;
 
 /// The commands of the server's program that start a proxy.

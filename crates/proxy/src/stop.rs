@@ -1,6 +1,6 @@
 //! Runs a proxy until a signal stops it.
 
-use ctl::Exit;
+use cli::Exit;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `work` until it completes, or until SIGINT or SIGTERM arrives.

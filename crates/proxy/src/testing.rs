@@ -1,7 +1,7 @@
 //! Helpers for the tests of the gRPC proxy and the TCP gateway: commands and listeners that must fail.
 
 use crate::PROXY;
-use ctl::{CommandLine, Io};
+use cli::{CommandLine, Io};
 use net::{Endpoint, Listener, Security, SocketOptions};
 use nix::sys::socket::{Shutdown, shutdown};
 use parking_lot::Mutex;

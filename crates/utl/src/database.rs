@@ -6,7 +6,7 @@
 //! Invariant: no server writes to a file while it is open here, because servers and these commands use the same lock.
 
 use bolt::{ItemCallback, Reader, Source};
-use ctl::{Call, Exit};
+use cli::{Call, Exit};
 use server::Fatal;
 use server::offline::{StoppedMember, not_a_database};
 use std::error::Error;

@@ -6,7 +6,7 @@ use crate::database::{
 };
 use crate::log::{log, quoted};
 use crate::restore::progress_logger;
-use ctl::{Call, Exit, path};
+use cli::{Call, Exit, path};
 use server::offline::clean_up_on_signals;
 use std::path::Path;
 

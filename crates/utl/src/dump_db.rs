@@ -7,8 +7,8 @@ use crate::database::{Database, check_exists, error_exit};
 use crate::status::parse_revision_key;
 use backend::KeyValue;
 use bolt::Source;
+use cli::{Call, Exit, path};
 use crc32c::crc32c_append;
-use ctl::{Call, Exit, path};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 

@@ -4,7 +4,7 @@
 
 use crate::database::{check_exists, error_exit, system_call_error, wal_read_error, with_remedy};
 use api::etcdserverpb::InternalRaftRequest;
-use ctl::{Call, Exit, path};
+use cli::{Call, Exit, path};
 use prost::Message as _;
 use raftpb::wal::{Metadata, Snapshot};
 use raftpb::{ConfChange, ConfChangeV2, Entry, EntryType};

@@ -9,9 +9,9 @@ use crate::database::{Database, check_exists};
 use crate::status::parse_revision_key;
 use backend::{KeyValue, Revision};
 use bolt::Source as _;
+use cli::output::{Json, Printable, Rows, TextOutput};
+use cli::{Call, Exit, path};
 use crc32c::crc32c_append;
-use ctl::output::{Json, Printable, Rows, TextOutput};
-use ctl::{Call, Exit, path};
 use std::collections::{HashMap, HashSet};
 
 /// The hash of the history of all keys, with the revisions that it covers.

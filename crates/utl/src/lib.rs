@@ -25,7 +25,7 @@ mod verify;
 pub use restore::NO_BUMP_WARNING;
 pub use table::RESTORE_FLAGS;
 
-use ctl::Program;
+use cli::Program;
 
 /// The names and the command table of `quorateutl`.
 pub const QUORATEUTL: Program =

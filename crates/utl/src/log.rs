@@ -1,7 +1,7 @@
 //! Prints the progress of long operations in the format of etcdutl, which scripts read.
 
 use chrono::{SecondsFormat, Utc};
-use ctl::Call;
+use cli::Call;
 
 /// The names and values of the fields in a line. The values are printed unchanged in a JSON object, so a string must be
 /// passed through [`quoted`] first.

@@ -13,7 +13,7 @@ use crate::database::{
 use crate::log::{log, quoted};
 use crate::restore::progress_logger;
 use bolt::{ItemCallback, Reader, Source};
-use ctl::{Call, Exit, path};
+use cli::{Call, Exit, path};
 use server::offline::{Version, clean_up_on_signals, first_release};
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -2,7 +2,7 @@
 
 use crate::database::{error_exit, system_call_error};
 use crate::log::{log, quoted};
-use ctl::{Call, Exit, path};
+use cli::{Call, Exit, path};
 use member::InitialCluster;
 use server::offline::{
     Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals,

@@ -6,9 +6,9 @@
 use crate::database::{Database, FileError, check_exists, with_remedy};
 use backend::{KeyValue, RevisionKey};
 use bolt::Source as _;
+use cli::output::{Json, Printable, Rows, TextOutput};
+use cli::{Call, Exit, path, size};
 use crc32c::crc32c_append;
-use ctl::output::{Json, Printable, Rows, TextOutput};
-use ctl::{Call, Exit, path, size};
 use std::collections::HashSet;
 
 /// The summary of a database.

@@ -6,8 +6,8 @@
 
 use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, status, verify};
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
-use ctl::table::COMPLETION;
-use ctl::{Call, Command, Exit, Flag, Kind};
+use cli::completion::COMPLETION;
+use cli::{Call, Command, Exit, Flag, Kind};
 
 /// The flags that all commands accept. `shared` passes a flag on to subcommands, and lets an environment variable
 /// set it.

@@ -4,7 +4,7 @@ use crate::database::{
     Database, FileError, check_exists, damage, read_error, remedy, wal_damage, wal_read_error,
 };
 use crate::status;
-use ctl::{Call, Exit, path, size};
+use cli::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
 use server::offline::{has_hash, hash_error, not_a_database};

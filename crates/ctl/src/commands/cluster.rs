@@ -3,7 +3,7 @@
 use super::{ignore_arguments, no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
-use crate::output::{AddedMember, MemberList, Preformatted};
+use crate::output::{AddedMember, AlarmList, MemberList, Preformatted};
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{AlarmResponse, ResponseHeader};
 use go::parse_uint;
@@ -104,7 +104,7 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
 pub(crate) async fn alarms(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "alarm list command accepts no arguments")?;
     let alarms = call.connect().await?.alarms().await?;
-    call.show(&alarms)
+    call.show(&AlarmList(alarms))
 }
 
 /// Disarms all alarms, one after the other.
@@ -116,7 +116,7 @@ pub(crate) async fn disarm(call: &mut Call) -> Result<(), Exit> {
     for alarm in client.alarms().await?.alarms {
         disarmed.alarms.extend(client.disarm(alarm).await?.alarms);
     }
-    call.show(&disarmed)
+    call.show(&AlarmList(disarmed))
 }
 
 pub(crate) async fn move_leader(call: &mut Call) -> Result<(), Exit> {

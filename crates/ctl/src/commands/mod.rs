@@ -4,7 +4,6 @@
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod compare;
-pub(crate) mod completion;
 pub(crate) mod endpoint;
 pub(crate) mod explore;
 pub(crate) mod files;
@@ -28,31 +27,7 @@ pub(crate) mod watch;
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
-use std::pin::Pin;
-
-/// Runs a command's future on a new runtime.
-///
-/// # Errors
-/// The error of the future.
-pub fn block_on(work: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
-    // Boxed, so that the runtime's code is compiled once, and not for each command.
-    block_on_boxed(Box::pin(work))
-}
-
-fn block_on_boxed(work: Pin<Box<dyn Future<Output = Result<(), Exit>> + '_>>) -> Result<(), Exit> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|error| Exit::error(format!("starting threads: {error}")))?;
-    let result = runtime.block_on(work);
-    // Do not wait for the runtime's threads, because one may still be blocked on standard input.
-    runtime.shutdown_background();
-    result
-}
-
-/// Prints the completions of a key for a shell. `typed` is the part of the key that the user has entered.
-pub(crate) fn complete_key(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
-    block_on(completion::print_keys(call, typed))
-}
+pub(crate) use cli::block_on;
 
 /// Prints the flags that all commands accept. These belong to the root command, `call.path[0]`.
 pub(crate) fn options(call: &mut Call) -> Result<(), Exit> {

@@ -7,11 +7,11 @@
 //! - `fields` writes the format `fields`, and returns true. Its default implementation returns false, which means that
 //!   the format is not supported.
 
-use super::json::Value;
+use super::Value;
 use super::{Json, Printable, Rows, TextOutput};
-use crate::size::size;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::AlarmType;
+use cli::size;
 use go::quote;
 use prost::Message;
 
@@ -364,9 +364,12 @@ impl Printable for HealthList {
     }
 }
 
-impl Printable for pb::AlarmResponse {
+/// The alarms that are raised, or were disarmed.
+pub(crate) struct AlarmList(pub(crate) pb::AlarmResponse);
+
+impl Printable for AlarmList {
     fn simple(&self, out: &mut TextOutput) {
-        for alarm in &self.alarms {
+        for alarm in &self.0.alarms {
             // Go's text format for messages omits zero values.
             let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
             let kind = alarm.alarm();
@@ -377,8 +380,8 @@ impl Printable for pb::AlarmResponse {
     }
 
     fn fields(&self, out: &mut TextOutput) -> bool {
-        out.header(self.header.as_ref());
-        for alarm in &self.alarms {
+        out.header(self.0.header.as_ref());
+        for alarm in &self.0.alarms {
             out.id("MemberID", alarm.member_id);
             out.line(format_args!("\"AlarmType\" : {}\n", alarm.alarm().as_str_name()));
         }
@@ -386,10 +389,10 @@ impl Printable for pb::AlarmResponse {
     }
 
     fn json(&self, json: &mut Json) {
-        self.write(json);
+        self.0.write(json);
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.encode_to_vec())
+        Some(self.0.encode_to_vec())
     }
 }

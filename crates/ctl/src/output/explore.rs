@@ -3,9 +3,9 @@
 
 use super::{Json, Printable, Rows, TextOutput, Value, align};
 use crate::key_text::key_text;
-use crate::size::size;
 use api::etcdserverpb::ResponseHeader;
 use api::quoratepb::{KeyEntry, UndoResponse};
+use cli::size;
 
 /// The response of `ls` and `search`.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 
 use super::*;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::ResponseHeader;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 use prost::Message as _;
@@ -140,7 +141,7 @@ fn encoded_responses_can_be_decoded() {
     assert_eq!(pb::MoveLeaderResponse::decode(&*encoded), Ok(moved()));
     let alarms = vec![pb::AlarmMember { member_id: 16, alarm: pb::AlarmType::Nospace.into() }];
     let alarms = pb::AlarmResponse { header, alarms };
-    let encoded = bytes(&alarms, Format::Protobuf, false);
+    let encoded = bytes(&AlarmList(alarms.clone()), Format::Protobuf, false);
     assert_eq!(pb::AlarmResponse::decode(&*encoded), Ok(alarms));
     let response =
         pb::LeaseTimeToLiveResponse { header, id: 7, ..pb::LeaseTimeToLiveResponse::default() };

@@ -2,8 +2,8 @@
 
 use super::{Json, Printable, Rows, TextOutput, align};
 use crate::key_text::key_text;
-use crate::size::size;
 use api::quoratepb::{Storage, StorageResponse};
+use cli::size;
 
 /// The response of `usage`.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Printable for StorageList {
     }
 
     fn json(&self, json: &mut Json) {
-        super::json::Value::write(&self.0, json);
+        super::Value::write(&self.0, json);
     }
 
     fn rows(&self) -> Option<Rows> {

@@ -1,6 +1,6 @@
 //! Formats responses about roles, and the confirmations of changes to users and roles.
 
-use super::json::Value;
+use super::Value;
 use super::{Json, Printable, TextOutput};
 use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;

@@ -1,7 +1,7 @@
 //! The flags that all commands accept, and the commands for locks, elections, mirrors, load checks and help.
 
 use crate::command::Command;
-use crate::commands::{block_on, check, completion, help, lock, mirror, options, version};
+use crate::commands::{block_on, check, help, lock, mirror, options, version};
 use crate::flag::Flag;
 use crate::flag::Kind;
 
@@ -173,21 +173,6 @@ pub(super) static CHECK: Command = Command::group(
             ]),
     ],
 );
-
-/// The command that prints completion scripts. Any program can include it in its table.
-pub static COMPLETION: Command = Command::leaf(
-    completion::print_script,
-    "completion",
-    "<bash|zsh|fish|powershell>",
-    "Prints a script that completes commands, flags and keys in a shell",
-)
-.takes_one_argument()
-.choices(&["bash", "zsh", "fish", "powershell"])
-.examples(&[
-    "completion bash > /etc/bash_completion.d/PROGRAM # for all users of bash",
-    "completion zsh > \"${fpath[1]}/_PROGRAM\" # for zsh",
-    "completion fish > ~/.config/fish/completions/PROGRAM.fish # for fish",
-]);
 
 pub(super) static OPTIONS: Command =
     Command::leaf(options, "options", "", "Lists the flags that all commands accept");

@@ -1,5 +1,5 @@
 //! Reads the flags of `grpc-proxy start`, and runs the proxy. The parameter `cli` is the parsed command line
-//! (`ctl::Call`). In all other names in this file, "call" means a gRPC call.
+//! (`cli::Call`). In all other names in this file, "call" means a gRPC call.
 
 use super::accept::accept;
 use super::keys::KeyViews;
@@ -9,8 +9,8 @@ use super::registry::{Registry, RegistryKeys};
 use super::tls;
 use crate::address::{listen_url, parse_each, parse_endpoint, without_empty};
 use crate::stop::run_until_stopped;
+use cli::{Call, Exit};
 use client::{Client, Config, Leasing, Ordered, Tls};
-use ctl::{Call, Exit};
 use net::{Address, Dialer, Endpoint, Listener, Security, SocketOptions, TlsOptions, boxed};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(crate) const NO_EFFECT: &str = "no effect";
 
 /// Runs the command.
 pub(crate) fn start(cli: &mut Call) -> Result<(), Exit> {
-    ctl::block_on(run(cli))
+    cli::block_on(run(cli))
 }
 
 /// Runs the proxy until it is stopped.
@@ -148,7 +148,7 @@ async fn member_addresses(cli: &Call, is_secure: bool) -> Result<Vec<Address>, E
         domain => {
             let (suffix, allow_insecure) =
                 (cli.text("discovery-srv-name"), cli.switch("insecure-discovery"));
-            ctl::discover(domain, suffix, allow_insecure).await?
+            cli::discover(domain, suffix, allow_insecure).await?
         }
     };
     parse_each(&endpoints, |text| parse_endpoint(text, is_secure))

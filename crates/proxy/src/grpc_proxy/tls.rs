@@ -1,6 +1,6 @@
 //! The TLS flags of the gRPC proxy, for connections to members and from clients.
 
-use ctl::{Call, Exit};
+use cli::{Call, Exit};
 use net::{Acceptor, PortKind, Security, TlsOptions, Version};
 use std::path::PathBuf;
 use std::sync::Arc;

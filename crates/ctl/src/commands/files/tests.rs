@@ -64,7 +64,7 @@ fn differences_between_revisions_are_found_on_all_pages() {
 
 #[test]
 fn a_completion_shows_keys_up_to_the_limit() {
-    let _limit = super::super::completion::COMPLETION_KEYS_MAX.set(3);
+    let _limit = cli::completion::COMPLETION_KEYS_MAX.set(3);
     let test_server = TestServer::start();
     for key in ["k/1", "k/2", "k/3", "k/4", "x", "x/a", "x/b"] {
         test_server.server.put(key, "");

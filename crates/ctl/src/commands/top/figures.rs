@@ -1,8 +1,8 @@
 //! The columns of `top`: rates, and the names of clients, users and prefixes.
 
 use crate::exit::Exit;
-use crate::size::size;
 use api::quoratepb::Activity;
+use cli::size;
 
 /// A figure: a column that shows a rate per second.
 #[derive(Debug)]

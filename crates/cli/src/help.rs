@@ -13,7 +13,7 @@ fn push(page: &mut String, text: std::fmt::Arguments<'_>) {
 }
 
 /// Returns the help page of a command or a group.
-pub(crate) fn page(program: &str, path: &[&'static Command]) -> String {
+pub fn page(program: &str, path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let mut page = format!("{}\n", command.about);
     if !command.details.is_empty() {
@@ -41,7 +41,7 @@ pub(crate) fn page(program: &str, path: &[&'static Command]) -> String {
 
 /// Returns the usage of a command: its synopsis, its subcommands, and its flags other than the global ones. For the
 /// root, the subcommands are grouped by topic.
-pub(crate) fn usage(program: &str, path: &[&'static Command]) -> String {
+pub fn usage(program: &str, path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let synopsis = match (command.is_runnable(), command.synopsis) {
         (false, _) => " <command>".to_owned(),
@@ -109,7 +109,7 @@ fn push_flags(page: &mut String, flags: &[&Flag]) {
 }
 
 /// Returns the page with the flags that all commands accept.
-pub(crate) fn options(root: &'static Command) -> String {
+pub fn options(root: &'static Command) -> String {
     let mut page = "All commands accept these flags:\n\n".to_owned();
     let mut sorted: Vec<&Flag> = root.flags.iter().collect();
     sorted.sort_by_key(|flag| flag.name);
@@ -118,46 +118,4 @@ pub(crate) fn options(root: &'static Command) -> String {
         "\nAn environment variable can set each of these flags: ETCDCTL_WRITE_OUT=json means --write-out=json.\n",
     );
     page
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::table::{GLOBAL, ROOT};
-
-    /// Returns the path of every command and group, including the root.
-    fn all() -> Vec<Vec<&'static Command>> {
-        let mut all = vec![vec![&ROOT]];
-        let mut at = 0;
-        while let Some(path) = all.get(at).cloned() {
-            let commands = path.last().expect("a path is not empty").commands;
-            all.extend(commands.iter().map(|command| [&path[..], &[command]].concat()));
-            at += 1;
-        }
-        all
-    }
-
-    #[test]
-    fn help_pages_list_all_flags_and_commands() {
-        for path in all() {
-            let page = page("quoratectl", &path);
-            let command = path.last().expect("a path is not empty");
-            for flag in command.flags.iter().filter(|_| path.len() > 1) {
-                assert!(page.contains(&format!("--{}", flag.name)), "{}\n{page}", flag.name);
-            }
-            for subcommand in command.commands {
-                assert!(
-                    page.contains(&format!("  {} ", subcommand.name)),
-                    "{}\n{page}",
-                    subcommand.name
-                );
-            }
-            for example in command.examples {
-                assert!(example.contains(" # "), "the example has no explanation: {example}");
-            }
-            assert!(page.lines().all(|line| line.len() <= 120), "{page}");
-        }
-        let page = options(&ROOT);
-        assert!(GLOBAL.iter().all(|flag| page.contains(&format!("--{}", flag.name))));
-    }
 }

@@ -122,13 +122,18 @@ pub enum Kind {
 
 /// The value of a flag.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A text.
     Text(String),
+    /// A boolean.
     Switch(bool),
+    /// A signed number.
     Int(i64),
+    /// An unsigned number.
     Uint(u64),
     /// Nanoseconds.
     Duration(i64),
+    /// Texts that commas have separated.
     List(Vec<String>),
 }
 
@@ -151,7 +156,7 @@ impl fmt::Display for Value {
 
 impl Kind {
     /// Parses a value by Go's rules. The base 0 for integers means that a prefix such as `0x` selects the base.
-    pub(crate) fn parse(self, text: &str) -> Result<Value, String> {
+    pub fn parse(self, text: &str) -> Result<Value, String> {
         Ok(match self {
             Kind::Text => Value::Text(text.to_owned()),
             Kind::Switch => Value::Switch(go::parse_bool(text)?),
@@ -217,7 +222,7 @@ fn split_list(text: &str) -> Result<Vec<String>, String> {
 
 /// The flags of a command with their values.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Flags(BTreeMap<&'static str, FlagValue>);
+pub struct Flags(BTreeMap<&'static str, FlagValue>);
 
 #[derive(Debug, Clone)]
 struct FlagValue {
@@ -229,7 +234,7 @@ struct FlagValue {
 
 impl Flags {
     /// Returns flags with their defaults.
-    pub(crate) fn new(flags: impl Iterator<Item = &'static Flag>) -> Flags {
+    pub fn new(flags: impl Iterator<Item = &'static Flag>) -> Flags {
         let flag_value = |flag: &'static Flag| {
             let value = flag.kind.parse(flag.default).expect("the default of a flag is valid");
             (flag.name, FlagValue { flag, value, is_set: false })
@@ -241,7 +246,7 @@ impl Flags {
     ///
     /// # Panics
     /// If the command does not have the flag, which is a bug in this program.
-    pub(crate) fn value(&self, name: &str) -> &Value {
+    pub fn value(&self, name: &str) -> &Value {
         match self.0.get(name) {
             Some(flag_value) => &flag_value.value,
             None => unreachable!("the command has no flag {name}"),
@@ -249,22 +254,22 @@ impl Flags {
     }
 
     /// Returns the names and values of all flags.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (&'static str, &Value)> {
+    pub fn values(&self) -> impl Iterator<Item = (&'static str, &Value)> {
         self.0.iter().map(|(name, flag_value)| (*name, &flag_value.value))
     }
 
     /// Returns true if the command has the flag.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
     /// Returns true if the flag was set on the command line or by an environment variable.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    pub fn is_set(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|flag_value| flag_value.is_set)
     }
 
     /// Sets a flag of the command. The first value of a list replaces the default, and further ones are appended.
-    pub(crate) fn set(&mut self, name: &str, text: &str) -> Result<(), String> {
+    pub fn set(&mut self, name: &str, text: &str) -> Result<(), String> {
         let flag_value = match self.0.get_mut(name) {
             Some(flag_value) => flag_value,
             None => unreachable!("the command has no flag {name}"),

@@ -41,12 +41,12 @@ impl Exit {
     }
 
     /// Creates an error for a failed connection.
-    pub(crate) fn bad_connection(text: impl Into<String>) -> Exit {
+    pub fn bad_connection(text: impl Into<String>) -> Exit {
         Exit::new(2, text)
     }
 
     /// Creates an error for invalid text on standard input.
-    pub(crate) fn invalid_input(text: impl Into<String>) -> Exit {
+    pub fn invalid_input(text: impl Into<String>) -> Exit {
         Exit::new(3, text)
     }
 
@@ -56,7 +56,7 @@ impl Exit {
     }
 
     /// Creates an error for a long operation, such as a watch or a backup, that has failed or was canceled.
-    pub(crate) fn interrupted(text: impl Into<String>) -> Exit {
+    pub fn interrupted(text: impl Into<String>) -> Exit {
         Exit::new(5, text)
     }
 
@@ -66,7 +66,7 @@ impl Exit {
     }
 
     /// Creates an error whose message was already printed.
-    pub(crate) fn silent(code: u8) -> Exit {
+    pub fn silent(code: u8) -> Exit {
         Exit::new(code, "")
     }
 }
@@ -91,7 +91,7 @@ impl From<client::concurrency::Error> for Exit {
 }
 
 /// Returns the message of etcd's Go client for an error.
-pub(crate) fn error_text(error: &Error) -> String {
+pub fn error_text(error: &Error) -> String {
     match error {
         // The server has returned an error that etcd defines.
         Error::Refused(error) => error.text().to_owned(),
@@ -104,7 +104,7 @@ pub(crate) fn error_text(error: &Error) -> String {
 }
 
 /// Returns the text that grpc-go prints for the error's status: `rpc error: code = ... desc = ...`.
-pub(crate) fn status_text(error: &Error) -> String {
+pub fn status_text(error: &Error) -> String {
     let code = match error.code() {
         // Go spells this code with one "l".
         Code::Cancelled => "Canceled".to_owned(),

@@ -137,7 +137,7 @@ impl Printable for pb::TxnResponse {
 }
 
 /// A response to a watch.
-pub(crate) struct WatchEvents<'a>(pub(crate) &'a pb::WatchResponse);
+pub struct WatchEvents<'a>(pub &'a pb::WatchResponse);
 
 impl Printable for WatchEvents<'_> {
     fn simple(&self, out: &mut TextOutput) {
@@ -191,7 +191,7 @@ impl Printable for WatchEvents<'_> {
 
 /// The output of `history`. The format `simple` has one line for each change of the key. The other formats are the same
 /// as for `WatchEvents`.
-pub(crate) struct KeyHistory<'a>(pub(crate) &'a pb::WatchResponse);
+pub struct KeyHistory<'a>(pub &'a pb::WatchResponse);
 
 impl Printable for KeyHistory<'_> {
     fn simple(&self, out: &mut TextOutput) {

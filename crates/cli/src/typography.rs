@@ -51,7 +51,7 @@ pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
 
 /// Returns a hint for a rejected line that contains one of [`DASHES`], [`QUOTES`] or [`SPACES`], because such a line
 /// can look correct. Returns `None` for other lines.
-pub(crate) fn typography_hint(line: &[u8]) -> Option<String> {
+pub fn typography_hint(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
     let is_typographic = |letter: &char| [&DASHES[..], &QUOTES, &SPACES].concat().contains(letter);
     let code_point = u32::from(text.chars().find(is_typographic)?);

@@ -32,7 +32,7 @@ impl Io {
     }
 
     /// Returns an empty input, and outputs that are discarded.
-    pub(crate) fn none() -> Io {
+    pub fn none() -> Io {
         Io {
             input: Box::new(std::io::empty()),
             output: Box::new(std::io::sink()),
@@ -57,7 +57,7 @@ impl Io {
 
     /// Removes a byte-order mark from the start of the input. If the mark indicates UTF-16, the encoding of some
     /// Windows editors, reads the whole input and converts it to UTF-8.
-    pub(crate) fn decode_input(&mut self) -> Result<(), Exit> {
+    pub fn decode_input(&mut self) -> Result<(), Exit> {
         let failed = |why: String| Exit::invalid_input(format!("standard input: {why}"));
         let mut start = Vec::new();
         let mut has_ended = false;
@@ -101,7 +101,7 @@ impl Io {
 
     /// Reads the next line, without its newline. Returns `None` at the end of the input, or after a read error. The
     /// last line needs no newline.
-    pub(crate) fn read_line(&mut self) -> Option<Vec<u8>> {
+    pub fn read_line(&mut self) -> Option<Vec<u8>> {
         let mut line = Vec::new();
         let read = self.input.read_until(b'\n', &mut line);
         if !matches!(read, Ok(1..)) {
@@ -112,7 +112,7 @@ impl Io {
     }
 
     /// Reads a password that a script passes on standard input: one line, without the spaces around it.
-    pub(crate) fn read_piped_password(&mut self) -> Result<String, Exit> {
+    pub fn read_piped_password(&mut self) -> Result<String, Exit> {
         let line = self.read_password_line()?;
         let password = line.trim();
         if password.contains(char::is_whitespace) {
@@ -130,7 +130,7 @@ impl Io {
     }
 
     /// Prompts for a password. A terminal does not show the typed characters.
-    pub(crate) fn prompt_password(&mut self, prompt: &str) -> Result<String, Exit> {
+    pub fn prompt_password(&mut self, prompt: &str) -> Result<String, Exit> {
         self.print(prompt)?;
         let echo_off = EchoOff::turn_off();
         let line = self.read_password_line();
@@ -193,7 +193,6 @@ fn restore_terminal() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Output;
     use std::io::{BufWriter, Cursor, Error, ErrorKind, Read};
 
     /// A stream whose other end reports this error.
@@ -226,18 +225,20 @@ mod tests {
     /// A password prompt has no newline. Without a flush, it would be invisible until the user has typed the password.
     #[test]
     fn text_without_a_newline_is_written_at_once() {
-        let (output, errors) = (Output::default(), Output::default());
+        let [output, errors] =
+            [(); 2].map(|()| tempfile::NamedTempFile::new().expect("a temporary file"));
+        let text = |file| std::fs::read_to_string(file).expect("the file is readable");
         let mut io = Io {
-            output: Box::new(BufWriter::new(output.clone())),
-            errors: Box::new(BufWriter::new(errors.clone())),
+            output: Box::new(BufWriter::new(output.reopen().expect("the file exists"))),
+            errors: Box::new(BufWriter::new(errors.reopen().expect("the file exists"))),
             ..Io::none()
         };
         for written in ["Password: ", "Password: Password: "] {
             io.print("Password: ").expect("the output accepts everything");
-            assert_eq!(output.text(), written);
+            assert_eq!(text(&output), written);
         }
         io.print_error("Note");
-        assert_eq!(errors.text(), "Note\n");
+        assert_eq!(text(&errors), "Note\n");
     }
 
     #[test]

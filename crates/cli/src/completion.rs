@@ -1,5 +1,5 @@
 //! `completion`: prints a completion script for a shell. The script gets its suggestions by calling this program with
-//! the hidden command `__complete`. [`complete`] returns commands, flags and values of flags. [`print_keys`] prints
+//! the hidden command `__complete`. [`complete`] returns commands, flags and values of flags. `print_keys` prints
 //! keys, up to the next slash.
 
 use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags};
@@ -13,11 +13,11 @@ use std::time::Duration;
 limits::limit! {
     /// Maximum number of keys that the completion of a shell suggests, and reads with one request. A longer list would
     /// not be readable.
-    pub(super) const COMPLETION_KEYS_MAX: i64 = 200, random_min 1;
+    pub const COMPLETION_KEYS_MAX: i64 = 200, random_min 1;
 
     /// Time limit of all requests that read keys for a completion. Without it, an unreachable cluster would block
     /// the shell.
-    const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
+    pub const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
 }
 
 /// The script for `bash`. Bash splits words at colons and equals signs too, and replaces only the text after the last of
@@ -89,7 +89,22 @@ Register-ArgumentCompleter -Native -CommandName PROGRAM -ScriptBlock {
 }
 "#;
 
-pub(crate) fn print_script(call: &mut Call) -> Result<(), Exit> {
+/// The command that prints completion scripts. Any program can include it in its table.
+pub static COMPLETION: Command = Command::leaf(
+    print_script,
+    "completion",
+    "<bash|zsh|fish|powershell>",
+    "Prints a script that completes commands, flags and keys in a shell",
+)
+.takes_one_argument()
+.choices(&["bash", "zsh", "fish", "powershell"])
+.examples(&[
+    "completion bash > /etc/bash_completion.d/PROGRAM # for all users of bash",
+    "completion zsh > \"${fpath[1]}/_PROGRAM\" # for zsh",
+    "completion fish > ~/.config/fish/completions/PROGRAM.fish # for fish",
+]);
+
+fn print_script(call: &mut Call) -> Result<(), Exit> {
     let script = match call.args.first().map(|shell| &shell[..]) {
         Some(b"zsh") => ZSH,
         Some(b"fish") => FISH,
@@ -101,7 +116,7 @@ pub(crate) fn print_script(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Returns the completions of the last word, one per line, each with a tab and its description.
-pub(crate) fn complete(program: &str, root: &'static Command, words: &[Word]) -> Vec<String> {
+pub fn complete(program: &str, root: &'static Command, words: &[Word]) -> Vec<String> {
     let Some((last, before)) = words.split_last() else { return Vec::new() };
     let Ok((path, rest)) = find_command(program, root, before) else { return Vec::new() };
     let last = String::from_utf8_lossy(last);
@@ -154,7 +169,7 @@ fn flag_values(path: &[&'static Command], rest: &[Word], last: &str) -> Option<V
 
 /// Parses the command line that the user has entered so far, if its last word can be completed with keys. Returns
 /// `None` otherwise.
-pub(crate) fn command_with_key(
+pub fn command_with_key(
     program: &str,
     root: &'static Command,
     words: &[Word],
@@ -229,49 +244,6 @@ fn suggestion_line(key: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::ROOT;
-    use crate::testing::{TestServer, call, millis};
-    use api::etcdserverpb::RangeRequest;
-    use fake_server::{FakeServer, Outcome};
-    use std::time::Instant;
-
-    #[test]
-    fn commands_flags_and_values_are_completed() {
-        let check = |line: &str, want: &[&str]| {
-            let words: Vec<Word> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-            let found = complete("etcdctl", &ROOT, &words);
-            let names: Vec<&str> =
-                found.iter().map(|line| line.split('\t').next().unwrap_or_default()).collect();
-            assert_eq!(names, want, "{line}");
-        };
-        check("en", &["endpoint"]);
-        check("endpoint h", &["health", "hashkv"]);
-        check("get a --keys", &["--keys-only"]);
-        check("get a --order D", &["DESCEND"]);
-        check("-w j", &["json"]);
-        check("get a --write-out=t", &["--write-out=table"]);
-        check("completion z", &["zsh"]);
-        check("get a", &[]);
-        check("--hex en", &["endpoint"]);
-        check("nothing a", &[]);
-    }
-
-    #[test]
-    fn a_shell_without_words_gets_no_completions() {
-        assert_eq!(complete("etcdctl", &ROOT, &[]), Vec::<String>::new());
-    }
-
-    #[test]
-    fn only_key_arguments_are_completed_with_keys() {
-        let wants = |line: &str| {
-            let words: Vec<Word> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-            command_with_key("etcdctl", &ROOT, &words).is_some()
-        };
-        assert!(wants("get a") && wants("--hex del --prefix a") && wants("watch a"));
-        assert!(!wants("get --li") && !wants("lock a") && !wants("get a b c"));
-        assert!(wants("put k") && wants("get a b") && wants("del a b") && wants("watch a b"));
-        assert!(!wants("put k x") && !wants("edit k x"));
-    }
 
     #[test]
     fn bash_receives_escaped_suggestions() {
@@ -310,42 +282,5 @@ mod tests {
         bash.args(["-c", &(BASH.replace("PROGRAM", "ctl") + complete)]).env("HOME", home.path());
         let ended = bash.output().expect("bash runs");
         assert_eq!(String::from_utf8_lossy(&ended.stdout), r"__complete\ get", "{ended:?}");
-    }
-
-    #[test]
-    fn unsafe_keys_are_not_suggested() {
-        let test_server = TestServer::start();
-        for key in ["--prefix", "a\u{1b}[2J", "b\u{7f}", "c\u{9b}", "d e", "f"] {
-            test_server.server.put(key, "");
-        }
-        assert_eq!(test_server.succeed(&["__complete", "get", ""], ""), "f\n");
-    }
-
-    #[test]
-    fn a_large_folder_does_not_hide_later_keys() {
-        let _limit = COMPLETION_KEYS_MAX.set(3);
-        let _timeout = COMPLETION_TIMEOUT.set(Duration::from_secs(60));
-        let test_server = TestServer::start();
-        for key in ["d/a/1", "d/a/2", "d/a/3", "d/a/4", "d/a/5", "d/a/6", "d/b/1", "e"] {
-            test_server.server.put(key, "");
-        }
-        assert_eq!(test_server.succeed(&["__complete", "get", "d/"], ""), "d/a/\nd/b/\n");
-        assert_eq!(test_server.server.requests::<RangeRequest>("Range").len(), 2);
-    }
-
-    /// A completion ignores a longer `--command-timeout`, because the shell is blocked until the completion ends.
-    #[test]
-    fn a_completion_times_out_early_if_the_cluster_does_not_respond() {
-        let _limit = COMPLETION_TIMEOUT.set(millis(100));
-        let test_server = TestServer::start();
-        test_server.server.put("key", "");
-        let words = ["__complete", "--command-timeout", "60s", "get", "k"];
-        assert_eq!(test_server.succeed(&words, ""), "key\n");
-        let sent: Vec<RangeRequest> = test_server.server.requests("Range");
-        assert!(sent[0].serializable, "any member can respond, even without a quorum");
-        test_server.server.queue_outcome("Range", Outcome::Ignore);
-        let start = Instant::now();
-        assert_eq!(test_server.run(&words, "").output, "");
-        assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     }
 }

@@ -1,7 +1,9 @@
 //! Tests of the parser. `tests/commands` compares it with the real etcdctl.
 
-use super::*;
 use crate::table::ROOT;
+use cli::command::{Command, Word, accepted_flags, full_name};
+use cli::flag::{Flags, Value};
+use cli::parse::{Parsed, parse};
 
 fn words(line: &str) -> Vec<Word> {
     line.split(' ').filter(|word| !word.is_empty()).map(|word| word.as_bytes().to_vec()).collect()

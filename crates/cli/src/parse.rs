@@ -16,7 +16,7 @@ use strsim::{damerau_levenshtein, levenshtein};
 
 /// The result of parsing a command line.
 #[derive(Debug)]
-pub(crate) enum Parsed {
+pub enum Parsed {
     /// A command to run.
     Run(ParsedCommand),
     /// The help page of a command, requested with `--help` or by naming a group.
@@ -31,10 +31,10 @@ pub(crate) enum Parsed {
 const UNKNOWN_FLAG: &str = "unknown flag: --";
 
 /// The name of the flag `--help`. Every command accepts it, although no command lists it among its flags.
-pub(crate) const HELP: &str = "help";
+pub const HELP: &str = "help";
 
 /// Parses a command line, without the program's name.
-pub(crate) fn parse(program: &str, root: &'static Command, words: &[Word]) -> Parsed {
+pub fn parse(program: &str, root: &'static Command, words: &[Word]) -> Parsed {
     let (path, rest) = match find_command(program, root, words) {
         Ok(path_and_rest) => path_and_rest,
         Err(text) => return Parsed::UnknownCommand(text),
@@ -68,7 +68,7 @@ pub(crate) fn parse(program: &str, root: &'static Command, words: &[Word]) -> Pa
 
 /// Finds the command that the words name. Returns the path from the root to the command, and the remaining words: its
 /// flags and arguments.
-pub(crate) fn find_command(
+pub fn find_command(
     program: &str,
     root: &'static Command,
     words: &[Word],
@@ -132,7 +132,7 @@ fn short_flag(path: &[&'static Command], letter: char) -> Option<&'static Flag> 
 
 /// Returns the commands of a group. If the program runs as `etcdctl` or another program of etcd, omits the commands
 /// that only Quorate has.
-pub(crate) fn subcommands<'a>(
+pub fn subcommands<'a>(
     program: &'a str,
     group: &'a Command,
 ) -> impl Iterator<Item = &'static Command> + Clone + use<'a> {
@@ -192,7 +192,7 @@ fn similar_flag(path: &[&'static Command], typed: &str) -> Option<&'static str> 
 }
 
 /// Parses the flags and arguments of a command. Returns `None` if they include `--help`.
-pub(crate) fn parse_arguments(
+pub fn parse_arguments(
     path: Vec<&'static Command>,
     words: &[Word],
 ) -> Result<Option<ParsedCommand>, String> {
@@ -267,7 +267,7 @@ fn has_flag(command: &Command, name: &str) -> bool {
 
 impl ParsedCommand {
     /// Returns warnings about arguments and flags that are accepted, but probably mistyped.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let synopsis = self.path.last().map_or("", |command| command.synopsis);
         let placeholders = synopsis.split(' ').map(|word| word.trim_matches(['<', '>', '[', ']']));
         // Each word of the synopsis describes the argument at the same position. Only arguments that name something,
@@ -377,6 +377,3 @@ impl ParsedCommand {
         set.map_err(|why| invalid_value(flag.name, flag.short, &value, &why))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -9,14 +9,14 @@ use tokio::sync::watch;
 
 /// A handle with which a command waits for SIGINT or SIGTERM, whichever arrives first. Clones wait for the same signal.
 #[derive(Debug, Clone)]
-pub(crate) struct Stop(watch::Receiver<Option<SignalKind>>);
+pub struct Stop(watch::Receiver<Option<SignalKind>>);
 
 /// Whether the command has called [`Stop::new`], and so handles the signals itself.
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 impl Stop {
     /// Installs the signal handlers. After that, the signals do not end the process: the command must handle them.
-    pub(crate) fn new() -> Result<Stop, Exit> {
+    pub fn new() -> Result<Stop, Exit> {
         let stop = Stop::install()?;
         // Set the flag only after `install`. An earlier password prompt may have started a task that ends the process
         // on a signal, unless the flag is set (see `clean_up_before_end`). If the flag were set first, a signal before
@@ -64,7 +64,7 @@ impl Stop {
     }
 
     /// Waits for the signal. Returns immediately if it has already arrived.
-    pub(crate) async fn wait(&self) -> SignalKind {
+    pub async fn wait(&self) -> SignalKind {
         let mut stop = self.0.clone();
         let received = stop.wait_for(Option::is_some).await.map(|received| *received);
         match received {
@@ -75,14 +75,14 @@ impl Stop {
     }
 
     /// Returns the signal, if it has arrived.
-    pub(crate) fn received(&self) -> Option<SignalKind> {
+    pub fn received(&self) -> Option<SignalKind> {
         *self.0.borrow()
     }
 
     /// Ends the process as the signal would have done without a handler. Unlike after a normal exit, the shell can then
     /// see that the command was interrupted, and also ends the script that runs it. Returns only if the signal does not
     /// end the process.
-    pub(crate) fn exit_by_signal(signal: SignalKind) -> Exit {
+    pub fn exit_by_signal(signal: SignalKind) -> Exit {
         let signal = signal.as_raw_value();
         drop(signal_hook::low_level::emulate_default_handler(signal));
         // Shells report a signal with the exit code 128 plus the number of the signal.

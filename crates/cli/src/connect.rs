@@ -107,7 +107,7 @@ impl Call {
 
     /// Returns the client configuration from all flags and variables. This also sets the output format, and can prompt
     /// for a password.
-    pub(crate) fn prepare_config(&mut self) -> Result<Config, Exit> {
+    pub fn prepare_config(&mut self) -> Result<Config, Exit> {
         self.read_variables()?;
         if self.switch("debug") {
             self.print_settings();
@@ -126,7 +126,7 @@ impl Call {
     }
 
     /// Returns the TLS settings from the shared flags, or `None` if no flag requires TLS.
-    pub(crate) fn tls(&self) -> Result<Option<Tls>, Exit> {
+    pub fn tls(&self) -> Result<Option<Tls>, Exit> {
         let files = ["cert", "key", "cacert"].map(|flag| self.text(flag));
         let tls = tls(files, self.switch("insecure-transport"))?;
         if self.switch("insecure-skip-tls-verify") {
@@ -136,7 +136,7 @@ impl Call {
     }
 
     /// Returns the client configuration for the given cluster, with the timeouts and limits from the flags.
-    pub(crate) fn cluster_config(
+    pub fn cluster_config(
         &self,
         endpoints: Vec<String>,
         tls: Option<Tls>,
@@ -175,13 +175,13 @@ impl Call {
     }
 
     /// Returns the time limit for connecting and logging in. As in etcdctl, `--dial-timeout=0` means no limit.
-    pub(crate) fn dial_timeout(&self) -> Duration {
+    pub fn dial_timeout(&self) -> Duration {
         let timeout = self.duration("dial-timeout");
         if timeout.is_zero() { Duration::MAX } else { timeout }
     }
 
     /// Returns the endpoints from the flags, or from DNS.
-    pub(crate) fn endpoints(&self) -> Result<Vec<String>, Exit> {
+    pub fn endpoints(&self) -> Result<Vec<String>, Exit> {
         let (domain, suffix) = (self.text("discovery-srv"), self.text("discovery-srv-name"));
         if !domain.is_empty() {
             let found = crate::discover(domain, suffix, self.switch("insecure-discovery"));
@@ -196,7 +196,7 @@ impl Call {
 
     /// Returns the user and the password, and prompts for a missing password. The user flag can be `name:password` if
     /// the password flag is empty. Compat: as in etcdctl, returns `None` if the name or the password is empty.
-    pub(crate) fn credentials(
+    pub fn credentials(
         &mut self,
         user_flag: &str,
         password_flag: &str,
@@ -225,13 +225,13 @@ impl Call {
     }
 
     /// Connects with the configuration from the flags.
-    pub(crate) async fn connect(&mut self) -> Result<Client, Exit> {
+    pub async fn connect(&mut self) -> Result<Client, Exit> {
         let config = self.prepare_config()?;
         self.connect_with(config).await
     }
 
     /// Connects, and logs in if there is a user.
-    pub(crate) async fn connect_with(&self, config: Config) -> Result<Client, Exit> {
+    pub async fn connect_with(&self, config: Config) -> Result<Client, Exit> {
         let client = config.connect().map_err(Exit::from)?;
         match tokio::time::timeout(self.dial_timeout(), client.log_in()).await {
             Ok(Ok(())) => Ok(client),
@@ -248,10 +248,7 @@ fn variable_name(flag: &Flag) -> String {
 }
 
 /// Returns the TLS settings, or `None` if no flag requires TLS.
-pub(crate) fn tls(
-    [cert, key, cacert]: [&str; 3],
-    allows_plaintext: bool,
-) -> Result<Option<Tls>, Exit> {
+pub fn tls([cert, key, cacert]: [&str; 3], allows_plaintext: bool) -> Result<Option<Tls>, Exit> {
     if [cert, key, cacert].iter().all(|file| file.is_empty()) && allows_plaintext {
         return Ok(None);
     }
@@ -274,6 +271,3 @@ pub(crate) fn tls(
     }
     Ok(Some(tls))
 }
-
-#[cfg(test)]
-mod tests;

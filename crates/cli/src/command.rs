@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// An argument of the command line. Keys and values can contain any bytes.
-pub(crate) type Word = Vec<u8>;
+pub type Word = Vec<u8>;
 
 /// Returns an argument as a file path. It need not be valid UTF-8.
 #[must_use]
@@ -151,23 +151,21 @@ impl Command {
 
 /// Returns all flags that the last command of `command_path` accepts: its own, and those that the root and the groups
 /// share with their subcommands.
-pub(crate) fn accepted_flags(
-    command_path: &[&'static Command],
-) -> impl Iterator<Item = &'static Flag> {
+pub fn accepted_flags(command_path: &[&'static Command]) -> impl Iterator<Item = &'static Flag> {
     let (last, groups) = command_path.split_last().expect("a path has a command");
     let shared = groups.iter().flat_map(|group| group.flags).filter(|flag| flag.is_shared);
     last.flags.iter().chain(shared).collect::<Vec<_>>().into_iter()
 }
 
 /// Returns the full name of a command, as in `quoratectl endpoint health`.
-pub(crate) fn full_name(program: &str, command_path: &[&'static Command]) -> String {
+pub fn full_name(program: &str, command_path: &[&'static Command]) -> String {
     let names = command_path.iter().skip(1).map(|command| command.name);
     std::iter::once(program).chain(names).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns true if the program runs under the name of one of etcd's programs, such as `etcdctl`. It must then behave
 /// like that program.
-pub(crate) fn is_etcd_program(program: &str) -> bool {
+pub fn is_etcd_program(program: &str) -> bool {
     program.starts_with("etcd")
 }
 
@@ -179,12 +177,15 @@ pub(crate) fn without_carriage_return(value: &str) -> &str {
 
 /// A command line that was parsed, and can be run as a [`Call`].
 #[derive(Debug)]
-pub(crate) struct ParsedCommand {
-    pub(crate) path: Vec<&'static Command>,
-    pub(crate) flags: Flags,
-    pub(crate) args: Vec<Word>,
+pub struct ParsedCommand {
+    /// The root, the groups that contain the command, and the command itself.
+    pub path: Vec<&'static Command>,
+    /// The values of the flags.
+    pub flags: Flags,
+    /// The arguments without the flags.
+    pub args: Vec<Word>,
     /// The number of arguments before `--`, or `None` without `--`.
-    pub(crate) args_before_dash: Option<usize>,
+    pub args_before_dash: Option<usize>,
 }
 
 /// A running command.
@@ -195,12 +196,14 @@ pub struct Call {
     pub program: &'static str,
     /// The root, the groups that contain the command, and the command itself.
     pub path: Vec<&'static Command>,
-    pub(crate) flags: Flags,
+    /// The values of the flags.
+    pub flags: Flags,
     /// The arguments without the flags.
     pub args: Vec<Word>,
     /// The number of arguments before `--`, or `None` without `--`.
-    pub(crate) args_before_dash: Option<usize>,
-    pub(crate) env: Vec<(String, String)>,
+    pub args_before_dash: Option<usize>,
+    /// The environment variables.
+    pub env: Vec<(String, String)>,
     /// Names of the `ETCDCTL_` variables whose values are not valid UTF-8.
     pub(crate) non_utf8_variables: Vec<String>,
     /// The standard streams.
@@ -208,13 +211,14 @@ pub struct Call {
     /// The output format: [`Format::Simple`] until [`Call::read_format`] has read the flag.
     format: Format,
     /// Whether values are printed without their keys.
-    pub(crate) values_only: bool,
+    pub values_only: bool,
     /// Whether the user is prompted for a missing password. False during shell completion.
     pub(crate) can_prompt: bool,
 }
 
 impl Call {
-    pub(crate) fn new(
+    /// Prepares a parsed command to run.
+    pub fn new(
         program: &'static str,
         parsed: ParsedCommand,
         env: Vec<(String, String)>,
@@ -298,7 +302,7 @@ impl Call {
     }
 
     /// Returns the value of an environment variable, or an empty string if it is not set.
-    pub(crate) fn variable(&self, name: &str) -> &str {
+    pub fn variable(&self, name: &str) -> &str {
         let found = self.env.iter().find(|(variable, _)| variable == name);
         found.map_or("", |(_, value)| without_carriage_return(value))
     }
@@ -314,7 +318,7 @@ impl Call {
     }
 
     /// Returns true if `format` is the output format of this command.
-    pub(crate) fn is_format(&self, format: Format) -> bool {
+    pub fn is_format(&self, format: Format) -> bool {
         self.format == format
     }
 
