@@ -160,8 +160,6 @@ const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
 /// Retries an operation on a data directory of Quorate until no server has the directory locked, at most for `timeout`;
 /// zero means no limit. Returns the result of the last attempt.
-///
-/// `Fatal` is the error type of all operations in `server::offline`. Despite its name, the operation can be retried.
 pub(crate) fn retry_while_locked<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,
@@ -188,23 +186,26 @@ fn is_locked(error: &(dyn Error + 'static)) -> bool {
         || matches!(error.downcast_ref(), Some(wal::Error::Locked { .. }))
 }
 
+/// The purpose for which a file is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Needs a shared lock.
+    Read,
+    /// Needs an exclusive lock.
+    Replace,
+}
+
 /// Opens and locks a file. Waits until no server uses it, at most for the time in `--timeout`; zero means no limit.
-/// The lock is exclusive if the caller will replace the file, and shared otherwise.
-pub(crate) fn lock(call: &Call, path: &Path, will_replace: bool) -> Result<File, Exit> {
+pub(crate) fn lock(call: &Call, path: &Path, access: Access) -> Result<File, Exit> {
     let file = File::open(path).map_err(|error| system_call_error("open", path, &error))?;
-    lock_opened(file, path, call.duration("timeout"), will_replace)
+    lock_opened(file, path, call.duration("timeout"), access)
 }
 
 /// Locks a file that was opened at `path`, and fails if `path` then refers to another file. A server that defragments
 /// its database replaces the file and unlocks the old one. A lock on the old file thus does not prove that the server
 /// has stopped.
-fn lock_opened(
-    file: File,
-    path: &Path,
-    timeout: Duration,
-    will_replace: bool,
-) -> Result<File, Exit> {
-    let file = wait_for_lock(file, path, timeout, will_replace)?;
+fn lock_opened(file: File, path: &Path, timeout: Duration, access: Access) -> Result<File, Exit> {
+    let file = wait_for_lock(file, path, timeout, access)?;
     let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
     let opened = file.metadata().map(identity);
     match (opened, std::fs::metadata(path).map(identity)) {
@@ -216,20 +217,17 @@ fn lock_opened(
     }
 }
 
-fn wait_for_lock(
-    file: File,
-    path: &Path,
-    timeout: Duration,
-    will_replace: bool,
-) -> Result<File, Exit> {
-    let first_attempt = if will_replace { file.try_lock() } else { file.try_lock_shared() };
+fn wait_for_lock(file: File, path: &Path, timeout: Duration, access: Access) -> Result<File, Exit> {
+    let first_attempt =
+        if access == Access::Replace { file.try_lock() } else { file.try_lock_shared() };
     if first_attempt.is_ok() {
         return Ok(file);
     }
     // Waiting for a file lock has no timeout, so another thread does it.
     let (sender, receiver) = mpsc::sync_channel(1);
     thread::spawn(move || {
-        let locked = if will_replace { file.lock() } else { file.lock_shared() }.map(|()| file);
+        let locked =
+            if access == Access::Replace { file.lock() } else { file.lock_shared() }.map(|()| file);
         // The receiver may have stopped waiting.
         drop(sender.send(locked));
     });
@@ -242,12 +240,12 @@ fn wait_for_lock(
     Err(Exit::error(format!("timeout: {}: {why}", path.display())))
 }
 
-/// Opens a database file of etcd, and waits until no server uses it. With `will_replace`, the file is locked
-/// exclusively. Errors contain the name of the file and possibly a hint, but no remedy for damage.
+/// Opens a database file of etcd, and waits until no server uses it.
+/// Errors contain the name of the file and possibly a hint, but no remedy for damage.
 pub(crate) fn open_file(
     call: &Call,
     path: &Path,
-    will_replace: bool,
+    access: Access,
 ) -> Result<Reader<File>, FileError> {
     // `not_a_database` returns `Some` with a message if the file cannot be a database. Its I/O errors are ignored,
     // because opening the file below reports them.
@@ -260,7 +258,7 @@ pub(crate) fn open_file(
         Ok(Some(message)) => return Err(Exit::error(message).into()),
         Ok(None) | Err(_) => {}
     }
-    let reader = Reader::open(lock(call, path, will_replace)?);
+    let reader = Reader::open(lock(call, path, access)?);
     reader.map_err(|error| database_error(path, &error))
 }
 
@@ -300,7 +298,7 @@ impl Database {
             return Err(Exit::error(format!("{} {text}", path.display())).into());
         }
         let path = if is_dir { etcd_database_path(path) } else { path.to_owned() };
-        let content = Content::File(open_file(call, &path, false)?);
+        let content = Content::File(open_file(call, &path, Access::Read)?);
         Ok(Database { path, content })
     }
 
@@ -426,7 +424,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [path, new] = ["db", "db.tmp.1"].map(|name| dir.path().join(name));
         std::fs::write(&path, "old").unwrap();
-        let lock = |file| lock_opened(file, &path, Duration::from_secs(30), true);
+        let lock = |file| lock_opened(file, &path, Duration::from_secs(30), Access::Replace);
         drop(lock(File::open(&path).unwrap()).unwrap());
         let opened = File::open(&path).unwrap();
         // A server defragments its database: it uses the new file, and releases the old one.

@@ -1,8 +1,8 @@
 //! `defrag`: writes the database of a stopped member again, without unused space.
 
 use crate::database::{
-    check_exists, error_exit, etcd_database_path, is_quorate_dir, open_file, retry_while_locked,
-    with_remedy,
+    Access, check_exists, error_exit, etcd_database_path, is_quorate_dir, open_file,
+    retry_while_locked, with_remedy,
 };
 use crate::log::{log, quoted};
 use crate::restore::progress_logger;
@@ -37,9 +37,8 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
-    // `true` requests an exclusive lock, because the file will be replaced. If the file is damaged, `with_remedy` adds
-    // advice for the recovery to the error.
-    let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
+    let mut reader =
+        open_file(call, &db, Access::Replace).map_err(|error| with_remedy(&db, error))?;
     let before = std::fs::metadata(&db).map_or(0, |metadata| metadata.len());
     let used = reader.used_bytes();
     let written =

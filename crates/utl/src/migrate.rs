@@ -7,8 +7,8 @@
 //! Source: etcd `etcdutl/etcdutl/migrate_command.go`, `server/storage/schema/schema.go`.
 
 use crate::database::{
-    check_exists, database_error, error_exit, etcd_database_path, is_quorate_dir, open_file,
-    with_remedy,
+    Access, check_exists, database_error, error_exit, etcd_database_path, is_quorate_dir,
+    open_file, with_remedy,
 };
 use crate::log::{log, quoted};
 use crate::restore::progress_logger;
@@ -35,9 +35,8 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
     }
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
-    // `true` requests an exclusive lock, because the file may be replaced. If the file is damaged, `with_remedy` adds
-    // advice on recovery to the error.
-    let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
+    let mut reader =
+        open_file(call, &db, Access::Replace).map_err(|error| with_remedy(&db, error))?;
     let current = stored_version(&mut reader);
     let current = current.map_err(|error| with_remedy(&db, database_error(&db, &error)))?;
     let Some(current) = current else {

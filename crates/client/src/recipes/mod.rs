@@ -99,8 +99,8 @@ async fn wait_for_first<K: Kv>(store: &K, prefix: &[u8], target: SortTarget) -> 
     }
 }
 
-/// Waits for an event of this kind at `start_revision` or later. Watches `key`, or with `is_prefix`, all keys that
-/// start with it. Returns true after the event, and false if the events were compacted.
+/// Waits for an event of this kind at `start_revision` or later. `key` and `range_end` are those of a range
+/// request. Returns true after the event, and false if the events were compacted.
 async fn wait_for_event<K: Kv>(
     store: &K,
     key: &[u8],

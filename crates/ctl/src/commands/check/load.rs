@@ -149,7 +149,6 @@ mod tests {
     use api::etcdserverpb::PutRequest;
     use client::EtcdError;
     use fake_server::{FakeServer, Outcome as ServerOutcome};
-    use std::future::poll_fn;
 
     #[test]
     fn an_outcome_computes_the_rate_the_maximum_and_the_standard_deviation() {
