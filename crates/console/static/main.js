@@ -4,7 +4,8 @@ import { button, el, fill, keepFocus } from "./dom.js";
 import { call } from "./api.js";
 import { dialog } from "./dialog.js";
 import { health, lostQuorum, readCluster } from "./members.js";
-import { logIn, logOut, user } from "./session.js";
+import { logIn, logOut, setLoginDialog, user } from "./session.js";
+import { askForPassword } from "./login.js";
 import { nameText } from "./bytes.js";
 import { repeat } from "./timer.js";
 import * as access from "./access.js";
@@ -173,6 +174,7 @@ addEventListener("session", () => {
 addEventListener("cluster", (/** @type {CustomEvent} */ event) => showHealth(event.detail));
 addEventListener("unavailable", readHealth);
 addEventListener("hashchange", show);
+setLoginDialog(askForPassword);
 showUser();
 show();
 repeat(readHealth, HEALTH_MS);

@@ -1,0 +1,41 @@
+// The dialog in which the user logs in.
+
+import { button, el, field } from "./dom.js";
+import { dialog } from "./dialog.js";
+import { ApiError, call } from "./api.js";
+import { setSession, user } from "./session.js";
+
+/**
+ * Opens the dialog. Fails if the user closes it.
+ * @returns {Promise<void>}
+ */
+export function askForPassword() {
+  return new Promise((resolve, reject) => {
+    const name = el("input", { autocomplete: "username", value: user(), required: true, autofocus: true });
+    const password = el("input", { type: "password", autocomplete: "current-password" });
+    const keep = el("input", { type: "checkbox" });
+    const problem = el("p", { class: "problem", role: "alert" });
+    const box = dialog("Log in", {
+      body: [
+        el("p", null, "This cluster has authentication enabled. You can do what your roles permit."),
+        field("User", name), field("Password", password),
+        el("label", { class: "check" }, keep, "Stay logged in until this tab is closed"), problem,
+      ],
+      actions: [button("Log in", null, { type: "submit", class: "primary" })],
+      onsubmit: async () => {
+        problem.textContent = "";
+        try {
+          const reply = await call("auth/authenticate", { name: name.value, password: password.value });
+          setSession({ name: name.value, token: reply.token }, keep.checked);
+          box.close();
+          resolve();
+        } catch (error) {
+          problem.textContent = /authentication failed/.test(error.message)
+            ? "The user name or the password is wrong." : `${error.message} ${error.remedy ?? ""}`;
+          password.select();
+        }
+      },
+      onclose: () => reject(new ApiError(401, 16, "You are not logged in.")),
+    });
+  });
+}
