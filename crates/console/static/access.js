@@ -9,7 +9,8 @@ import * as route from "./route.js";
 
 export const title = "Access";
 
-export function open(main, state) {
+/** @param {HTMLElement} main */
+export function open(main) {
   const stop = new AbortController();
   const { signal } = stop;
   const body = el("div", null, el("p", { class: "empty" }, "Loading …"));

@@ -2,8 +2,15 @@
 
 import { logIn, token } from "./session.js";
 
+/** @typedef {{member?: string, signal?: AbortSignal, timeout?: number, isBackground?: boolean}} Options */
+
 /** An error of a call. `remedy` says what the user can do, if that is known. */
 export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {number} code
+   * @param {string} message
+   */
   constructor(status, code, message) {
     super(message.replace(/^etcdserver: /, ""));
     this.status = status;
@@ -33,6 +40,7 @@ export class ApiError extends Error {
 /** The code of gRPC for a member that is unreachable, or has no leader. */
 const UNAVAILABLE = 14;
 
+/** @type {[RegExp, string][]} */
 const REMEDIES = [
   [/permission denied/, "Log in as another user, or ask an administrator for a role with this permission."],
   [/database space exceeded/, "Compact old revisions or delete keys, then disarm the alarm on the Cluster page."],
@@ -54,6 +62,10 @@ const REMEDIES = [
 /**
  * Sends a request. Options: `member` is the id of another member that executes the call, `timeout` is the time for the
  * response in milliseconds, and `signal` stops the call. Calls with `isBackground` never ask the user to log in.
+ * @param {string} path
+ * @param {object} [body]
+ * @param {Options} [options]
+ * @returns {Promise<Response>}
  */
 async function send(path, body, options = {}) {
   const { member, signal, timeout, isBackground } = options;
@@ -103,13 +115,23 @@ async function readError(response) {
   }
 }
 
-/** Calls a method. The options are those of `send`. */
+/**
+ * Calls a method. The options are those of `send`.
+ * @param {string} path
+ * @param {object} [body]
+ * @param {Options} [options]
+ */
 export async function call(path, body, options) {
   const response = await send(path, body, options);
   return response.json().catch((error) => { throw disconnected(error); });
 }
 
-/** Calls a method with a stream of responses. */
+/**
+ * Calls a method with a stream of responses.
+ * @param {string} path
+ * @param {object} [body]
+ * @param {Options} [options]
+ */
 export async function* stream(path, body, options) {
   const response = await send(path, body, options);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

@@ -8,11 +8,15 @@ export const EMPTY = new Uint8Array();
 /** The end of a range that contains all keys. */
 export const ALL_KEYS = new Uint8Array([0]);
 
+/** @param {string} text */
 export function fromText(text) {
   return encoder.encode(text);
 }
 
-/** Returns the text of bytes, or `null` if they are not UTF-8. */
+/**
+ * Returns the text of bytes, or `null` if they are not UTF-8.
+ * @param {Uint8Array} bytes
+ */
 export function toText(bytes) {
   try {
     return strictDecoder.decode(bytes);
@@ -21,6 +25,7 @@ export function toText(bytes) {
   }
 }
 
+/** @param {string} text */
 export function fromBase64(text) {
   if (!text) return EMPTY;
   const binary = atob(text);
@@ -29,6 +34,7 @@ export function fromBase64(text) {
   return bytes;
 }
 
+/** @param {Uint8Array} bytes */
 export function toBase64(bytes) {
   const parts = [];
   // `apply` accepts a limited number of arguments.
@@ -36,10 +42,12 @@ export function toBase64(bytes) {
   return btoa(parts.join(""));
 }
 
+/** @param {Uint8Array} bytes */
 export function toHex(bytes) {
   return Array.from(bytes, hex2).join("");
 }
 
+/** @param {number} byte */
 export function hex2(byte) {
   return byte.toString(16).padStart(2, "0");
 }
@@ -54,21 +62,36 @@ export function concat(...parts) {
   return all;
 }
 
+/**
+ * @param {Uint8Array} a
+ * @param {Uint8Array} b
+ */
 export function compare(a, b) {
   const length = Math.min(a.length, b.length);
   for (let i = 0; i < length; i += 1) if (a[i] !== b[i]) return a[i] - b[i];
   return a.length - b.length;
 }
 
+/**
+ * @param {Uint8Array} a
+ * @param {Uint8Array} b
+ */
 export function equal(a, b) {
   return a.length === b.length && compare(a, b) === 0;
 }
 
+/**
+ * @param {Uint8Array} bytes
+ * @param {Uint8Array} prefix
+ */
 export function startsWith(bytes, prefix) {
   return bytes.length >= prefix.length && equal(bytes.subarray(0, prefix.length), prefix);
 }
 
-/** Returns the end of the range of keys with a prefix. */
+/**
+ * Returns the end of the range of keys with a prefix.
+ * @param {Uint8Array} prefix
+ */
 export function prefixEnd(prefix) {
   let length = prefix.length;
   while (length > 0 && prefix[length - 1] === 0xff) length -= 1;
@@ -78,12 +101,18 @@ export function prefixEnd(prefix) {
   return end;
 }
 
-/** Returns the fields of a request for all keys with a prefix. Empty fields would mean an invalid key. */
+/**
+ * Returns the fields of a request for all keys with a prefix. Empty fields would mean an invalid key.
+ * @param {Uint8Array} prefix
+ */
 export function prefixRange(prefix) {
   return { key: toBase64(prefix.length ? prefix : ALL_KEYS), range_end: toBase64(prefixEnd(prefix)) };
 }
 
-/** Returns the length of the prefix up to the last slash before the end of a name. */
+/**
+ * Returns the length of the prefix up to the last slash before the end of a name.
+ * @param {Uint8Array} key
+ */
 export function folderLength(key) {
   for (let i = key.length - 2; i >= 0; i -= 1) if (key[i] === 0x2f) return i + 1;
   return 0;
@@ -98,6 +127,7 @@ const HIDDEN = /[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]|(?! )\p{Zs}|
 /**
  * Returns the parts of a name: pairs of a text and whether it is an escape sequence. The sequences are `\xNN` for bytes,
  * `\u{N}` for characters, and `\\`. So two different names never look the same.
+ * @param {Uint8Array} bytes
  */
 export function nameParts(bytes) {
   const parts = [];
@@ -132,12 +162,18 @@ function escapeCharacter(character) {
   return code < 0x80 ? `\\x${hex2(code)}` : `\\u{${code.toString(16)}}`;
 }
 
-/** Returns a name as one text, for labels and fields. `parseName` reverses it. */
+/**
+ * Returns a name as one text, for labels and fields. `parseName` reverses it.
+ * @param {Uint8Array} bytes
+ */
 export function nameText(bytes) {
   return nameParts(bytes).map(([text]) => text).join("");
 }
 
-/** Returns the bytes of a typed name. */
+/**
+ * Returns the bytes of a typed name.
+ * @param {string} text
+ */
 export function parseName(text) {
   const parts = [];
   let end = 0;
@@ -151,7 +187,10 @@ export function parseName(text) {
   return concat(...parts, fromText(text.slice(end)));
 }
 
-/** Returns bytes as a part of a link. Slashes remain readable. */
+/**
+ * Returns bytes as a part of a link. Slashes remain readable.
+ * @param {Uint8Array} bytes
+ */
 export function toLink(bytes) {
   return Array.from(bytes, (byte) => {
     const character = String.fromCharCode(byte);
@@ -159,6 +198,7 @@ export function toLink(bytes) {
   }).join("");
 }
 
+/** @param {string} text */
 export function fromLink(text) {
   const parts = text.split(/%([0-9a-f]{2})/i);
   return concat(...parts.map((part, i) => (i % 2 ? new Uint8Array([parseInt(part, 16)]) : fromText(part))));

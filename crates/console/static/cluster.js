@@ -17,6 +17,7 @@ const REFRESH_MS = 3000;
 
 const COLUMNS = ["Member", "State", "Version", "Database", "Lag", "Term", "Address", "Actions"];
 
+/** @param {HTMLElement} main */
 export function open(main) {
   const stop = new AbortController();
   const { signal } = stop;

@@ -4,7 +4,10 @@ import { el } from "./dom.js";
 import { copyButton } from "./dialog.js";
 import { ALL_KEYS, EMPTY, equal, hex2, prefixEnd, toText } from "./bytes.js";
 
-/** Returns bytes as a word of the shell (bash, zsh). An argument cannot contain a zero byte. */
+/**
+ * Returns bytes as a word of the shell (bash, zsh). An argument cannot contain a zero byte.
+ * @param {Uint8Array} bytes
+ */
 export function quote(bytes) {
   const text = toText(bytes);
   if (!bytes.length) return "''";
@@ -33,6 +36,10 @@ function transaction(words, args) {
   return `etcdctl txn <<'END'\n\n${words} ${quoted.join(" ")}\n\n\nEND`;
 }
 
+/**
+ * @param {Uint8Array} key
+ * @param {number} revision
+ */
 export function getCommand(key, revision) {
   return command("get", [key], revision ? `--rev=${revision}` : "");
 }
@@ -85,7 +92,10 @@ export function undoCommand(key, rangeEnd, revision, flags = "") {
 /** Characters of a command that are shown. A copy contains all. */
 const SHOWN_MAX = 300;
 
-/** Returns an element with a command and a button that copies it. */
+/**
+ * Returns an element with a command and a button that copies it.
+ * @param {string} text
+ */
 export function commandLine(text) {
   const shown = text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}…` : text;
   return el("div", { class: "command" },

@@ -7,6 +7,8 @@ import { count } from "./format.js";
  * Opens a dialog. `actions` are its buttons, next to one that closes it. `onsubmit` runs when the user presses Enter or
  * the button of type `submit`; while it runs, this button is disabled. Only the buttons of the dialog discard a text that was
  * typed into a text area: Escape and the button that closes the tab are easily pressed by mistake.
+ * @param {string} title
+ * @param {{body: unknown, actions?: unknown[], onsubmit?: () => unknown, onclose?: () => void, wide?: boolean, closeText?: string}} options
  */
 export function dialog(title, { body, actions = [], onsubmit, onclose, wide, closeText = "Cancel" }) {
   const titleId = newId("title");

@@ -11,12 +11,16 @@ function append(list, items) {
   for (const item of items) list.push(item);
 }
 
-/** Returns pairs of the equal lines of two lists, as indices. */
+/**
+ * Returns pairs of the equal lines of two lists, as indices.
+ * @returns {[number, number][]}
+ */
 function matches(a, b) {
   let start = 0;
   while (start < a.length && start < b.length && a[start] === b[start]) start += 1;
   let [endA, endB] = [a.length, b.length];
   while (endA > start && endB > start && a[endA - 1] === b[endB - 1]) [endA, endB] = [endA - 1, endB - 1];
+  /** @type {[number, number][]} */
   const pairs = [];
   for (let i = 0; i < start; i += 1) pairs.push([i, i]);
   append(pairs, middle(a.slice(start, endA), b.slice(start, endB)).map(([i, j]) => [i + start, j + start]));

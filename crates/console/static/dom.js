@@ -30,7 +30,7 @@ export function button(text, onclick, attributes) {
 
 /** Runs `draw`, which replaces the content of an element. An element with the same `data-action` gets the focus again. */
 export function keepFocus(element, draw) {
-  const focused = document.activeElement;
+  const focused = /** @type {HTMLElement} */ (document.activeElement);
   const action = element.contains(focused) && focused.dataset.action;
   draw();
   if (action) element.querySelector(`[data-action="${CSS.escape(action)}"]`)?.focus({ preventScroll: true });

@@ -32,7 +32,12 @@ export async function putIfUnchanged(key, value, revision, lease = "") {
   return { other: kv ? keyValue(kv) : { key, value: EMPTY, revision: 0, isDeleted: true } };
 }
 
-/** Reports that this page has written a key, and offers to undo it. */
+/**
+ * Reports that this page has written a key, and offers to undo it.
+ * @param {string} text
+ * @param {Uint8Array} key
+ * @param {number} revision
+ */
 export function notifyWritten(text, key, revision) {
   notify(`${text} ${nameText(key)}`, { text: "Undo", run: () => undoChange({ key, rangeEnd: EMPTY }, revision) });
   keysChanged();

@@ -48,7 +48,11 @@ export async function history({ key, before = 0, limit = 100 }, options) {
   };
 }
 
-/** Restores the keys of a range as they were at a revision, or returns what that would change. */
+/**
+ * Restores the keys of a range as they were at a revision, or returns what that would change.
+ * @param {{key: Uint8Array, rangeEnd?: Uint8Array, revision: number, dryRun?: boolean, unchangedSince?: number, busyKeys?: "FAIL" | "SKIP" | "OVERWRITE", includeLocks?: boolean}} request
+ * @param {import("./api.js").Options} [options]
+ */
 export async function undo({ key, rangeEnd = EMPTY, revision, dryRun = false, unchangedSince = 0, busyKeys = "FAIL", includeLocks = false }, options) {
   const reply = await call("explore/undo", {
     key: toBase64(key), range_end: toBase64(rangeEnd), revision, dry_run: dryRun, unchanged_since: unchangedSince,

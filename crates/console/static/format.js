@@ -38,7 +38,10 @@ export function lagText(entries) {
   return entries > 0 ? `${number(entries)} ${entries === 1 ? "entry" : "entries"} behind` : "up to date";
 }
 
-/** Units of time in seconds, each with the next smaller one. */
+/**
+ * Units of time in seconds, each with the next smaller one.
+ * @type {[number, string, number, string][]}
+ */
 const UNITS = [[86400, "days", 3600, "h"], [3600, "h", 60, "min"], [60, "min", 1, "s"]];
 
 /** Returns a duration in seconds in the usual unit, with the rest in the next smaller one. */

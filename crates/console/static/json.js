@@ -6,12 +6,16 @@ const TOKEN = /[ \t\r\n]*("[^"\\\x00-\x1f]*(?:\\(?:["\\/bfnrt]|u[\da-fA-F]{4})[^
 /**
  * Parses a text to nodes: `{text}` for a scalar, `{items: [...]}` for an array, and `{members: [[name, node], ...]}` for an
  * object. Returns `null` if the text is not JSON, or is only a number or word.
+ * @param {string} text
  */
 export function parse(text) {
   return /^\s*[[{"]/.test(text) ? read(text).root ?? null : null;
 }
 
-/** Returns the position of the first error in a text that is not JSON, and otherwise -1. */
+/**
+ * Returns the position of the first error in a text that is not JSON, and otherwise -1.
+ * @param {string} text
+ */
 export function errorPosition(text) {
   return read(text).error ?? -1;
 }
@@ -29,6 +33,7 @@ function read(text) {
   next();
   const root = {};
   // A stack instead of recursion, because values can be nested deeply.
+  /** @type {{members?: [string, object][], items?: object[]}[]} */
   const stack = [];
   let node = root;
   for (;;) {
@@ -95,6 +100,7 @@ function toLine(node, space) {
  * Returns JSON in one line as a text with a line for each member and item, and `join`, a function that reverses this after the
  * text was changed. Returns `null` for other texts, for values without members or items, and if the result of `join` would
  * have other spaces. `join` returns `null` for a text that is not JSON, or that contains a different value.
+ * @param {string} text
  */
 export function split(text) {
   const line = text.trimEnd();

@@ -18,7 +18,10 @@ import { valueView } from "./value.js";
 import * as explore from "./explore.js";
 import * as route from "./route.js";
 
-/** Returns the parts of a key as links to the folders above it. */
+/**
+ * Returns the parts of a key as links to the folders above it.
+ * @param {Uint8Array} key
+ */
 export function breadcrumb(key) {
   const parts = [];
   let start = 0;

@@ -69,18 +69,27 @@ function openJsonSecret(bytes) {
   return { apiVersion, kind, name: value(find(metadata, "name")), namespace: value(find(metadata, "namespace")), members };
 }
 
-/** Returns the type and name of an object in one line, or `null` for other values. */
+/**
+ * Returns the type and name of an object in one line, or `null` for other values.
+ * @param {Uint8Array} bytes
+ */
 export function summary(bytes) {
   const object = open(bytes);
   return object && `${object.apiVersion} ${object.kind} ${object.name}`;
 }
 
-/** Returns true if a value is a secret, whose content only appears after a click. */
+/**
+ * Returns true if a value is a secret, whose content only appears after a click.
+ * @param {Uint8Array} bytes
+ */
 export function isSecret(bytes) {
   return open(bytes)?.kind === "Secret";
 }
 
-/** Returns the command that edits an object, or `null` for other values. Only Kubernetes can check a change. */
+/**
+ * Returns the command that edits an object, or `null` for other values. Only Kubernetes can check a change.
+ * @param {Uint8Array} bytes
+ */
 export function editCommand(bytes) {
   const object = open(bytes);
   if (!object) return null;
@@ -199,7 +208,7 @@ const SCALARS = {
   t: (value) => time(value, () => ""),
   u: (value) => time(value, (nanos) => `.${String(nanos / 1000n).padStart(6, "0")}`),
   q: (value) => text(string(numbered(value, 1)) || "0"),
-  n: (value) => (numbered(value, 1) ? text(string(numbered(value, 3)) ?? "") : plain(BigInt.asIntN(64, BigInt(numbered(value, 2) ?? 0n)))),
+  n: (value) => (numbered(value, 1) ? text(string(numbered(value, 3)) ?? "") : plain(BigInt.asIntN(64, BigInt(/** @type {bigint} */ (numbered(value, 2)) ?? 0n)))),
   j: (value) => {
     const json = toText(bytesOf(numbered(value, 1)));
     return json ? parse(json) ?? text(json) : plain(null);

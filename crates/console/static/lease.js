@@ -31,6 +31,7 @@ export async function lockOwners(leases, options) {
       if (toText(key.subarray(length)) === hexId(id)) folders.set(nameText(key.subarray(0, length)), key.slice(0, length));
     }
   }
+  /** @type {[string, ReturnType<typeof keyValue> | null][]} */
   const owners = await Promise.all(Array.from(folders, async ([folder, prefix]) => {
     const oldest = { ...prefixRange(prefix), limit: 1, sort_target: "CREATE", sort_order: "ASCEND" };
     // The user may have access to some keys of the folder only.
@@ -53,6 +54,9 @@ const RENEWED_SECONDS = 1.5;
 /**
  * Returns an element with the remaining time of a lease, which `text` formats. It counts down, and shows whether the client
  * renews the lease. `onexpired` is called at the end.
+ * @param {{id: string, ttl: number, granted: number}} lease
+ * @param {(seconds: number) => string} text
+ * @param {{signal: AbortSignal, onexpired?: () => void}} options
  */
 export function timeLeft(lease, text, { signal, onexpired }) {
   const element = el("span", null, `${text(lease.ttl)}, unless renewed`);

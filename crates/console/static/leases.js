@@ -85,7 +85,7 @@ export function open(main, state) {
     }
     const clock = { signal: AbortSignal.any([signal, clocks.signal]), onexpired: () => expired(current) };
     const holders = new Set(Array.from(owners.values(), (owner) => owner?.lease));
-    const holdersFirst = leases.filter(Boolean).sort((a, b) => holders.has(b.id) - holders.has(a.id));
+    const holdersFirst = leases.filter(Boolean).sort((a, b) => Number(holders.has(b.id)) - Number(holders.has(a.id)));
     const clients = leaseClients(holdersFirst.map(({ id }) => id), { signal });
     const elements = holdersFirst.map((lease) => row(lease, owners, clock, clients(lease.id)));
     if (from) rows.append(...elements);

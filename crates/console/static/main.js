@@ -72,6 +72,11 @@ function help() {
   });
 }
 
+/** @param {string} selector */
+function click(selector) {
+  /** @type {HTMLElement} */ (main.querySelector(selector))?.click();
+}
+
 const ACTIONS = {
   "/": () => {
     // The field must exist before the next letter is typed, so this does not wait for the event of the new address.
@@ -79,28 +84,30 @@ const ACTIONS = {
       route.go(route.link("keys"));
       show();
     }
-    document.getElementById("search").select();
+    /** @type {HTMLInputElement} */ (document.getElementById("search")).select();
   },
   "?": help,
   Escape: () => document.getElementById("toasts").replaceChildren(),
   "@": () => revisionInput.select(),
-  e: () => main.querySelector("button.edit")?.click(),
-  d: () => main.querySelector("button.delete")?.click(),
-  h: () => main.querySelector("article .tabs a:last-child")?.click(),
+  e: () => click("button.edit"),
+  d: () => click("button.delete"),
+  h: () => click("article .tabs a:last-child"),
 };
 
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.altKey || event.metaKey || event.defaultPrevented || document.querySelector("dialog[open]")) return;
+  const target = /** @type {HTMLElement} */ (event.target);
+  /** @type {HTMLInputElement} */
   const search = document.querySelector("#search[type=search]");
-  if (event.key === "Escape" && search?.value && (event.target === search || event.target.matches("[role=listbox]"))) {
+  if (event.key === "Escape" && search?.value && (target === search || target.matches("[role=listbox]"))) {
     // Not all browsers do this.
     event.preventDefault();
     search.value = "";
     search.dispatchEvent(new Event("input"));
     return;
   }
-  if (event.target.matches("input:not([type=checkbox]), textarea, select")) {
-    if (event.key === "Escape") event.target.blur();
+  if (target.matches("input:not([type=checkbox]), textarea, select")) {
+    if (event.key === "Escape") target.blur();
     return;
   }
   const number = Number(event.key);
@@ -134,7 +141,10 @@ async function readHealth() {
   isReadingHealth = false;
 }
 
-/** Shows how many members are healthy, on every page. */
+/**
+ * Shows how many members are healthy, on every page.
+ * @param {import("./members.js").Cluster} state
+ */
 function showHealth(state) {
   const { members, alarms } = state;
   const healthy = members.filter((member) => health(member)[1] === "good").length;

@@ -3,6 +3,12 @@
 import { call } from "./api.js";
 import { hexId } from "./format.js";
 
+/**
+ * @typedef {{id: string, name: string, urls: string[], peerUrls: string[], isLearner: boolean, isOwn: boolean,
+ *   isLeader: boolean, lag: number | null, status?: ReturnType<typeof status>, error?: import("./api.js").ApiError}} Member
+ * @typedef {{id?: string, members: Member[], leader?: string, alarms: {alarm: string, memberID: string}[]}} Cluster
+ */
+
 /** Time for the response of a member. The page shows the others only after it. */
 const RESPONSE_MS = 2000;
 
@@ -12,6 +18,8 @@ const LIST_MS = 10_000;
 /**
  * Returns the state of the cluster: `{members, leader, alarms, id}`. Each member has its id, name, URLs, and either
  * `status` or `error`. Also announces the state with the event `cluster`, so that all parts of the page agree.
+ * @param {import("./api.js").Options} [options]
+ * @returns {Promise<Cluster>}
  */
 export async function readCluster(options) {
   const [list, alarms] = await Promise.all([
@@ -50,7 +58,10 @@ export async function readCluster(options) {
   return cluster;
 }
 
-/** Returns a text with the remedy if too few members respond to elect a leader, and otherwise an empty text. */
+/**
+ * Returns a text with the remedy if too few members respond to elect a leader, and otherwise an empty text.
+ * @param {Cluster} cluster
+ */
 export function lostQuorum({ members, leader }) {
   const voters = members.filter((member) => !member.isLearner);
   const missing = voters.filter((member) => member.error).map((member) => member.name);
@@ -58,7 +69,12 @@ export function lostQuorum({ members, leader }) {
   return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them again or, if their data is lost, restore a backup.`;
 }
 
-/** Calls a method on all members. Returns the `name` of each member, with either its `reply` or an `error`. */
+/**
+ * Calls a method on all members. Returns the `name` of each member, with either its `reply` or an `error`.
+ * @param {string} path
+ * @param {Record<string, any>} body
+ * @param {import("./api.js").Options} [options]
+ */
 export async function callMembers(path, body, options) {
   const { header, members } = await call("cluster/member/list", { linearizable: false }, options);
   return Promise.all(members.map(async ({ ID, name }) => {
@@ -80,7 +96,10 @@ function status(reply) {
 /** Entries that a healthy member can lag behind under load. */
 const LAG_MAX = 1000;
 
-/** Returns the state of a member as a word, and how serious it is. */
+/**
+ * Returns the state of a member as a word, and how serious it is.
+ * @param {Member} member
+ */
 export function health(member) {
   if (member.error) return ["Unreachable", "bad"];
   if (!member.status.leader || member.status.leader === "0") return ["No leader", "bad"];

@@ -2,7 +2,10 @@
 
 import { toText } from "./bytes.js";
 
-/** Returns the fields of a message as `{number, value}`; `null` if the bytes are no message. */
+/**
+ * Returns the fields of a message as `{number, value}`; `null` if the bytes are no message.
+ * @param {Uint8Array} bytes
+ */
 export function fields(bytes) {
   const found = [];
   let at = 0;

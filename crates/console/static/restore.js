@@ -14,7 +14,11 @@ import * as explore from "./explore.js";
 
 /** @typedef {{key: Uint8Array, rangeEnd: Uint8Array}} KeyRange `rangeEnd` is empty for a single key. */
 
-/** Returns a text that names the restored or deleted keys of a range. */
+/**
+ * Returns a text that names the restored or deleted keys of a range.
+ * @param {number} total
+ * @param {KeyRange} range
+ */
 export function rangeText(total, { key, rangeEnd }) {
   if (!rangeEnd.length) return nameText(key);
   return key.length && key !== ALL_KEYS ? `${count(total, "key")} below ${nameText(key)}` : count(total, "key");
@@ -23,7 +27,11 @@ export function rangeText(total, { key, rangeEnd }) {
 /** The code of gRPC for a conflict with another client. */
 const ABORTED = 10;
 
-/** Reverts the change that this page has just made to a key or range at a revision. */
+/**
+ * Reverts the change that this page has just made to a key or range at a revision.
+ * @param {KeyRange} range
+ * @param {number} revision
+ */
 export async function undoChange(range, revision) {
   try {
     // The dialog warns that the key becomes permanent.
@@ -48,7 +56,10 @@ async function hasEndedLease(kv) {
   return Boolean(kv?.lease) && !await readLease(kv.lease, {}, false);
 }
 
-/** Shows what a restore would change, and makes the changes if the user agrees. */
+/**
+ * Shows what a restore would change, and makes the changes if the user agrees.
+ * @param {KeyRange & {revision: number, includeLocks?: boolean}} request
+ */
 export async function restoreRange({ key, rangeEnd, revision, includeLocks = false }) {
   const request = { key, rangeEnd, revision, includeLocks };
   const includeBusy = el("input", { type: "checkbox" });
@@ -116,7 +127,11 @@ export async function restoreRange({ key, rangeEnd, revision, includeLocks = fal
   box.element.querySelector("[autofocus], [type=submit]").focus();
 }
 
-/** Returns `view`, the changes that restore a key, and `written`, the revision of the put that wrote the restored value. */
+/**
+ * Returns `view`, the changes that restore a key, and `written`, the revision of the put that wrote the restored value.
+ * @param {Uint8Array} key
+ * @param {number} revision
+ */
 async function singleDiff(key, revision) {
   const [then, now] = await Promise.all([explore.get(key, revision), explore.get(key)]);
   await prepare(then.kv?.value, now.kv?.value);
@@ -126,12 +141,20 @@ async function singleDiff(key, revision) {
   return { view: [diffView(...texts), isPermanent && leaseEndedNote()], written: then.kv?.revision };
 }
 
-/** Restores all keys with a prefix. */
+/**
+ * Restores all keys with a prefix.
+ * @param {Uint8Array} prefix
+ * @param {number} revision
+ */
 export function restorePrefix(prefix, revision) {
   return restoreRange({ key: prefix.length ? prefix : ALL_KEYS, rangeEnd: prefixEnd(prefix), revision });
 }
 
-/** Asks for the revision to which a folder is restored. */
+/**
+ * Asks for the revision to which a folder is restored.
+ * @param {Uint8Array} prefix
+ * @param {number} current
+ */
 export function restoreFolder(prefix, current) {
   const input = el("input", { type: "number", min: 1, max: current, value: Math.max(1, current - 1), required: true, autofocus: true });
   const box = dialog(`Restore ${nameText(prefix) || "all keys"}`, {

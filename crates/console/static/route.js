@@ -6,6 +6,7 @@ import { fromLink, fromText, toLink, toText } from "./bytes.js";
 /** Returns the state from the address, or from the hash of a link: the view, and its parameters as bytes. */
 export function read(hash = location.hash) {
   const [view, query = ""] = hash.slice(1).split(/\?(.*)/s);
+  /** @type {[string, Uint8Array][]} */
   const parameters = query.split("&").filter(Boolean).map((part) => {
     const [name, value = ""] = part.split(/=(.*)/s);
     return [name, fromLink(value)];

@@ -7,7 +7,10 @@ import { size } from "./format.js";
 import * as json from "./json.js";
 import { isSecret, objectText, summary } from "./kubernetes.js";
 
-/** The formats in the order of preference, with a function that returns the text, or `null` if it does not fit. */
+/**
+ * The formats in the order of preference, with a function that returns the text, or `null` if it does not fit.
+ * @type {[string, (bytes: Uint8Array) => string | null][]}
+ */
 const FORMATS = [
   ["Kubernetes", (bytes) => objectText(bytes)],
   ["JSON", (bytes) => withJson(bytes, json.toJson)],
@@ -50,7 +53,10 @@ function toHexDump(bytes) {
 /** Bytes of a preview. */
 const PREVIEW_MAX = 300;
 
-/** Returns the text of a value in the best format, for comparisons. `prepare` of kubernetes.js loads names for it. */
+/**
+ * Returns the text of a value in the best format, for comparisons. `prepare` of kubernetes.js loads names for it.
+ * @param {Uint8Array} bytes
+ */
 export function displayText(bytes) {
   for (const [, convert] of FORMATS) {
     const text = convert(bytes);
@@ -68,7 +74,10 @@ export function comparison(before, after) {
   return texts[0] === texts[1] && ![before, after].some(isSecret) ? [before, after].map((bytes, i) => toPlainText(bytes) ?? texts[i]) : texts;
 }
 
-/** Returns a short text in one line. */
+/**
+ * Returns a short text in one line.
+ * @param {Uint8Array} bytes
+ */
 export function preview(bytes) {
   let end = Math.min(bytes.length, PREVIEW_MAX);
   // Does not separate the bytes of a character.

@@ -8,9 +8,14 @@ export class VirtualList {
   /**
    * `render(index)` returns the element of a row, and `onactivate(index, event)` is called for Enter and clicks.
    * `onkey(event, index)` handles other keys, and returns true if it did. The style `--row` is the height of a row.
+   * @param {HTMLElement} element
+   * @param {{render: (index: number) => HTMLElement, onactivate: Function, onkey?: Function}} handlers
    */
   constructor(element, { render, onactivate, onkey }) {
-    Object.assign(this, { element, render, onactivate, onkey });
+    this.element = element;
+    this.render = render;
+    this.onactivate = onactivate;
+    this.onkey = onkey;
     this.rowHeight = 26;
     this.count = 0;
     this.active = -1;
@@ -31,7 +36,7 @@ export class VirtualList {
       // The row may have been drawn again since the button was pressed, so only the position is certain. Clicks of screen
       // readers have no position.
       const index = event.detail ? Math.floor((event.clientY - this.space.getBoundingClientRect().top) / this.rowHeight)
-        : Number(event.target.closest("[data-index]")?.dataset.index ?? -1);
+        : Number(/** @type {Element} */ (event.target).closest("[data-index]")?.getAttribute("data-index") ?? -1);
       if (index < 0 || index >= this.count) return;
       this.select(index);
       this.onactivate?.(this.active, event);
@@ -77,7 +82,7 @@ export class VirtualList {
     for (let index = first; index < last; index += 1) {
       if (this.rows.has(index)) continue;
       const row = this.render(index);
-      row.dataset.index = index;
+      row.dataset.index = String(index);
       row.id = `${this.id}-${index}`;
       row.style.top = `${index * this.rowHeight}px`;
       mark(row, index === this.active);
