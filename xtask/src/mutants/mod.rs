@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use tree::Tree;
 
 /// The crates in which a user would notice a mistake.
-const CRATES: [&str; 21] = [
+const CRATES: [&str; 22] = [
     "lease",
     "wal",
     "backend",
@@ -41,6 +41,7 @@ const CRATES: [&str; 21] = [
     "serve",
     "transcode",
     "ctl",
+    "cli",
     "utl",
     "member",
     "net",
