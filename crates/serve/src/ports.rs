@@ -532,7 +532,7 @@ mod tests {
     #[test]
     fn a_generated_certificate_has_each_name_and_address_once() {
         let folder = tempfile::tempdir().unwrap();
-        let address = net::Address::parse("https://127.0.0.1:1").unwrap();
+        let address = Address::parse("https://127.0.0.1:1").unwrap();
         let urls = ["https://localhost:1", "https://127.0.0.1:1"]
             .map(|text| Url { text: text.to_owned(), address: address.clone() });
         let options = generated_options(&TlsOptions::default(), 1, folder.path(), &urls).unwrap();
