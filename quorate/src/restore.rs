@@ -24,6 +24,10 @@ pub static RESTORE: Command = Command::leaf(
 
 fn run(call: &mut Call) -> Result<(), Exit> {
     let (data_dir, wal_dir) = (call.optional_text("data-dir")?, call.optional_text("wal-dir")?);
+    if let Some(warning) = utl::skipped_restore_warning(call) {
+        print_to_stderr(&format!("{warning}\n"));
+        return Ok(());
+    }
     restore_and_report(call, data_dir, wal_dir).map_err(|error| Exit::from_error(&*error))
 }
 

@@ -22,7 +22,7 @@ mod status;
 mod table;
 mod verify;
 
-pub use restore::NO_BUMP_WARNING;
+pub use restore::{NO_BUMP_WARNING, skipped_restore_warning};
 pub use table::RESTORE_FLAGS;
 
 use cli::Program;

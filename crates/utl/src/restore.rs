@@ -27,6 +27,10 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_args("snapshot restore requires exactly one argument"));
     };
     let snapshot = path(snapshot);
+    if let Some(warning) = skipped_restore_warning(call) {
+        log(call, "warn", &warning, &[]);
+        return Ok(());
+    }
     let opened = std::fs::metadata(&snapshot).and_then(|metadata| match metadata.is_file() {
         true => std::fs::File::open(&snapshot).map(drop),
         // Opening a named pipe would block until a writer opens it.
@@ -41,10 +45,7 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     let name = call.text("name").to_owned();
     let cluster = call.text("initial-cluster").to_owned();
     let urls = call.text("initial-advertise-peer-urls").to_owned();
-    let data_dir = match call.text("data-dir") {
-        "" => format!("{name}.etcd"),
-        dir => dir.to_owned(),
-    };
+    let data_dir = data_dir(call);
     let wal_dir = match call.text("wal-dir") {
         "" => None,
         dir => Some(dir.to_owned()),
@@ -80,6 +81,23 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     let results = [("local-member-id", quoted(member_id)), ("revision", revision.to_string())];
     log(call, "info", "restored snapshot", &[&paths[..], &results].concat());
     Ok(())
+}
+
+fn data_dir(call: &Call) -> String {
+    match call.text("data-dir") {
+        "" => format!("{}.etcd", call.text("name")),
+        dir => dir.to_owned(),
+    }
+}
+
+/// Returns the warning to print if `--skip-if-exists` applies. An interrupted restore leaves no `member` directory.
+#[doc(hidden)]
+#[must_use]
+pub fn skipped_restore_warning(call: &Call) -> Option<String> {
+    let dir = data_dir(call);
+    let exists = std::path::Path::new(&dir).join("member/snap").exists();
+    (call.switch("skip-if-exists") && exists)
+        .then(|| format!("nothing was restored, because {dir} already has a member's data"))
 }
 
 /// The warning of a restore without `--bump-revision`, which `quorate restore` prints too.

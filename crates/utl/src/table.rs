@@ -99,6 +99,10 @@ pub const RESTORE_FLAGS: &[Flag] = &[
         .default("http://localhost:2380"),
     Flag::text("name", "name of this member").default("default"),
     Flag::switch("skip-hash-check", "accepts a file without a hash, such as a copied database"),
+    Flag::switch(
+        "skip-if-exists",
+        "succeeds without a change if the directory has a member's data",
+    ),
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "has no effect"),
     Flag::new("bump-revision", Kind::Uint, "0", "number to add to the revision"),
     Flag::switch(

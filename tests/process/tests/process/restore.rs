@@ -38,6 +38,18 @@ async fn a_restore_without_a_bump_warns_about_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_restore_can_be_skipped() {
+    let Some(server) = server_with_backup().await else { return };
+    for (dir, command) in [("a", "quorate restore"), ("b", "etcdutl snapshot restore")] {
+        let restore =
+            |file| run(&server, &format!("{command} {file} --data-dir={dir} --skip-if-exists"));
+        fs::create_dir_all(server.folder().join(dir).join("member.partial/snap")).unwrap();
+        assert!(!restore("backup").contains("nothing was restored"));
+        assert!(restore("deleted-backup").contains("nothing was restored"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_copied_into_the_data_directory_is_kept_and_the_log_has_the_command_to_restore_it()
 {
     let Some(mut server) = server_with_backup().await else { return };
