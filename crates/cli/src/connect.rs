@@ -5,7 +5,7 @@
 use crate::command::{Call, is_etcd_program, without_carriage_return};
 use crate::exit::Exit;
 use crate::flag::{Flag, Value};
-use client::{Client, Config, Tls};
+use client::{Client, Config, EtcdError, Tls};
 use go::path_error_text;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -227,7 +227,23 @@ impl Call {
     /// Connects with the configuration from the flags.
     pub async fn connect(&mut self) -> Result<Client, Exit> {
         let config = self.prepare_config()?;
-        self.connect_with(config).await
+        self.connect_prepared(config).await
+    }
+
+    /// Connects with the result of `prepare_config`.
+    ///
+    /// A secret of Kubernetes often ends with a line break, which `--root-password-file` ignores but `auth init` keeps.
+    /// So `quoratectl` tries such a password in both forms.
+    pub async fn connect_prepared(&self, config: Config) -> Result<Client, Exit> {
+        let password = self.text("password");
+        let line = password.trim_end_matches(['\r', '\n']);
+        let has_second_form = line != password && !is_etcd_program(self.program);
+        match self.connect_with(config.clone()).await {
+            Err(exit) if has_second_form && exit.text.contains(EtcdError::AuthFailed.text()) => {
+                self.connect_with(config.user(self.text("user"), line)).await
+            }
+            connected => connected,
+        }
     }
 
     /// Connects, and logs in if there is a user.

@@ -43,7 +43,7 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
             format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
         return Err(Exit::interrupted(text));
     }
-    let client = call.connect_with(config).await.map_err(|exit| exit.with_code(5))?;
+    let client = call.connect_prepared(config).await.map_err(|exit| exit.with_code(5))?;
     let mut part = file.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
