@@ -1,5 +1,5 @@
 # Generated from the chart, for the namespace `default`:
-# helm template quorate quorate --no-hooks --set tls.enabled=true --set auth.enabled=true --set auth.existingSecret=root-password --set backup.enabled=true --set monitoring.serviceMonitor=true --set monitoring.alerts=true --set monitoring.dashboard=true --set monitoring.labels.release=prometheus
+# helm template quorate quorate --no-hooks --kube-version=1.27 --set tls.enabled=true --set auth.enabled=true --set auth.existingSecret=root-password --set backup.enabled=true --set monitoring.serviceMonitor=true --set monitoring.alerts=true --set monitoring.dashboard=true --set monitoring.labels.release=prometheus
 ---
 # Source: quorate/templates/services.yaml
 apiVersion: policy/v1
@@ -12,7 +12,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -33,7 +33,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
     grafana_dashboard: "1"
 data:
   quorate.json: |
@@ -513,7 +513,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 data:
   initial-cluster: "quorate-0=https://quorate-0.quorate-peers.default.svc:2380,quorate-1=https://quorate-1.quorate-peers.default.svc:2380,quorate-2=https://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -528,7 +528,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -536,7 +536,6 @@ spec:
   resources:
     requests:
       storage: 20Gi
-
 ---
 # Source: quorate/templates/services.yaml
 # For clients: a ready member.
@@ -550,7 +549,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -573,7 +572,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -604,7 +603,9 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
+  annotations:
+    checksum/pod: "7ceba99520070dcd9b74d658901bf48fefb5aca400a735450dfe7da3d4adb41b"
 spec:
   replicas: 3
   serviceName: quorate-peers
@@ -675,6 +676,8 @@ spec:
             - --peer-key-file=/etc/quorate/tls/tls.key
             - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
             - --peer-client-cert-auth
+            # An image that does not know this flag fails to start. It would ignore a variable, and serve all clients.
+            - --root-password-file=/etc/quorate/auth/password
           env:
             - name: POD_NAME
               valueFrom:
@@ -732,7 +735,16 @@ spec:
             - name: tls
               mountPath: /etc/quorate/tls
               readOnly: true
+            - name: auth
+              mountPath: /etc/quorate/auth
+              readOnly: true
       volumes:
+        - name: auth
+          secret:
+            secretName: root-password
+            items:
+              - key: password
+                path: password
         - name: tls
           secret:
             secretName: quorate-tls
@@ -748,6 +760,87 @@ spec:
 
 ---
 # Source: quorate/templates/jobs.yaml
+# Many storage classes bind a claim only when a pod mounts it. Without this job, `helm --wait` would wait for the first
+# backup. The name has a checksum because a job cannot be changed.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: quorate-bind-claim-897322
+  namespace: default
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: "quorate-0.1.0"
+spec:
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: quorate
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/component: bind-claim
+    spec:
+      restartPolicy: OnFailure
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: quoratectl
+          image: "localhost/quorate:v0.1.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          command: [/usr/local/bin/quoratectl]
+          args:
+            - version
+          resources:
+            requests:
+              cpu: 10m
+              memory: 32Mi
+          env:
+            - name: ETCDCTL_ENDPOINTS
+              value: https://quorate.default.svc:2379
+            - name: ETCDCTL_CACERT
+              value: /etc/quorate/tls/ca.crt
+            - name: ETCDCTL_CERT
+              value: /etc/quorate/tls/tls.crt
+            - name: ETCDCTL_KEY
+              value: /etc/quorate/tls/tls.key
+            - name: ETCDCTL_USER
+              value: root
+            - name: ETCDCTL_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: root-password
+                  key: password
+          volumeMounts:
+            - mountPath: /backups
+              name: backups
+            - name: tls
+              mountPath: /etc/quorate/tls
+              readOnly: true
+      volumes:
+        - name: backups
+          persistentVolumeClaim:
+            claimName: quorate-backups
+        - name: tls
+          secret:
+            secretName: quorate-tls
+            defaultMode: 0440
+
+---
+# Source: quorate/templates/jobs.yaml
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -758,7 +851,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   schedule: "0 */6 * * *"
   concurrencyPolicy: Forbid
@@ -799,6 +892,10 @@ spec:
                 - rotate
                 - /backups
                 - --keep=28
+              resources:
+                requests:
+                  cpu: 10m
+                  memory: 32Mi
               env:
                 - name: ETCDCTL_ENDPOINTS
                   value: https://quorate.default.svc:2379
@@ -831,7 +928,7 @@ spec:
                 defaultMode: 0440
 ---
 # Source: quorate/templates/certificates.yaml
-# Members read the certificate of the CA only when they start. So it is valid for ten years, and keeps its key.
+# All clients need the certificate of the CA. So it is valid for ten years, and keeps its key.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -842,7 +939,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   isCA: true
   commonName: quorate-ca
@@ -867,7 +964,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   secretName: quorate-tls
   usages: [digital signature, key encipherment, server auth, client auth]
@@ -897,7 +994,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   selfSigned: {}
 ---
@@ -912,7 +1009,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   ca:
     secretName: quorate-ca
@@ -929,7 +1026,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
     release: prometheus
 spec:
   groups:
@@ -1204,7 +1301,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
     release: prometheus
 spec:
   selector:

@@ -1,5 +1,5 @@
 # Generated from the chart, for the namespace `default`:
-# helm template quorate quorate --no-hooks
+# helm template quorate quorate --no-hooks --kube-version=1.27
 ---
 # Source: quorate/templates/services.yaml
 apiVersion: policy/v1
@@ -12,7 +12,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -34,7 +34,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 data:
   initial-cluster: "quorate-0=http://quorate-0.quorate-peers.default.svc:2380,quorate-1=http://quorate-1.quorate-peers.default.svc:2380,quorate-2=http://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -50,7 +50,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -73,7 +73,7 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -104,7 +104,9 @@ metadata:
     app.kubernetes.io/instance: quorate
     app.kubernetes.io/version: "v0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: "quorate-0.1.0"
+  annotations:
+    checksum/pod: "bfeef425aba61cf1edaf5e5569f095a5a3e10b3b68a85964ced3a31c9a86e5e4"
 spec:
   replicas: 3
   serviceName: quorate-peers

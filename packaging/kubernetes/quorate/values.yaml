@@ -39,7 +39,7 @@ tls:
   issuerRef: {}
 
 auth:
-  # Clients need a user and a password. The chart creates the user root.
+  # Clients need a user and a password. The members create the user root before they serve clients.
   enabled: false
   # A secret with the key "password", which has the password of the user root.
   existingSecret: ""
@@ -74,13 +74,20 @@ monitoring:
 # Voluntary disruptions, such as drained nodes, stop one member at a time.
 podDisruptionBudget: true
 
+# Keeps an upgrade from stopping a member while another one is down: auto, policy or none. See "Upgrades" in
+# docs/kubernetes.md.
+upgradeGuard: auto
+
 resources:
   requests:
     cpu: 100m
     memory: 256Mi
+# Resources of the jobs. By default they request 10m and 32Mi, and have the limits of the members.
+jobResources: {}
 
-# Number of the first pod. It is only needed after the loss of a quorum: see docs/kubernetes.md.
+# Number of the first pod, and whether its member continues alone. See "Lost quorum" in docs/kubernetes.md.
 firstPod: 0
+forceNewCluster: false
 
 podAnnotations: {}
 nodeSelector: {}

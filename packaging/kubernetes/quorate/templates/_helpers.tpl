@@ -13,9 +13,18 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{- define "quorate.labels" -}}
 {{ include "quorate.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "quorate.labelValue" .Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ include "quorate.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version) }}
+{{- end }}
+
+{{- define "quorate.labelValue" -}}
+{{ . | replace "+" "_" | trunc 63 | trimAll "-_." | quote }}
+{{- end }}
+
+{{/* Not empty for `helm template` without a cluster. Helm then knows API groups, but not their kinds. */}}
+{{- define "quorate.isOffline" -}}
+{{ if not (.Capabilities.APIVersions.Has "apps/v1/StatefulSet") }}true{{ end }}
 {{- end }}
 
 {{- define "quorate.scheme" -}}
@@ -23,7 +32,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "quorate.image" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | replace "+" "_" }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -50,6 +59,10 @@ securityContext:
 
 {{- define "quorate.tlsSecret" -}}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "quorate.name" .)) }}
+{{- end }}
+
+{{- define "quorate.authSecret" -}}
+{{ required "auth.existingSecret is empty: create a secret with the key \"password\", and set its name" .Values.auth.existingSecret }}
 {{- end }}
 
 {{/* Variables with the certificate of etcdctl and quoratectl. */}}
@@ -88,6 +101,9 @@ containers:
     {{- include "quorate.image" .root | nindent 4 }}
     command: [/usr/local/bin/quoratectl]
     args: {{- toYaml .args | nindent 6 }}
+    {{- $resources := pick (.root.Values.resources | default dict) "limits" }}
+    {{- $resources = set $resources "requests" (dict "cpu" "10m" "memory" "32Mi") }}
+    resources: {{- .root.Values.jobResources | default $resources | toYaml | nindent 6 }}
     env:
       - name: ETCDCTL_ENDPOINTS
         value: {{ include "quorate.scheme" .root }}://{{ include "quorate.name" .root }}.{{ .root.Release.Namespace }}.svc:2379
@@ -98,7 +114,7 @@ containers:
       - name: ETCDCTL_PASSWORD
         valueFrom:
           secretKeyRef:
-            name: {{ required "auth.existingSecret is empty: create a secret with the key \"password\", and set its name" $auth.existingSecret }}
+            name: {{ include "quorate.authSecret" .root }}
             key: password
       {{- end }}
     {{- if or .mounts .root.Values.tls.enabled }}

@@ -10,7 +10,7 @@ metadata:
 spec:
   selfSigned: {}
 ---
-# Members read the certificate of the CA only when they start. So it is valid for ten years, and keeps its key.
+# All clients need the certificate of the CA. So it is valid for ten years, and keeps its key.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

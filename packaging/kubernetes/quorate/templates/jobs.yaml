@@ -1,29 +1,13 @@
 {{- $name := include "quorate.name" . }}
-{{- if .Values.auth.enabled }}
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-auth
-  namespace: {{ .Release.Namespace }}
-  labels: {{- include "quorate.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec:
-  backoffLimit: 10
-  template:
-    metadata:
-      labels: {{- include "quorate.selector" . | nindent 8 }}
-        app.kubernetes.io/component: auth
-    spec: {{- include "quorate.command" (dict "root" . "args" (list "auth" "init" "--dial-timeout=1m" "--command-timeout=1m")) | nindent 6 }}
-{{- end }}
 {{- if and (gt (int .Values.replicaCount) 0) (not .Values.firstPod) }}
----
+{{- $pod := include "quorate.command" (dict "root" . "args" (list "member" "scale-down" $name (toString .Values.replicaCount) "--dial-timeout=1m")) }}
+{{- /* kubectl treats a hook as an ordinary job, which cannot be changed and does not run again while it exists. */}}
+{{- $isOffline := include "quorate.isOffline" . }}
 # Removes the members whose pods were stopped because replicaCount is smaller than before.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-scale-down
+  name: {{ $name }}-scale-down{{ if $isOffline }}-{{ sha256sum $pod | trunc 6 }}{{ end }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations:
@@ -32,14 +16,19 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 10
+  {{- if $isOffline }}
+  ttlSecondsAfterFinished: 0
+  {{- end }}
   template:
     metadata:
       labels: {{- include "quorate.selector" . | nindent 8 }}
         app.kubernetes.io/component: scale-down
-    spec: {{- include "quorate.command" (dict "root" . "args" (list "member" "scale-down" $name (toString .Values.replicaCount) "--dial-timeout=1m")) | nindent 6 }}
+    spec: {{- $pod | nindent 6 }}
 {{- end }}
 {{- if .Values.backup.enabled }}
 {{- $claim := .Values.backup.existingClaim | default (printf "%s-backups" $name) }}
+{{- $mounts := list (dict "name" "backups" "mountPath" "/backups") }}
+{{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" $claim)) }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -59,8 +48,6 @@ spec:
           labels: {{- include "quorate.selector" . | nindent 12 }}
             app.kubernetes.io/component: backup
         spec:
-          {{- $mounts := list (dict "name" "backups" "mountPath" "/backups") }}
-          {{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" $claim)) }}
           {{- $args := list "snapshot" "rotate" "/backups" (printf "--keep=%d" (int .Values.backup.keep)) }}
           {{- include "quorate.command" (dict "root" . "args" $args "mounts" $mounts "volumes" $volumes) | nindent 10 }}
 {{- if not .Values.backup.existingClaim }}
@@ -81,5 +68,21 @@ spec:
   resources:
     requests:
       storage: {{ .Values.backup.size }}
+{{- $pod := include "quorate.command" (dict "root" . "args" (list "version") "mounts" $mounts "volumes" $volumes) }}
+---
+# Many storage classes bind a claim only when a pod mounts it. Without this job, `helm --wait` would wait for the first
+# backup. The name has a checksum because a job cannot be changed.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-bind-claim-{{ sha256sum $pod | trunc 6 }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "quorate.labels" . | nindent 4 }}
+spec:
+  template:
+    metadata:
+      labels: {{- include "quorate.selector" . | nindent 8 }}
+        app.kubernetes.io/component: bind-claim
+    spec: {{- $pod | nindent 6 }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,196 @@
+{{/* The template of the members' pods. */}}
+{{- define "quorate.memberPod" -}}
+{{- $name := include "quorate.name" . }}
+{{- $scheme := include "quorate.scheme" . }}
+{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "quorate.peers" .) -}}
+metadata:
+  labels: {{- include "quorate.selector" . | nindent 4 }}
+    app.kubernetes.io/component: member
+  {{- with .Values.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  automountServiceAccountToken: false
+  # A service with the name "etcd" would otherwise create variables such as ETCD_PORT, which the server reads.
+  enableServiceLinks: false
+  {{- with .Values.serviceAccountName }}
+  serviceAccountName: {{ . }}
+  {{- end }}
+  {{- with .Values.imagePullSecrets }}
+  imagePullSecrets: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.priorityClassName }}
+  priorityClassName: {{ . }}
+  {{- end }}
+  {{- with .Values.nodeSelector }}
+  nodeSelector: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.tolerations }}
+  tolerations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.topologySpreadConstraints }}
+  topologySpreadConstraints: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  affinity:
+    {{- if .Values.affinity }}
+    {{- toYaml .Values.affinity | nindent 4 }}
+    {{- else }}
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm:
+            topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchLabels: {{- include "quorate.selector" . | nindent 16 }}
+                app.kubernetes.io/component: member
+    {{- end }}
+  securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
+  {{- if .Values.restore.file }}
+  initContainers:
+    - name: restore
+      {{- include "quorate.image" . | nindent 6 }}
+      command: [/usr/local/bin/etcdutl]
+      args:
+        - snapshot
+        - restore
+        - /backups/{{ .Values.restore.file }}
+        - --data-dir=/var/lib/etcd/data
+        # This container runs again at each restart of the pod.
+        - --skip-if-exists
+        - --name=$(POD_NAME)
+        - --initial-cluster=$(POD_NAME)={{ $url }}:2380
+        - --initial-advertise-peer-urls={{ $url }}:2380
+      env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+      {{- with .Values.resources }}
+      resources: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      volumeMounts:
+        - name: data
+          mountPath: /var/lib/etcd
+        - name: backups
+          mountPath: /backups
+          readOnly: true
+  {{- end }}
+  containers:
+    - name: quorate
+      {{- include "quorate.image" . | nindent 6 }}
+      command: [/usr/local/bin/etcd]
+      args:
+        - --name=$(POD_NAME)
+        - --data-dir=/var/lib/etcd/data
+        - --initial-cluster-state=auto
+        - --initial-cluster-token={{ $name }}
+        - --listen-peer-urls={{ $scheme }}://{{ .Values.listenAddress }}:2380
+        - --initial-advertise-peer-urls={{ $url }}:2380
+        - --listen-client-urls={{ $scheme }}://{{ .Values.listenAddress }}:2379
+        - --advertise-client-urls={{ $url }}:2379
+        - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
+        {{- if .Values.tls.enabled }}
+        - --cert-file=/etc/quorate/tls/tls.crt
+        - --key-file=/etc/quorate/tls/tls.key
+        - --trusted-ca-file=/etc/quorate/tls/ca.crt
+        - --client-cert-auth
+        - --peer-cert-file=/etc/quorate/tls/tls.crt
+        - --peer-key-file=/etc/quorate/tls/tls.key
+        - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
+        - --peer-client-cert-auth
+        {{- end }}
+        {{- if .Values.auth.enabled }}
+        # An image that does not know this flag fails to start. It would ignore a variable, and serve all clients.
+        - --root-password-file=/etc/quorate/auth/password
+        {{- end }}
+        {{- if .Values.forceNewCluster }}
+        - --force-new-cluster
+        {{- end }}
+        {{- /* Helm reads `--set extraArgs={}` as a list with an empty string. */}}
+        {{- range compact (.Values.extraArgs | default list) }}
+        - {{ . | quote }}
+        {{- end }}
+      env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        - name: ETCD_INITIAL_CLUSTER
+          valueFrom:
+            configMapKeyRef:
+              name: {{ $name }}-members
+              key: initial-cluster
+        # For `kubectl exec`.
+        - name: ETCDCTL_ENDPOINTS
+          value: {{ $scheme }}://127.0.0.1:2379
+        {{- with include "quorate.clientTls" . }}{{ . | nindent 8 }}{{ end }}
+        {{- with .Values.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      ports:
+        - name: client
+          containerPort: 2379
+        - name: peer
+          containerPort: 2380
+        - name: metrics
+          containerPort: 2381
+      # A member can wait for the others for a long time before it starts. It has an hour, because a restart does not
+      # help.
+      startupProbe:
+        httpGet:
+          path: /livez
+          port: metrics
+        periodSeconds: 5
+        failureThreshold: 720
+      livenessProbe:
+        httpGet:
+          path: /livez
+          port: metrics
+        periodSeconds: 10
+        timeoutSeconds: 15
+        failureThreshold: 8
+      readinessProbe:
+        httpGet:
+          path: /readyz
+          port: metrics
+        periodSeconds: 5
+        timeoutSeconds: 3
+      {{- with .Values.resources }}
+      resources: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      volumeMounts:
+        - name: data
+          mountPath: /var/lib/etcd
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          mountPath: /etc/quorate/tls
+          readOnly: true
+        {{- end }}
+        {{- if .Values.auth.enabled }}
+        - name: auth
+          mountPath: /etc/quorate/auth
+          readOnly: true
+        {{- end }}
+  {{- if or .Values.tls.enabled .Values.auth.enabled .Values.restore.file }}
+  volumes:
+    {{- if .Values.auth.enabled }}
+    - name: auth
+      secret:
+        secretName: {{ include "quorate.authSecret" . }}
+        items:
+          - key: password
+            path: password
+    {{- end }}
+    {{- if .Values.tls.enabled }}
+    - name: tls
+      secret:
+        secretName: {{ include "quorate.tlsSecret" . }}
+        defaultMode: 0440
+    {{- end }}
+    {{- if .Values.restore.file }}
+    - name: backups
+      persistentVolumeClaim:
+        claimName: {{ .Values.restore.existingClaim | default .Values.backup.existingClaim | default (printf "%s-backups" $name) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
