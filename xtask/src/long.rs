@@ -167,6 +167,21 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "kubernetes",
+        property: "the oldest tested Kubernetes runs on Quorate; Quorate replaces etcd below the newest, and back",
+        duration: "3 min",
+        steps: &[
+            "QUORATE_KUBERNETES=1.29.4 cargo xtask test -p quorate-kubernetes control_plane::",
+            "cargo xtask test -p quorate-kubernetes --test long replacement::",
+        ],
+    },
+    Long {
+        name: "helm",
+        property: "Helm and the real controllers install, upgrade, scale and restore the chart as in the manual",
+        duration: "8 min",
+        steps: &["cargo xtask test -p quorate-kubernetes --test long helm:: -- --test-threads=1"],
+    },
+    Long {
         name: "kill",
         property: "a server with a million keys is killed 300 times under load: no acknowledged write \
                  is lost",
@@ -290,6 +305,8 @@ fn run_step(step: &str, state: &Path, log: &Path) -> Result<()> {
         .current_dir(root())
         .env("STATE", state)
         .env("QUORATE_LONG_TEST", "1")
+        // A skipped test must not be recorded as passed.
+        .env("QUORATE_REQUIRE_PROGRAMS", "1")
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)

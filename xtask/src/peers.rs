@@ -75,6 +75,7 @@ type Install = fn() -> Result<()>;
 const GROUPS: &[(&str, Install)] = &[
     ("etcd", install_etcd),
     ("helm", kubernetes::run),
+    ("control-plane", kubernetes::install_control_plane),
     ("libraries", libraries::run),
     ("client", client::run),
 ];

@@ -1,6 +1,8 @@
 //! Installs the tools that check the Helm chart: `helm`, `strict`, and the OpenAPI schemas of several releases of
 //! Kubernetes. `strict` and `helm` are built from the Go module in `tests/process/kubernetes`. If `micromamba` is installed,
 //! `helm` comes from conda-forge, which saves minutes.
+//!
+//! Also installs the programs of a control plane from conda-forge, in `target/peers/kubernetes-<version>`.
 
 use crate::shell;
 use anyhow::{Context, Result, ensure};
@@ -21,6 +23,28 @@ const SCHEMAS: (&str, &str) = ("sigs.k8s.io/kubectl-validate", "pkg/openapiclien
 /// The package of conda-forge with `helm`.
 const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 
+/// The newest tested version of Kubernetes, as in `tests/kubernetes`.
+const NEWEST_VERSION: &str = "1.34.3";
+
+/// Tests look for the last program, so an interrupted installation does not look complete.
+const CONTROL_PLANE: [&str; 5] =
+    ["kubeadm", "kubectl", "kube-controller-manager", "kube-scheduler", "kube-apiserver"];
+
+/// Installs the newest version of Kubernetes, or the one in `QUORATE_KUBERNETES`.
+pub(super) fn install_control_plane() -> Result<()> {
+    let version = std::env::var("QUORATE_KUBERNETES").unwrap_or_else(|_| NEWEST_VERSION.to_owned());
+    let home = crate::root().join(format!("target/peers/kubernetes-{version}"));
+    let packages = ["server", "client"].map(|part| format!("kubernetes-{part}={version}"));
+    if install_from_conda_forge(&home, &packages, &CONTROL_PLANE)? {
+        println!("Kubernetes {version} is in {}", home.display());
+    } else {
+        println!(
+            "Kubernetes {version} is skipped: it requires micromamba with packages of this version"
+        );
+    }
+    Ok(())
+}
+
 /// Installs the tools, if their sources have changed. Without Go, the tests of the chart are skipped.
 pub(super) fn run() -> Result<()> {
     if !super::has_go() {
@@ -29,8 +53,7 @@ pub(super) fn run() -> Result<()> {
     }
     let home = crate::root().join("target/peers/kubernetes");
     fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
-    let helm = home.join(HELM.0);
-    if !helm.exists() && !install_helm(&helm)? {
+    if !install_from_conda_forge(&home, &[HELM_PACKAGE.to_owned()], &[HELM.0])? {
         build(&home, HELM)?;
     }
     build(&home, STRICT)?;
@@ -42,17 +65,24 @@ pub(super) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Installs `helm` with `micromamba`. Returns false if this machine cannot do it.
-fn install_helm(helm: &Path) -> Result<bool> {
-    let environment = tempfile::tempdir()?;
+/// Installs missing programs in `home` with `micromamba`. Returns false if this machine cannot do it.
+fn install_from_conda_forge(home: &Path, packages: &[String], programs: &[&str]) -> Result<bool> {
+    if programs.iter().all(|program| home.join(program).exists()) {
+        return Ok(true);
+    }
+    let folder = tempfile::tempdir()?;
+    let environment = folder.path().join("environment");
     let mut micromamba = Command::new("micromamba");
     micromamba.args(["create", "--yes", "--quiet", "--override-channels", "--channel"]);
-    micromamba.args(["conda-forge", "--prefix"]).arg(environment.path()).arg(HELM_PACKAGE);
-    if !micromamba.output().is_ok_and(|output| output.status.success()) {
+    micromamba.args(["conda-forge", "--prefix"]).arg(&environment).args(packages);
+    if !micromamba.status().is_ok_and(|status| status.success()) {
         return Ok(false);
     }
-    shell::install_program(&environment.path().join("bin/helm"), helm)
-        .with_context(|| format!("{HELM_PACKAGE} has no bin/helm"))?;
+    fs::create_dir_all(home).with_context(|| format!("creating {}", home.display()))?;
+    for program in programs {
+        shell::install_program(&environment.join("bin").join(program), &home.join(program))
+            .with_context(|| format!("{packages:?} have no bin/{program}"))?;
+    }
     Ok(true)
 }
 

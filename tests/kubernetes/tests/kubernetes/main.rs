@@ -1,16 +1,19 @@
 //! The Helm chart in `packaging/kubernetes`: its manifests are valid, and the pods survive what happens to them in a
 //! cluster. The commands of the pods run as processes, with the arguments and variables of the rendered manifests.
 //!
-//! The tests need `helm` and other tools, which `cargo xtask peers` installs if Go is available.
+//! The tests need `helm` and other tools, which `cargo xtask peers` installs if Go is available. The module
+//! `control_plane` has the test with a real API server.
 
 mod chart;
+mod control_plane;
 mod pods;
 mod schemas;
 
 use chart::{NAME, NAMESPACE, helm, object, objects, render, root, tools};
 use client::{Client, Config};
 use pods::Release;
-use quorate_process::{TIMEOUT, subject};
+use process::{TIMEOUT, subject};
+use quorate_kubernetes::{error_of, items, name};
 use schemas::faults;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -18,7 +21,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use testkit::certificates::Authority;
 use testkit::figures;
 use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::{Instant, sleep};
@@ -51,14 +53,15 @@ fn the_chart_is_valid() {
     let restore = ["restore.file=a.db", "replicaCount=1", "firstPod=2", "tls.existingSecret=x"];
     let restore = [&restore[..], &ALL].concat();
     for values in [&[][..], &ALL, &restore] {
-        let objects = objects(&tools, &render(&tools, values, &["--is-upgrade"]));
-        assert!(objects.len() > 4, "{objects:?}");
         // These releases do not know the objects of cert-manager and of the Prometheus Operator.
         let is_core = |object: &&Value| {
             let version = object["apiVersion"].as_str().expect("each object has a version");
             !version.starts_with("cert-manager.io/") && !version.contains("coreos.com/")
         };
         for release in RELEASES {
+            let flags = ["--is-upgrade", "--kube-version", release];
+            let objects = objects(&tools, &render(&tools, values, &flags));
+            assert!(objects.len() > 4, "{objects:?}");
             let core = objects.iter().filter(is_core);
             let faults: Vec<_> = core.flat_map(|object| faults(&tools, release, object)).collect();
             assert_eq!(faults, [""; 0], "Kubernetes {release}");
@@ -111,12 +114,64 @@ fn wrong_values_are_rejected() {
         ("replicaCount=10", "/replicaCount"),
         ("extraArgs[0]=auto-compaction-retention=1h", "/extraArgs/0"),
         ("auth.enabled=true", "auth.existingSecret is empty: create a secret"),
+        ("forceNewCluster=true", "forceNewCluster requires replicaCount 1"),
         ("restore.file=a.db", "restore.file requires replicaCount 1"),
     ] {
         let rendered = helm(&tools, &["template", NAME, "quorate", "--set", value]);
         let errors = String::from_utf8_lossy(&rendered.stderr);
         assert!(!rendered.status.success() && errors.contains(text), "{value}: {errors}");
     }
+}
+
+#[test]
+fn an_empty_list_of_flags_is_accepted() {
+    let Some(tools) = tools() else { return };
+    assert_eq!(render(&tools, &["extraArgs={}"], &[]), render(&tools, &[], &[]));
+}
+
+#[test]
+fn build_metadata_in_the_version_leaves_labels_valid() {
+    let Some(tools) = tools() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path().to_str().unwrap();
+    helm(
+        &tools,
+        &["package", "quorate", "--version=1.0.0+ab", "--app-version=v1+ab", "-d", folder],
+    );
+    let rendered = helm(&tools, &["template", NAME, &format!("{folder}/quorate-1.0.0+ab.tgz")]);
+    let rendered = String::from_utf8_lossy(&rendered.stdout);
+    assert!(rendered.contains("quorate-1.0.0_ab") && !rendered.contains("+ab"), "{rendered}");
+}
+
+/// A namespace with a quota rejects other pods.
+#[test]
+fn all_containers_have_resources() {
+    let Some(tools) = tools() else { return };
+    let values = ["restore.file=a.db", "replicaCount=1", "resources.limits.memory=1Gi"];
+    let mut count = 0;
+    for object in objects(&tools, &render(&tools, &[&values[..], &ALL].concat(), &[])) {
+        let pod = &object["spec"].get("jobTemplate").unwrap_or(&object)["spec"]["template"]["spec"];
+        for container in items(&pod["initContainers"]).iter().chain(items(&pod["containers"])) {
+            assert!(container["resources"]["requests"]["cpu"].is_string(), "{container}");
+            assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
+            count += 1;
+        }
+    }
+    assert_eq!(count, 5);
+}
+
+/// `kubectl apply` cannot change a job.
+#[test]
+fn changed_jobs_have_new_names() {
+    let Some(tools) = tools() else { return };
+    let jobs = |value| -> BTreeSet<String> {
+        let objects = objects(&tools, &render(&tools, &[&ALL[..], &[value]].concat(), &[]));
+        objects.iter().filter(|job| job["kind"] == "Job").map(|job| name(job).to_owned()).collect()
+    };
+    let first = jobs("replicaCount=3");
+    assert_eq!(jobs("image.tag=next").difference(&first).count(), 2);
+    assert_eq!(jobs("replicaCount=5").difference(&first).count(), 1);
+    assert!(jobs("replicaCount=0").iter().all(|job| job.contains("bind-claim")));
 }
 
 /// The alerts would otherwise apply to no member, or to those of other clusters.
@@ -150,11 +205,11 @@ fn the_plain_manifests_are_those_of_the_chart() {
     let all: Vec<&str> = ALL.into_iter().filter(|value| !value.contains("extraArgs")).collect();
     for (file, values) in [("quorate.yaml", &[][..]), ("quorate-all.yaml", &all)] {
         let path = root().join("packaging/kubernetes").join(file);
-        let manifests = render(&tools, values, &["--no-hooks"]);
+        let manifests = render(&tools, values, &["--no-hooks", "--kube-version=1.27"]);
         let set: String = values.iter().map(|value| format!(" --set {value}")).collect();
         let comment = format!(
             "# Generated from the chart, for the namespace `{NAMESPACE}`:\n\
-             # helm template {NAME} quorate --no-hooks{set}\n"
+             # helm template {NAME} quorate --no-hooks --kube-version=1.27{set}\n"
         );
         let manifests = comment + &manifests;
         if std::env::var_os("QUORATE_REWRITE").is_some() {
@@ -202,7 +257,7 @@ impl Load {
 }
 
 fn connect(release: &Release, pods: std::ops::Range<u8>) -> Client {
-    let endpoints = pods.map(|pod| format!("http://{}:2379", release.address(pod)));
+    let endpoints = pods.map(|pod| format!("http://{}:2379", release.containers.address(pod)));
     Config::new(endpoints).timeout(Duration::from_secs(5)).connect().expect("valid settings")
 }
 
@@ -291,7 +346,7 @@ async fn pods_return_without_manual_steps() {
         }
         // The remedy in docs/kubernetes.md.
         release.stop(2);
-        let remedy = ["firstPod=2", "replicaCount=1", "extraArgs[1]=--force-new-cluster"];
+        let remedy = ["firstPod=2", "replicaCount=1", "forceNewCluster=true"];
         release.upgrade(&remedy);
         release.reconcile();
         release.wait_all_ready();
@@ -325,29 +380,22 @@ impl Steps {
     }
 }
 
-/// Writes the files of a TLS secret for all pods.
-fn write_certificates(release: &Release, folder: &Path) {
-    let ca = Authority::new("ca");
-    let addresses = (0..3).map(|pod| release.address(pod).to_string());
-    // Connections on the loopback interface come from this address.
-    let names: Vec<String> = addresses.chain(["127.0.0.1".to_owned()]).collect();
-    let pair = ca.sign("", &names.iter().map(String::as_str).collect::<Vec<_>>());
-    for (file, text) in [("ca.crt", &ca.pem()), ("tls.crt", &pair.cert), ("tls.key", &pair.key)] {
-        std::fs::write(folder.join(file), text).expect("the file can be written");
-    }
-}
-
 #[test]
 fn members_with_tls_and_users_are_backed_up_and_restored() {
     let Some(tools) = tools().filter(|_| subject().is_quorate()) else { return };
     let values = [&ALL[..], &["tls.existingSecret=quorate-tls", "backup.keep=2"]].concat();
     let mut release = Release::new(&tools, &values);
-    release.secrets.insert("password".to_owned(), "secret".to_owned());
-    write_certificates(&release, &release.volume("quorate-tls"));
+    // Secrets that are created from a file often end with a line break.
+    std::fs::write(release.containers.volume("root-password").join("password"), "secret\n")
+        .unwrap();
+    release.containers.write_certificates(&release.containers.volume("quorate-tls"));
     release.reconcile();
     release.wait_all_ready();
-    assert_eq!(release.run_job("Job", "auth"), "Authentication Enabled\n");
-    assert_eq!(release.run_job("Job", "auth"), "Authentication was enabled already\n");
+    for pod in 0..3 {
+        let error = error_of(release.containers.exec(&release.pod(pod), &["etcdctl", "get", "a"]));
+        assert!(error.contains("permission denied"), "{error}");
+    }
+    release.run_job("Job", "bind-claim");
     let root = "--user=root:secret";
     assert_eq!(release.exec(1, "etcdctl", &["put", "greeting", "hello", root]), "OK\n");
     let saved = release.run_job("CronJob", "backup");
@@ -361,6 +409,10 @@ fn members_with_tls_and_users_are_backed_up_and_restored() {
     release.upgrade(&[&values[..], &[&restore, "replicaCount=1"]].concat());
     release.reconcile();
     release.wait_all_ready();
+    // The restart runs the init container again, which must keep the newer data.
+    release.exec(0, "etcdctl", &["put", "later", "kept", root]);
+    release.rolling_restart();
+    assert_eq!(release.exec(0, "etcdctl", &["get", "later", root]), "later\nkept\n");
     release.upgrade(&values);
     release.reconcile();
     release.wait_all_ready();

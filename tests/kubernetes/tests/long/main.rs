@@ -1,0 +1,4 @@
+//! The tests of `cargo xtask long kubernetes` and `cargo xtask long helm`. Each starts its own control plane.
+
+mod helm;
+mod replacement;
