@@ -260,7 +260,8 @@ impl Cluster {
 
     fn check_reads(&mut self, id: u64, ready: &Ready) {
         for read in &ready.read_states {
-            let applied = <[u8; 8]>::try_from(&read.request_ctx[..]).expect("what was asked with");
+            let applied =
+                <[u8; 8]>::try_from(&read.request_ctx[..]).expect("the context has 8 bytes");
             let applied = u64::from_le_bytes(applied);
             assert!(read.index >= applied, "node {id} would read at {} of {applied}", read.index);
             self.coverage.reads += 1;

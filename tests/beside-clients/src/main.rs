@@ -115,7 +115,7 @@ impl Server {
             .stdout(Stdio::null())
             .spawn();
         let mut child = child.expect("the server can be started");
-        let log = child.stderr.take().expect("it was asked for");
+        let log = child.stderr.take().expect("stderr is a pipe");
         let mut lines = BufReader::new(log).lines().map_while(Result::ok);
         let ready = lines.any(|line| line.contains("ready to serve client requests"));
         assert!(ready, "the server ended");

@@ -88,11 +88,11 @@ fn blocks(page: &str) -> Vec<Block> {
             }
             (Some(_), Some(_)) => inside = None,
             (Some("sh"), None) => {
-                let block = blocks.last_mut().expect("it was made at its first line");
+                let block = blocks.last_mut().expect("its first line has added the block");
                 block.code += &format!("{line}\n");
             }
             (Some("text"), None) if runs => {
-                let block = blocks.last_mut().expect("a block that runs was before");
+                let block = blocks.last_mut().expect("a shell block precedes its output");
                 block.expected_lines.push(line.trim().to_owned());
             }
             _ => {}
@@ -125,7 +125,10 @@ fn replace_ports(text: &str, ports: &mut BTreeMap<String, u16>) -> String {
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate lies two deep")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the crate is two directories below the root")
 }
 
 /// Creates a script in `folder` that starts a program under a name used by the pages.
@@ -148,17 +151,18 @@ fn check_page(page: &str, with_quorate_tools: bool) {
     let figure = format!("manual-{}{suffix}", page.replace('/', "-"));
     let Some(etcd) = testkit::installed::peer("etcd-3.7.5") else { return };
     let mut ports = BTreeMap::new();
-    let text = replace_ports(&fs::read_to_string(root().join(page)).expect("a page"), &mut ports);
-    let folder = tempfile::tempdir().expect("a folder");
+    let text =
+        replace_ports(&fs::read_to_string(root().join(page)).expect("the page exists"), &mut ports);
+    let folder = tempfile::tempdir().expect("the directory can be created");
     let (programs, work) = (folder.path().join("bin"), folder.path().join("work"));
-    fs::create_dir(&programs).expect("a folder");
-    fs::create_dir(&work).expect("a folder");
+    fs::create_dir(&programs).expect("the directory can be created");
+    fs::create_dir(&work).expect("the directory can be created");
     add_program(&programs, "quorate", &replace_ports(QUORATE, &mut ports), &subject().path);
     // The program chooses its command line by the name under which it is started.
     let names = folder.path().join("names");
-    fs::create_dir(&names).expect("a folder");
+    fs::create_dir(&names).expect("the directory can be created");
     for name in ["etcdctl", "etcdutl", "quoratectl", "quorateutl"] {
-        symlink(subject().path, names.join(name)).expect("it is new");
+        symlink(subject().path, names.join(name)).expect("the link can be created");
     }
     let tools = if with_quorate_tools { &names } else { &etcd };
     let plain = "#!/bin/sh\nexec PROGRAM \"$@\"\n";
@@ -188,7 +192,7 @@ fn check_page(page: &str, with_quorate_tools: bool) {
     shell.args(["--kill-after=5", PAGE_SECONDS, "bash", "-c", &format!("exec 2>&1\n{script}")]);
     shell.current_dir(work).env("PATH", path);
     shell.env("ETCDCTL_DIAL_TIMEOUT", "60s").env("ETCDCTL_COMMAND_TIMEOUT", "60s");
-    let ran = shell.output().expect("there is a shell");
+    let ran = shell.output().expect("the shell starts");
     let output = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success(), "{page}: a command failed, the last one of these:\n{output}");
     for (block, output) in blocks.iter().zip(output.split(SEPARATOR)) {
@@ -296,7 +300,8 @@ fn all_pages_with_commands_are_tested() {
         }
     }
     pages.sort();
-    pages
-        .retain(|page| !blocks(&fs::read_to_string(root().join(page)).expect("a page")).is_empty());
+    pages.retain(|page| {
+        !blocks(&fs::read_to_string(root().join(page)).expect("the page exists")).is_empty()
+    });
     assert_eq!(pages, PAGES);
 }

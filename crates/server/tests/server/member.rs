@@ -186,7 +186,7 @@ async fn a_renewal_waits_until_the_lease_is_granted() {
 
 async fn next(stream: &mut WatchStream) -> Option<WatchItem> {
     let next = tokio::time::timeout(Duration::from_secs(20), stream.next()).await;
-    next.expect("it is told in time")
+    next.expect("the response arrives in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -283,7 +283,7 @@ async fn a_full_store_has_space_after_a_defragmentation() {
     let revision = server.view().revision();
     let compaction = CompactionRequest { revision, physical: false };
     server.compact(compaction).await.expect("there is such a revision");
-    server.defragment().await.expect("nobody else asks");
+    server.defragment().await.expect("no other call runs");
     let status = server.status();
     assert!((16 << 10..20 << 10).contains(&status.size_bytes), "{status:?}");
     assert!(status.in_use_bytes <= status.size_bytes, "{status:?}");
@@ -307,15 +307,19 @@ async fn the_store_of_a_stopped_member_can_be_defragmented() {
     }
     let compaction = CompactionRequest { revision: 5, physical: true };
     server.compact(compaction).await.expect("there is such a revision");
-    let hash = server.hash().await.expect("nobody else asks");
+    let hash = server.hash().await.expect("no other call runs");
     assert_eq!(server.metrics().whole_hashes.read().count, 1);
     defragment().expect_err("a server runs on it");
     server.stop().await;
-    let (before, after) = defragment().expect("nobody does");
+    let (before, after) = defragment().expect("the call succeeds");
     assert!(before > 32 << 10 && after < 20 << 10, "{before} {after}");
-    assert_eq!(defragment().expect("nobody does"), (after, after), "there is nothing left to do");
+    assert_eq!(
+        defragment().expect("the call succeeds"),
+        (after, after),
+        "there is nothing left to do"
+    );
     let server = start(&config).await;
-    assert_eq!(server.hash().await.expect("nobody else asks"), hash);
+    assert_eq!(server.hash().await.expect("no other call runs"), hash);
     server.stop().await;
 }
 

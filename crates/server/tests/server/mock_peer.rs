@@ -79,6 +79,6 @@ async fn a_member_without_a_quorum_has_no_leader() {
     let server = server.expect("it starts");
     assert!(!server.has_leader() && !server.leads());
     let lost = tokio::time::timeout(Duration::from_secs(20), server.leader_lost()).await;
-    lost.expect("it says so once nobody was elected for a while");
+    lost.expect("the member reports the lost leader");
     server.stop().await;
 }

@@ -115,7 +115,7 @@ pub async fn connect_to_listener(listener: &Listener, url: &str, client: &TlsOpt
 pub async fn connect_with_dialer(listener: &Listener, url: &str, dialer: &Dialer) -> Outcome {
     let address = Address::parse(url).expect("a URL");
     let server = async {
-        let incoming = listener.accept().await.expect("somebody comes");
+        let incoming = listener.accept().await.expect("a client connects");
         let mut stream = incoming.open().await.map_err(|error| error.to_string())?;
         let mut received = [0; 4];
         stream.read_exact(&mut received).await.map_err(|error| error.to_string())?;
