@@ -1,12 +1,17 @@
-//! When a member stops, waiting clients receive the status `UNAVAILABLE`, and continue at another member. etcd closes
+//! A member that stops finishes the open requests first.
+//!
+//! Clients that wait for events receive the status `UNAVAILABLE`, and continue at another member. etcd closes
 //! their connections instead, which its clients treat in the same way.
 //!
 //! Members that stop at the same time do not wait for each other. In etcd, the leader waits for seven seconds.
 
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest};
+use api::etcdserverpb::{
+    PutRequest, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest,
+};
 use api::healthpb::HealthCheckRequest;
 use api::healthpb::health_client::HealthClient;
 use api::v3electionpb::election_client::ElectionClient;
@@ -17,7 +22,10 @@ use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream;
 use quorate_process::{Cluster, Options, Server, TIMEOUT, subject};
+use std::cell::Cell;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -133,4 +141,99 @@ async fn members_that_stop_together_do_not_wait_for_each_other() {
         others().for_each(|index| cluster.members[index].wait_ready());
     }
     cluster.leader().await;
+}
+
+fn requiring_leader<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("hasleader", "true".parse().expect("a valid value"));
+    request
+}
+
+/// Writers use all members. Those of the stopping member may only fail to send a request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_stop_fails_no_write() {
+    let mut cluster = Cluster::start(&[subject(), subject(), subject()], &Options::without_sync());
+    for distance_from_leader in [1, 0, 0] {
+        let stopped = (cluster.leader().await + distance_from_leader) % 3;
+        let (channels, written, has_exited) = (cluster.channels(), Cell::new(0), Cell::new(false));
+        let write = async |index: usize| {
+            let mut kv = KvClient::new(channels[index].clone());
+            while !has_exited.get() {
+                let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+                if let Err(status) = kv.put(requiring_leader(put)).await {
+                    let is_from_member = status.message().starts_with("etcdserver");
+                    return assert!(
+                        index == stopped && !is_from_member,
+                        "member {index}: {status:?}"
+                    );
+                }
+                written.set(written.get() + 1);
+            }
+        };
+        let member = &mut cluster.members[stopped];
+        let stop = async {
+            while written.get() < 100 {
+                tokio::task::yield_now().await;
+            }
+            member.terminate();
+            while member.runs() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            has_exited.set(true);
+        };
+        let writers = join_all((0..24).map(|writer| write(writer % 3)));
+        timeout(TIMEOUT, async { tokio::join!(writers, stop) }).await.expect("the member exits");
+        member.wait_for_exit();
+        member.spawn();
+        member.wait_ready();
+    }
+}
+
+#[tokio::test]
+async fn a_planned_stop_waits_for_an_open_json_request() {
+    let server = Server::start(&subject(), Options::without_sync());
+    let calls = start_waiting_calls(&server.channel()).await;
+    let mut stream = TcpStream::connect(server.client_address()).await.expect("an open port");
+    let head =
+        "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 14\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.expect("an open connection");
+    stream.read_u8().await.expect("the member requests the body");
+    server.terminate();
+    join_all(calls.into_iter().map(|(_, status)| status)).await;
+    stream.write_all(br#"{"key":"YQ=="}"#).await.expect("an open connection");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    assert!(response.contains("200 OK"), "{response}");
+}
+
+/// The error "no leader" ends a watch of Go's client for good.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_that_require_a_leader_wait_for_a_running_election() {
+    let options =
+        Options::without_sync().flag("--election-timeout=4000").flag("--heartbeat-interval=400");
+    let mut cluster = Cluster::start(&[subject(), subject(), subject()], &options);
+    let leader = cluster.leader().await;
+    let (follower, voter) = ((leader + 1) % 3, (leader + 2) % 3);
+    // The election cannot end while the other voter is paused.
+    cluster.members[voter].pause();
+    cluster.members[leader].kill();
+    let channel = cluster.members[follower].channel();
+    let mut maintenance = MaintenanceClient::new(channel.clone());
+    let mut leader_id =
+        async || maintenance.status(StatusRequest {}).await.expect("a status").into_inner().leader;
+    while leader_id().await != 0 {}
+    let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+    let (mut watches, mut kv) = (WatchClient::new(channel.clone()), KvClient::new(channel));
+    let resume = async {
+        // This call follows the other two on their connection.
+        assert_eq!(leader_id().await, 0);
+        cluster.members[voter].resume();
+    };
+    let watch = watches.watch(requiring_leader(stream::iter([create])));
+    let (watch, put, ()) = tokio::join!(watch, kv.put(requiring_leader(put)), resume);
+    put.expect("the put waits for the leader");
+    let created = watch.expect("the watch waits for the leader").into_inner().message().await;
+    assert!(created.expect("no error").is_some_and(|response| response.created));
 }
