@@ -128,6 +128,9 @@ pub struct Connection {
     is_listed: AtomicBool,
     /// Notified when the budget closes the connection, see the method `must_close`.
     must_close: Notify,
+    /// Notified when an HTTP/1 client has closed its side of the connection during a request. Most such clients have
+    /// left, but a script can still wait for the response.
+    pub(crate) half_closed: Notify,
     /// Becomes true when the port of the connection is closed, because the member is about to stop.
     draining: Option<watch::Receiver<bool>>,
     origin: Origin,
@@ -161,6 +164,7 @@ impl Default for Connection {
             last_progress: AtomicU64::new(0),
             is_listed: AtomicBool::new(false),
             must_close: Notify::new(),
+            half_closed: Notify::new(),
             draining: None,
             origin: Origin::Unknown,
             audit: None,

@@ -13,7 +13,8 @@
 //!
 //! hyper stops reading if bytes follow the end of the request, for example a line feed that a script appends. It would
 //! then not notice that the client disconnects. So in this case, the stream reads ahead whenever hyper flushes it. If
-//! it finds EOF in this way, it aborts the request only after `HALF_CLOSED_TIMEOUT`, regardless of the method.
+//! it finds EOF in this way, it aborts the request only after `HALF_CLOSED_TIMEOUT`, regardless of the method. Only
+//! the wait for a lock or a leadership ends at once, because a client that has left would block all others.
 
 use crate::body::{Body, BoxError, Response};
 use crate::budget::Connection;
@@ -122,6 +123,7 @@ impl ClientStream {
             // The HTTP server may be waiting for this input.
             context.waker().wake_by_ref();
         }
+        self.connection.half_closed.notify_one();
         self.poll_half_closed_timer(context)
     }
 

@@ -95,9 +95,15 @@ where
 {
     let store = InProcessStore::new(call);
     let (cancel_on_drop, client_gone) = oneshot::channel();
-    let running = tokio::spawn(boxed(run(store.clone(), client_gone)));
-    let result = running.await.map_err(|_| api::Error::Stopped)?;
-    drop(cancel_on_drop);
+    let mut running = tokio::spawn(boxed(run(store.clone(), client_gone)));
+    let result = tokio::select! {
+        result = &mut running => result,
+        () = call.caller().connection.half_closed.notified() => {
+            drop(cancel_on_drop);
+            running.await
+        }
+    };
+    let result = result.map_err(|_| api::Error::Stopped)?;
     convert_error(&store, result)
 }
 

@@ -225,3 +225,45 @@ async fn the_console_sends_calls_to_the_client_urls_of_other_members() {
     }
     member.stop().await;
 }
+
+/// Starts a member without peers that serves its ports. Returns it with the address of its client port.
+pub async fn start_serving(folder: &Path, flags: &[String]) -> (Member, String) {
+    let [peer, client] = [(); 2].map(|()| free_address().to_string());
+    let urls = [
+        format!("--listen-peer-urls=http://{peer}"),
+        format!("--listen-client-urls=http://{client}"),
+        format!("--advertise-client-urls=http://{client}"),
+    ];
+    let mut member = start(folder, [&urls, flags].concat()).await;
+    member.serve();
+    assert!(member.server().ready().await);
+    (member, client)
+}
+
+/// Sends a request as `nc -N` does, which then closes its side of the connection. Returns the response.
+pub async fn send_and_close(address: &str, request: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.expect("an open port");
+    stream.write_all(request.as_bytes()).await.expect("an open connection");
+    stream.shutdown().await.expect("an open connection");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    response
+}
+
+#[tokio::test]
+async fn a_script_that_has_closed_its_connection_does_not_wait_for_a_lock_or_a_leadership() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, address) = start_serving(folder.path(), &[]).await;
+    for path in ["lock/lock", "election/campaign"] {
+        let request = format!(
+            "POST /v3/{path} HTTP/1.0\r\nContent-Length: 15\r\n\r\n{{\"name\":\"YQ==\"}}\n"
+        );
+        for expected in ["200 OK", "context canceled"] {
+            let response = send_and_close(&address, &request).await;
+            assert!(response.contains(expected), "{path}: {response}");
+        }
+        let keys = member.client().delete("a/").prefix().await.expect("a valid request");
+        assert_eq!(keys.deleted, 1, "{path}: only the first client has a key");
+    }
+    member.stop().await;
+}
