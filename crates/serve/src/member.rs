@@ -152,6 +152,7 @@ impl Opened {
         let api = Api::grpc(&server, Arc::clone(&metrics.requests), settings.http2);
         let api = api.with_audit_log(audit.clone());
         let http = Http::new(server.clone(), Arc::clone(&metrics), settings.access)
+            .with_client_tls(&ports.client_tls)
             .with_profiles(settings.profiles);
         let http = match api.grpc_service() {
             Some(grpc) if settings.gateway => http.with_gateway(grpc),
@@ -240,7 +241,7 @@ impl Member {
             tracing::info!(address, "serving peer traffic");
             self.tasks.spawn(boxed(self.server.clone().serve_peers(listener, NoFallback)));
         }
-        let Apis { grpc, http, metrics, http2, .. } = &self.apis;
+        let Apis { grpc, http, http2, .. } = &self.apis;
         // With separate HTTP ports, the client ports serve only gRPC.
         let client_api =
             if http_ports.is_empty() { grpc.with_http(http.clone()) } else { grpc.clone() };
@@ -258,8 +259,7 @@ impl Member {
                 }
             }));
         }
-        let metrics_api = Http::only_metrics(self.server.clone(), Arc::clone(metrics));
-        let metrics_api = Api::http(metrics_api, *http2);
+        let metrics_api = Api::http(http.for_metrics_port(), *http2);
         for (listener, address) in metrics_ports {
             tracing::info!(address, "serving metrics");
             let (permits, api) = (ConnectionPermits::for_metrics_port(), metrics_api.clone());

@@ -14,15 +14,7 @@ use std::collections::BTreeSet;
 /// The check prevents DNS rebinding: a malicious web page makes a browser send requests to this server, through a host
 /// name that belongs to the page's owner and resolves to the server's address. The caller skips the check with TLS.
 pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Response> {
-    if allows_all(&access.hosts) {
-        return None;
-    }
-    let host_header = request.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let uri_host = request.uri.authority().map(|authority| authority.as_str());
-    let host = host_name(uri_host.or(host_header).unwrap_or_default());
-    if access.hosts.contains(host) {
-        return None;
-    }
+    let host = unknown_host(access, request)?;
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     // Compat: this is etcd's text, so it names etcd instead of Quorate.
     let text = format!(
@@ -35,6 +27,14 @@ pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Re
          (CVE-2018-5702).\n"
     );
     Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
+}
+
+/// Returns the host of a request, if it is not allowed.
+pub(super) fn unknown_host<'a>(access: &Access, request: &'a Parts) -> Option<&'a str> {
+    let host_header = request.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let uri_host = request.uri.authority().map(|authority| authority.as_str());
+    let host = host_name(uri_host.or(host_header).unwrap_or_default());
+    (!allows_all(&access.hosts) && !access.hosts.contains(host)).then_some(host)
 }
 
 /// Returns the value of `access-control-allow-origin` for a request: `*` if `--cors` allows all origins, and otherwise

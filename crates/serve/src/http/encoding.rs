@@ -5,7 +5,7 @@ use http::{HeaderMap, header};
 /// Returns true if the client prefers gzip to an uncompressed response. Compat: as in Prometheus's Go library, the
 /// response is uncompressed if `gzip` and `identity` have the same quality (`q=`) in `Accept-Encoding`, and the names
 /// of encodings are case-sensitive.
-pub(super) fn wants_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT_ENCODING).iter();
     let codings: Vec<(&str, f32)> = values
         .filter_map(|value| value.to_str().ok())

@@ -9,7 +9,7 @@
 
 mod access;
 pub(crate) mod console_port;
-mod encoding;
+pub(crate) mod encoding;
 mod gateway;
 mod health;
 pub(crate) mod path;
@@ -23,10 +23,11 @@ pub use config::Access;
 use crate::body::{Body, Response};
 use crate::caller::Caller;
 use crate::grpc::service::GrpcService;
-use crate::metrics::Metrics;
+use crate::metrics::{KeyPrefixes, Metrics};
 use console_port::ConsolePort;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
+use net::TlsOptions;
 use responses::{not_allowed, not_found, respond};
 use server::Server;
 use std::sync::Arc;
@@ -37,9 +38,12 @@ use usage::Usage;
 pub struct Http {
     server: Server,
     metrics: Arc<Metrics>,
-    /// The allowed hosts and origins of a client port. `None` for a metrics port, which has no such restrictions, and
-    /// for a console port, which has its own.
-    access: Option<Arc<Access>>,
+    /// False for a metrics port and for a console port.
+    is_client_port: bool,
+    /// The allowed hosts and origins of the client ports.
+    access: Arc<Access>,
+    /// Whether the client ports require a certificate.
+    needs_certificate: bool,
     /// The gRPC service for the JSON gateway, if that is enabled.
     grpc: Option<GrpcService>,
     /// The handler for the port of the web console, which serves nothing else; `None` for other ports.
@@ -56,8 +60,21 @@ impl Http {
     /// Creates the handler of a client port, without the JSON gateway and without `/debug/pprof`.
     #[must_use]
     pub fn new(server: Server, metrics: Arc<Metrics>, access: Access) -> Self {
-        let access = Some(Arc::new(access));
-        Self { server, metrics, access, grpc: None, console: None, profiles: false }
+        Self {
+            needs_certificate: server.config().client_cert_auth,
+            server,
+            metrics,
+            is_client_port: true,
+            access: Arc::new(access),
+            grpc: None,
+            console: None,
+            profiles: false,
+        }
+    }
+
+    /// Adds the TLS options of the client ports.
+    pub(crate) fn with_client_tls(self, tls: &TlsOptions) -> Self {
+        Self { needs_certificate: tls.requests_client_certificates(), ..self }
     }
 
     /// Adds the JSON gateway, which calls `grpc`.
@@ -80,7 +97,12 @@ impl Http {
     /// Creates a handler with only metrics and health checks, for the ports of `--listen-metrics-urls`.
     #[must_use]
     pub fn only_metrics(server: Server, metrics: Arc<Metrics>) -> Self {
-        Self { server, metrics, access: None, grpc: None, console: None, profiles: false }
+        Self::new(server, metrics, Access::default()).for_metrics_port()
+    }
+
+    /// Returns the handler for the metrics ports that belong to this client port.
+    pub(crate) fn for_metrics_port(&self) -> Self {
+        Self { is_client_port: false, ..self.clone() }
     }
 
     /// Creates a handler with only the console.
@@ -111,7 +133,10 @@ impl Http {
         }
         let (head, body) = request.into_parts();
         // A metrics port has no access rules and no gateway.
-        let Some(access) = &self.access else { return self.route(&head).await };
+        if !self.is_client_port {
+            return self.route(&head, caller, secure).await;
+        }
+        let access = &self.access;
         if !secure && let Some(rejection) = access::reject_unknown_host(access, &head) {
             return rejection;
         }
@@ -124,7 +149,7 @@ impl Http {
             (Some((grpc, path)), _) if path::clean(&path) == path => {
                 gateway::handle(grpc, caller, &path, Request::from_parts(head, body)).await
             }
-            _ => self.route(&head).await,
+            _ => self.route(&head, caller, secure).await,
         };
         if let Some(origin) = allowed_origin {
             access::add_cors(response.headers_mut(), origin);
@@ -133,7 +158,7 @@ impl Http {
     }
 
     /// Responds to a request that is not for the gateway.
-    async fn route(&self, request: &Parts) -> Response {
+    async fn route(&self, request: &Parts, caller: &Caller, secure: bool) -> Response {
         let uri = &request.uri;
         let cleaned = path::clean(uri.path());
         if cleaned != uri.path() && request.method != Method::CONNECT {
@@ -143,11 +168,12 @@ impl Http {
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let query = uri.query().unwrap_or_default();
         let is_get = request.method == Method::GET;
-        let is_client_port = self.access.is_some();
+        let is_client_port = self.is_client_port;
         match segments[..] {
             // Compat: accepts any method.
             ["metrics"] => {
-                self.metrics.page(&self.server, encoding::wants_gzip(&request.headers)).await
+                let prefixes = self.key_prefixes(request, caller, secure);
+                self.metrics.page(&self.server, &request.headers, prefixes).await
             }
             ["health"] => health::health(&self.server, &self.metrics, is_get, query).await,
             ["livez" | "readyz"] => {
@@ -179,6 +205,13 @@ impl Http {
             }
             _ => not_found(),
         }
+    }
+
+    /// Hides the prefixes of keys from a request that the client ports would reject.
+    fn key_prefixes(&self, request: &Parts, caller: &Caller, secure: bool) -> KeyPrefixes {
+        let lacks_certificate = self.needs_certificate && caller.credentials.common_name.is_none();
+        let has_unknown_host = !secure && access::unknown_host(&self.access, request).is_some();
+        if lacks_certificate || has_unknown_host { KeyPrefixes::Hidden } else { KeyPrefixes::Shown }
     }
 
     fn version(&self) -> Response {

@@ -26,9 +26,10 @@ pub use requests::RequestMetrics;
 use crate::audit::AuditLog;
 use crate::body::{Response, whole};
 use crate::budget::block_in_place;
+use crate::http::encoding::wants_gzip;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http::{HeaderValue, header};
+use http::{HeaderMap, HeaderValue, header};
 use server::Server;
 use server::metrics::{Counter, Gauge};
 use std::collections::BTreeMap;
@@ -51,6 +52,13 @@ pub struct Metrics {
     open_scrapes: Gauge,
     /// The audit log, if there is one.
     audit: OnceLock<Arc<AuditLog>>,
+}
+
+/// Whether the page may contain prefixes of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyPrefixes {
+    Shown,
+    Hidden,
 }
 
 /// The results of one health check.
@@ -95,8 +103,13 @@ impl Metrics {
         if healthy { results.healthy += 1 } else { results.unhealthy += 1 }
     }
 
-    /// Returns the page, optionally compressed with gzip.
-    pub(crate) async fn page(&self, server: &Server, gzip: bool) -> Response {
+    /// Returns the page, compressed with gzip if the `headers` of the request accept that.
+    pub(crate) async fn page(
+        &self,
+        server: &Server,
+        headers: &HeaderMap,
+        prefixes: KeyPrefixes,
+    ) -> Response {
         let scrape = OpenScrape::start(&self.open_scrapes);
         let process = tokio::task::spawn_blocking(Process::read).await.unwrap_or_default();
         let mut page = Page::default();
@@ -104,9 +117,8 @@ impl Metrics {
         process::render(&mut page, &process);
         go_runtime::render(&mut page, &process);
         self.requests.render(&mut page);
-        // Any client can read this page, also one that may not read the keys. So with authentication, it has no names
-        // of keys.
-        let shows_prefixes = !server.is_auth_enabled();
+        // The page requires no user.
+        let shows_prefixes = prefixes == KeyPrefixes::Shown && !server.is_auth_enabled();
         // With many prefixes, this takes milliseconds.
         block_in_place(|| {
             names::usage::written_bytes(&mut page, &self.requests.usage, shows_prefixes);
@@ -121,7 +133,7 @@ impl Metrics {
         drop(scrape);
         let text = page.finish();
         let mut response = Response::default();
-        if gzip {
+        if wants_gzip(headers) {
             // This takes a millisecond or more, and must not block this thread.
             let compressed = tokio::task::spawn_blocking(move || compress(&text)).await;
             *response.body_mut() = whole(compressed.unwrap_or_default());
@@ -206,7 +218,7 @@ fn compress(text: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Metrics, Page, compress};
+    use super::{HeaderMap, KeyPrefixes, Metrics, Page, compress};
     use crate::testing::Member;
     use futures_util::FutureExt as _;
     use http_body_util::BodyExt as _;
@@ -217,7 +229,7 @@ mod tests {
     #[tokio::test]
     async fn a_cancelled_scrape_is_not_counted_as_open() {
         let (member, metrics) = (Member::start().await, Metrics::new(false));
-        drop(metrics.page(&member.server, false).now_or_never());
+        drop(metrics.page(&member.server, &HeaderMap::new(), KeyPrefixes::Shown).now_or_never());
         assert_eq!(metrics.open_scrapes.get(), 0);
         member.server.stop().await;
     }
@@ -228,7 +240,12 @@ mod tests {
         let (member, metrics) = (Member::start_with(config).await, Metrics::new(false));
         metrics.requests.usage.write(Sender::default(), b"/customers/ann/", 7);
         let shown = async || {
-            let page = metrics.page(&member.server, false).await.into_body().collect().await;
+            let page = metrics
+                .page(&member.server, &HeaderMap::new(), KeyPrefixes::Shown)
+                .await
+                .into_body()
+                .collect()
+                .await;
             let text = page.expect("a page").to_bytes();
             let text = String::from_utf8_lossy(&text);
             let name = "quorate_usage_written_bytes_total";

@@ -75,6 +75,12 @@ fn identity(page: &mut Page, server: &Server) {
         "Which version is running. 1 for 'server_version' label with current version.",
         |family| family.sample(&[("server_version", VERSION)], 1.0),
     );
+    page.family(
+        "quorate_server_version",
+        "gauge",
+        "Which release of Quorate is running. 1 for 'version' label with current release.",
+        |family| family.sample(&[("version", api::version::QUORATE_VERSION)], 1.0),
+    );
     // Compat: the metric exists as in etcd, but its label has a placeholder instead of a Go version.
     page.family(
         "etcd_server_go_version",

@@ -15,11 +15,10 @@ const OTHERS: &str = "(other)";
 /// The label for the sum of all prefixes.
 const ALL: &str = "(all)";
 
-/// Adds the written bytes by prefix to the page, or only their sum if `shows_prefixes` is false. The caller passes
-/// false while authentication is enabled, because any client can read the metrics.
+/// Adds the written bytes by prefix to the page, or only their sum if `shows_prefixes` is false.
 #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
 pub(in crate::metrics) fn written_bytes(page: &mut Page, usage: &Usage, shows_prefixes: bool) {
-    let help = "Bytes of keys and values that clients of this member have written, by the prefix of the keys. Only for the prefixes with the most bytes since the start or recently. With authentication, only the sum of all prefixes.";
+    let help = "Bytes of keys and values that clients of this member have written, by the prefix of the keys. Only for the prefixes with the most bytes since the start or recently. Clients that may not be allowed to read the keys see only the sum of all prefixes.";
     page.family("quorate_usage_written_bytes_total", "counter", help, |family| {
         if !shows_prefixes {
             return family.sample(&[("prefix", ALL)], usage.written_bytes() as f64);
