@@ -26,7 +26,7 @@ impl AuditLog {
             fields.text("user", "").boolean("automatic", true).text("method", method);
             fields.raw(b",\"request\":{").id("member", id);
             if let Some(urls) = peer_urls {
-                fields.texts("peer_urls", urls);
+                fields.urls("peer_urls", urls);
             }
             if let AutomaticChange::Add(member) = change {
                 fields.boolean("learner", member.is_learner);

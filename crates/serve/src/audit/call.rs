@@ -12,9 +12,9 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
-    CompactionRequest, DowngradeRequest, LeaseGrantRequest, LeaseRevokeRequest, MemberAddRequest,
-    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
-    RangeRequest, ResponseHeader,
+    CompactionRequest, DowngradeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    LeaseRevokeRequest, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest,
+    MemberUpdateRequest, MoveLeaderRequest, RangeRequest, ResponseHeader,
 };
 use api::quoratepb::{HistoryRequest, ListRequest, SearchRequest, UndoRequest};
 use bytes::Bytes;
@@ -69,6 +69,16 @@ struct UserAndRole {
 }
 
 impl Requester {
+    /// Adds the line of a failed renewal, if it was denied. Other renewals are too frequent for the log.
+    pub(crate) fn renewal_failed(self, id: i64, error: &Status) {
+        let request = LeaseKeepAliveRequest { id }.encode_to_vec().into();
+        if is_denied(error)
+            && let Ok(Some(call)) = self.call(Method::LeaseKeepAlive, &request)
+        {
+            call.completed(&Err(error.clone()), |(): &()| Vec::new());
+        }
+    }
+
     /// Starts the audit record of a call, before the caller executes it. Returns `None` if the call has no line of its
     /// own.
     ///
@@ -206,7 +216,7 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         | Method::Leader
         | Method::Observe
         | Method::Resign => return None,
-        Method::LeaseKeepAlive | Method::HealthCheck | Method::HealthList | Method::HealthWatch => {
+        Method::HealthCheck | Method::HealthList | Method::HealthWatch => {
             return None;
         }
         Method::Authenticate | Method::Snapshot => Class::Sensitive,
@@ -255,7 +265,8 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         Method::LeaseGrant => {
             fields.number("ttl", decode::<LeaseGrantRequest>(request).ttl);
         }
-        Method::LeaseRevoke => {
+        // Both requests consist of the id.
+        Method::LeaseRevoke | Method::LeaseKeepAlive => {
             fields.id("lease", decode::<LeaseRevokeRequest>(request).id.cast_unsigned());
         }
         Method::Alarm => {
@@ -274,7 +285,7 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         }
         Method::MemberAdd => {
             let request: MemberAddRequest = decode(request);
-            fields.texts("peer_urls", &request.peer_urls).boolean("learner", request.is_learner);
+            fields.urls("peer_urls", &request.peer_urls).boolean("learner", request.is_learner);
         }
         Method::MemberRemove => {
             fields.id("member", decode::<MemberRemoveRequest>(request).id);
@@ -284,7 +295,7 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         }
         Method::MemberUpdate => {
             let request: MemberUpdateRequest = decode(request);
-            fields.id("member", request.id).texts("peer_urls", &request.peer_urls);
+            fields.id("member", request.id).urls("peer_urls", &request.peer_urls);
         }
         Method::UserAdd | Method::UserDelete | Method::UserChangePassword | Method::UserGet => {
             fields.text("user", &decode::<Name>(request).name);

@@ -64,13 +64,13 @@ impl<'a> Fields<'a> {
         self
     }
 
-    /// Adds a field with a list of texts.
-    pub(super) fn texts(&mut self, name: &str, texts: &[String]) -> &mut Self {
+    /// Adds a list of URLs, without their user names and passwords.
+    pub(super) fn urls(&mut self, name: &str, urls: &[String]) -> &mut Self {
         self.name(name);
         self.0.push(b'[');
-        for text in texts {
+        for url in urls {
             push_comma(self.0);
-            push_string(self.0, text);
+            push_string(self.0, &net::redact_credentials(url));
         }
         self.0.push(b']');
         self
@@ -314,7 +314,7 @@ mod tests {
     fn fields_are_separated_by_commas() {
         let text = object(|fields| {
             fields.text("a", "b").number("c", -120).boolean("d", true).null("e");
-            fields.texts("f", &["g".to_owned(), "h".to_owned()]).id("i", 255);
+            fields.urls("f", &["g".to_owned(), "h".to_owned()]).id("i", 255);
         });
         assert_eq!(text, r#"{"a":"b","c":-120,"d":true,"e":null,"f":["g","h"],"i":"ff"}"#);
     }

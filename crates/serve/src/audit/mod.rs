@@ -70,6 +70,9 @@ impl AuditLog {
     pub(crate) fn open(settings: AuditSettings, member: &str) -> Result<Arc<Self>, AuditError> {
         let AuditSettings { path, rules, rejects_on_error, rotation } = settings;
         let rules = Rules::parse(&rules)?;
+        for (rule, reason) in rules.warnings() {
+            tracing::warn!(rule, reason, "a rule of the audit log is probably a mistake");
+        }
         let buffer = Arc::new(Buffer::new(member, rejects_on_error));
         let writer = RotatingFile::open(&path, rotation)
             .and_then(|file| Writer::start(Arc::clone(&buffer), file))

@@ -55,7 +55,9 @@ pub(super) fn add_result(fields: &mut Fields<'_>, result: Result<i64, &Status>) 
         }
         Err(status) => {
             let result = if may_take_effect(status) { "unknown" } else { "rejected" };
-            fields.text("result", result).text("error", &status.message);
+            fields
+                .text("result", result)
+                .text("error", &config::without_user_info(&status.message));
         }
     }
 }

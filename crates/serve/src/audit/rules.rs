@@ -104,6 +104,11 @@ impl Rules {
         Ok(Self(rules))
     }
 
+    /// Returns the number of each rule that is valid but probably a mistake, with the reason.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = (usize, &'static str)> {
+        (1..).zip(&self.0).filter_map(|(number, rule)| Some((number, rule.warning()?)))
+    }
+
     /// Returns true if there are no rules, so that the keys of a request do not matter.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -123,6 +128,25 @@ impl Rules {
 }
 
 impl Rule {
+    fn warning(&self) -> Option<&'static str> {
+        const QUOTES: [char; 8] =
+            ['\'', '"', '`', '\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{201e}'];
+        const WITHOUT_LINES: [&str; 8] =
+            ["Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe", "Resign", "Check"];
+        let values = || self.users.iter().chain(&self.prefixes);
+        Some(if values().any(|value| value.starts_with(QUOTES) || value.ends_with(QUOTES)) {
+            "the quotes are a part of the value: write straight double quotes, or none"
+        } else if values().any(|value| value.contains('*') || value.starts_with('^')) {
+            "values are not patterns: remove * and ^, or omit the condition to match everything"
+        } else if self.users.iter().any(String::is_empty) {
+            "user= matches requests without a user, so all of them while authentication is disabled"
+        } else if self.methods.iter().any(|method| WITHOUT_LINES.contains(&&**method)) {
+            "the method has no lines of its own: select locks and elections with prefix="
+        } else {
+            return None;
+        })
+    }
+
     fn matches(&self, subject: &Subject<'_>, key: Option<(&[u8], &[u8])>) -> bool {
         let matches_method = |name: &String| match &**name {
             READS => subject.class == Class::Read,
@@ -375,6 +399,26 @@ mod tests {
         ] {
             let error = Rules::parse(rules).expect_err(rules).to_string();
             assert_eq!(error, expected, "{rules}");
+        }
+    }
+
+    #[test]
+    fn rules_that_are_probably_mistakes_have_a_warning() {
+        for (rule, reason) in [
+            ("log prefix='/a/'", "quotes"),
+            ("log prefix=\u{201c}/a/\u{201d}", "quotes"),
+            ("log user='a,b'", "quotes"),
+            ("log prefix=/a/*", "patterns"),
+            ("log user=*", "patterns"),
+            ("skip user=", "without a user"),
+            ("log method=lock", "no lines"),
+        ] {
+            let rules = Rules::parse(&format!("log user=o'hara prefix=\"/a b/\"; {rule}"));
+            let warnings: Vec<_> = rules.expect("valid rules").warnings().collect();
+            assert!(
+                matches!(warnings[..], [(2, text)] if text.contains(reason)),
+                "{rule}: {warnings:?}"
+            );
         }
     }
 }

@@ -30,7 +30,13 @@ pub(crate) async fn renew(
     id: i64,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     let identity = if server.is_auth_enabled() {
-        Some(check_keys(server, caller, [id], AuthStore::check_write).await?)
+        let checked = check_keys(server, caller, [id], AuthStore::check_write).await;
+        if let Err(error) = &checked
+            && let Some(requester) = caller.audit_requester()
+        {
+            requester.renewal_failed(id, error);
+        }
+        Some(checked?)
     } else {
         None
     };
@@ -307,5 +313,16 @@ mod tests {
         member.server.stop().await;
         let rejected = renew(&member.server, &Caller::default(), 1).await;
         assert!(rejected.is_err(), "{rejected:?}");
+    }
+
+    #[tokio::test]
+    async fn only_a_denied_renewal_has_a_line_in_the_audit_log() {
+        let (member, log) = (Member::start().await, crate::audit::testing::TestLog::open(""));
+        renew(&member.server, &log.caller(), 30).await.expect("all clients may renew");
+        member.enable_auth().await;
+        renew(&member.server, &log.caller(), 31).await.expect_err("there is no user");
+        let line = r#""LeaseKeepAlive","request":{"lease":"1f"},"result":"rejected","error":"etcdserver: user name is empty"}"#;
+        assert_eq!(log.lines(), [line]);
+        member.server.stop().await;
     }
 }

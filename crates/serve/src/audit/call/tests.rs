@@ -69,6 +69,7 @@ fn maintenance() -> Vec<Row> {
     let member = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true };
     let update = MemberUpdateRequest { id: 31, peer_urls };
     vec![
+        row(Method::LeaseKeepAlive, Read, &LeaseKeepAliveRequest { id: 31 }, r#"{"lease":"1f"}"#),
         row(Method::Compact, Change, &compaction, r#"{"revision":5}"#),
         row(
             Method::LeaseGrant,
@@ -271,4 +272,20 @@ fn a_revocation_with_an_unknown_result_is_logged_if_the_rules_select_any_key() {
         start(&log, Method::LeaseRevoke, &request).completed(&rejected, Vec::clone);
         assert_eq!(log.lines().len(), line_count, "{rules}");
     }
+}
+
+#[test]
+fn passwords_in_urls_are_hidden() {
+    let log = TestLog::open("");
+    let peer_urls = vec!["http://ann:secret@a:1".to_owned(), "ann:secret@b:2".to_owned()];
+    let error = Err(Status::new(Code::Unknown, format!("cannot reach {}", peer_urls[0])));
+    let add = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: false };
+    let update = MemberUpdateRequest { id: 1, peer_urls };
+    for (method, request) in
+        [(Method::MemberAdd, add.encode_to_vec()), (Method::MemberUpdate, update.encode_to_vec())]
+    {
+        start(&log, method, &request.into()).completed(&error, Vec::clone);
+    }
+    let text = log.text();
+    assert_eq!((text.matches("@a:1").count(), text.contains("secret")), (4, false), "{text}");
 }
