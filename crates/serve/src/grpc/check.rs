@@ -19,9 +19,8 @@ pub(crate) fn range(request: &RangeRequest) -> Result<(), Error> {
 
 pub(crate) fn range_stream(request: &RangeRequest) -> Result<(), Status> {
     range(request)?;
-    let key_order =
-        request.sort_target() == SortTarget::Key && request.sort_order() == SortOrder::Ascend;
-    if request.sort_order() != SortOrder::None && !key_order {
+    // A target without an order means ascending. etcd accepts that, and then omits and repeats keys.
+    if request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend {
         return Err(Status::new(
             Code::Unimplemented,
             "RangeStream does not support custom sort orders",
@@ -154,5 +153,24 @@ mod tests {
         assert_eq!(txn(&request, 2), Err(Error::TooManyOps));
         let empty = TxnRequest { failure: vec![RequestOp::default()], ..TxnRequest::default() };
         assert_eq!(txn(&empty, 3), Err(Error::KeyNotFound));
+    }
+
+    #[test]
+    fn a_range_stream_is_only_sorted_by_ascending_keys() {
+        for (sort_target, sort_order) in
+            (0..5).flat_map(|target| [0, 1, 2].map(|order| (target, order)))
+        {
+            let request = RangeRequest {
+                key: "a".into(),
+                sort_target,
+                sort_order,
+                ..RangeRequest::default()
+            };
+            assert_eq!(
+                range_stream(&request).is_ok(),
+                sort_target == 0 && sort_order < 2,
+                "{request:?}"
+            );
+        }
     }
 }
