@@ -20,6 +20,8 @@ struct Selected {
     weight: f64,
     name: Box<[u8]>,
     figures: Figures,
+    /// See [`Row::inherited_bytes`].
+    inherited_bytes: u64,
 }
 
 /// The rows with the highest weights, and the sum of all rows.
@@ -41,7 +43,12 @@ impl Selection {
             return;
         }
         self.total.merge(&figures);
-        self.rows.push(Selected { weight: weight(&figures), name: row.name.clone(), figures });
+        self.rows.push(Selected {
+            weight: weight(&figures),
+            name: row.name.clone(),
+            figures,
+            inherited_bytes: row.inherited_bytes,
+        });
         // There are never more than `2 * limit` rows in memory, or 64 if that is more.
         if self.rows.len() >= self.limit.saturating_mul(2).max(64) {
             self.remove_surplus();
@@ -92,7 +99,7 @@ impl Usage {
     }
 
     /// Returns the prefixes with the most written bytes since the start of the member, and those whose written bytes
-    /// grow fastest: at most `limit` of each. The numbers are the written bytes since the start.
+    /// grow fastest: at most `limit` of each. A number grows only by bytes that were written since the previous call.
     ///
     /// Without the fast-growing prefixes, a new prefix would be missing until it has more written bytes than old
     /// prefixes have collected in months.
@@ -110,7 +117,8 @@ impl Usage {
             // The baseline advances by only half of the growth, so that one caller does not hide it from another
             // caller. `growth` is thus a decaying sum: the bytes since the previous call, plus half of its `growth`.
             row.earlier_written_bytes += growth.div_ceil(2);
-            since_start.add(row, false, |_| byte_weight(written));
+            row.reported_bytes = written;
+            since_start.add(row, false, |_| byte_weight(written - row.inherited_bytes));
             if growth >= GROWTH_BYTES_MIN {
                 growing.add(row, false, |_| byte_weight(growth));
             }
@@ -120,7 +128,9 @@ impl Usage {
         let is_new = |other: &Selected| rows.iter().all(|row| row.name != other.name);
         let growing: Vec<Selected> = growing.into_iter().filter(is_new).collect();
         rows.extend(growing);
-        let rows = rows.into_iter().map(|row| (row.name, row.figures.written_bytes()));
+        let rows = rows
+            .into_iter()
+            .map(|row| (row.name, row.figures.written_bytes() - row.inherited_bytes));
         rows.filter(|(_, bytes)| *bytes > 0).collect()
     }
 

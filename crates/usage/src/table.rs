@@ -65,6 +65,11 @@ pub(crate) struct Row {
     ///
     /// [`Usage::most_written_prefixes`]: crate::Usage::most_written_prefixes
     pub earlier_written_bytes: u64,
+    /// The written bytes at the last call of that function.
+    pub reported_bytes: u64,
+    /// The written bytes that other rows had reported before they were merged into this one. The metric omits them,
+    /// because their sudden appearance would look like new writes.
+    pub inherited_bytes: u64,
 }
 
 /// The loads in the current period, and before it.
@@ -92,6 +97,8 @@ impl Row {
         self.recent.merge(&other.recent);
         self.older.merge(&other.older);
         self.earlier_written_bytes += other.earlier_written_bytes;
+        self.reported_bytes += other.reported_bytes;
+        self.inherited_bytes += other.inherited_bytes;
     }
 }
 
@@ -156,9 +163,11 @@ impl<const SHARDS: usize> Table<SHARDS> {
             let mut shard = self.shard(hash);
             if let Some(row) = shard.try_merge(hash, row, self.limits) {
                 let removed = shard.remove_smaller_half().into_iter();
-                to_insert.extend(
-                    removed.map(|row| Row { name: (self.parent)(&row.name).into(), ..row }),
-                );
+                to_insert.extend(removed.map(|row| Row {
+                    name: (self.parent)(&row.name).into(),
+                    inherited_bytes: row.reported_bytes,
+                    ..row
+                }));
                 to_insert.push(row);
             }
         }

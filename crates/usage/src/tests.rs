@@ -265,3 +265,22 @@ fn a_connection_remembers_four_leases() {
     assert_eq!(known_after(&[5]), [5, 2, 3, 4]);
     assert_eq!(known_after(&[1]), [5, 1, 3, 4], "a renewal adds a forgotten lease again");
 }
+
+#[test]
+fn merged_rows_add_only_new_bytes_to_the_metric_of_their_parent() {
+    let usage = Usage::default();
+    let write = |prefix: &str, bytes| usage.write(Sender::default(), prefix.as_bytes(), bytes);
+    let metric = || {
+        usage
+            .most_written_prefixes(10)
+            .into_iter()
+            .find(|(name, _)| **name == *b"/old/")
+            .map(|(_, bytes)| bytes)
+    };
+    write("/old/", 1_000_000);
+    write("/old/a/", 100);
+    assert_eq!(metric(), Some(1_000_000));
+    write("/old/a/", 7);
+    (0..40_000).for_each(|number| write(&format!("/new/{number}/"), 10_000));
+    assert_eq!(metric(), Some(1_000_007));
+}
