@@ -194,10 +194,13 @@ impl Api {
     ) {
         let is_traced = self.grpc.as_ref().is_some_and(|grpc| grpc.metrics.is_tracing());
         let local = if is_traced { stream.local_address() } else { None };
+        let name = client.certificate.as_ref().map_or("", |certificate| &certificate.common_name);
         // `budget::Connection` is not the socket, but the state that all requests of this connection share.
         let connection_state = Connection::from(client.address)
             .with_audit_log(self.audited_client(&client))
-            .with_usage(self.usage().map(|usage| usage.connect(client.address)))
+            .with_usage(
+                self.usage().map(|usage| usage.connect_with_certificate(client.address, name)),
+            )
             .with_permit(permit)
             .with_draining(stopping.clone())
             .with_local_address(local);

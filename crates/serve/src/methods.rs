@@ -11,7 +11,7 @@
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
-    ($($method:ident $name:literal $kind:ident $learners:ident $access:ident;)*) => {
+    ($($method:ident $name:literal $kind:ident $learners:ident $access:ident $load:ident;)*) => {
         /// A method of the client API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Method {
@@ -25,75 +25,76 @@ macro_rules! methods {
             kind: Kind::$kind,
             learners: Learners::$learners,
             access: Access::$access,
+            load: Load::$load,
         },)*];
     };
 }
 
 // The columns are the fields of `Row`: the variant of `Method`, the name, the `Kind`, whether a learner serves the
-// method (`Learners`), and the users that may call it (`Access`).
+// method (`Learners`), the users that may call it (`Access`), and its `Load`.
 //
 // The order matters: the methods with fast calls are the first `FAST_METHODS` rows, and metrics always show the
 // first `ALWAYS_SHOWN_METHODS` rows (`metrics/requests.rs`).
 methods! {
-    Put "etcdserverpb.KV/Put" Unary Reject CheckedLater;
-    Range "etcdserverpb.KV/Range" Unary ServeSerializable CheckedLater;
-    Txn "etcdserverpb.KV/Txn" Unary Reject CheckedLater;
-    DeleteRange "etcdserverpb.KV/DeleteRange" Unary Reject CheckedLater;
-    Watch "etcdserverpb.Watch/Watch" BothStream Reject CheckedLater;
-    LeaseKeepAlive "etcdserverpb.Lease/LeaseKeepAlive" BothStream Reject CheckedLater;
-    Compact "etcdserverpb.KV/Compact" Unary Reject Admin;
-    RangeStream "etcdserverpb.KV/RangeStream" ServerStream Reject CheckedLater;
-    LeaseGrant "etcdserverpb.Lease/LeaseGrant" Unary Reject CheckedLater;
-    LeaseRevoke "etcdserverpb.Lease/LeaseRevoke" Unary Reject CheckedLater;
-    LeaseTimeToLive "etcdserverpb.Lease/LeaseTimeToLive" Unary Reject CheckedLater;
-    LeaseLeases "etcdserverpb.Lease/LeaseLeases" Unary Reject CheckedLater;
-    Status "etcdserverpb.Maintenance/Status" Unary Serve User;
-    Alarm "etcdserverpb.Maintenance/Alarm" Unary Reject CheckedLater;
-    Defragment "etcdserverpb.Maintenance/Defragment" Unary Reject Admin;
-    Hash "etcdserverpb.Maintenance/Hash" Unary Reject Admin;
-    HashKV "etcdserverpb.Maintenance/HashKV" Unary Reject Admin;
-    MoveLeader "etcdserverpb.Maintenance/MoveLeader" Unary Reject Admin;
-    Downgrade "etcdserverpb.Maintenance/Downgrade" Unary Reject Admin;
-    Snapshot "etcdserverpb.Maintenance/Snapshot" ServerStream Serve Admin;
-    MemberList "etcdserverpb.Cluster/MemberList" Unary Reject User;
-    MemberAdd "etcdserverpb.Cluster/MemberAdd" Unary Reject Admin;
-    MemberRemove "etcdserverpb.Cluster/MemberRemove" Unary Reject Admin;
-    MemberUpdate "etcdserverpb.Cluster/MemberUpdate" Unary Reject Admin;
-    MemberPromote "etcdserverpb.Cluster/MemberPromote" Unary Reject Admin;
-    Authenticate "etcdserverpb.Auth/Authenticate" Unary Reject Anyone;
-    AuthEnable "etcdserverpb.Auth/AuthEnable" Unary Reject CheckedLater;
-    AuthDisable "etcdserverpb.Auth/AuthDisable" Unary Reject CheckedLater;
-    AuthStatus "etcdserverpb.Auth/AuthStatus" Unary Reject Anyone;
-    UserAdd "etcdserverpb.Auth/UserAdd" Unary Reject CheckedLater;
-    UserGet "etcdserverpb.Auth/UserGet" Unary Reject CheckedLater;
-    UserList "etcdserverpb.Auth/UserList" Unary Reject CheckedLater;
-    UserDelete "etcdserverpb.Auth/UserDelete" Unary Reject CheckedLater;
-    UserChangePassword "etcdserverpb.Auth/UserChangePassword" Unary Reject CheckedLater;
-    UserGrantRole "etcdserverpb.Auth/UserGrantRole" Unary Reject CheckedLater;
-    UserRevokeRole "etcdserverpb.Auth/UserRevokeRole" Unary Reject CheckedLater;
-    RoleAdd "etcdserverpb.Auth/RoleAdd" Unary Reject CheckedLater;
-    RoleGet "etcdserverpb.Auth/RoleGet" Unary Reject CheckedLater;
-    RoleList "etcdserverpb.Auth/RoleList" Unary Reject CheckedLater;
-    RoleDelete "etcdserverpb.Auth/RoleDelete" Unary Reject CheckedLater;
-    RoleGrantPermission "etcdserverpb.Auth/RoleGrantPermission" Unary Reject CheckedLater;
-    RoleRevokePermission "etcdserverpb.Auth/RoleRevokePermission" Unary Reject CheckedLater;
-    HealthCheck "grpc.health.v1.Health/Check" Unary Reject Anyone;
-    HealthList "grpc.health.v1.Health/List" Unary Reject Anyone;
-    HealthWatch "grpc.health.v1.Health/Watch" ServerStream Reject Anyone;
-    Lock "v3lockpb.Lock/Lock" Unary Reject CheckedLater;
-    Unlock "v3lockpb.Lock/Unlock" Unary Reject CheckedLater;
-    Campaign "v3electionpb.Election/Campaign" Unary Reject CheckedLater;
-    Proclaim "v3electionpb.Election/Proclaim" Unary Reject CheckedLater;
-    Leader "v3electionpb.Election/Leader" Unary Reject CheckedLater;
-    Observe "v3electionpb.Election/Observe" ServerStream Reject CheckedLater;
-    Resign "v3electionpb.Election/Resign" Unary Reject CheckedLater;
-    ExploreList "quoratepb.Explore/List" Unary Reject CheckedLater;
-    ExploreSearch "quoratepb.Explore/Search" ServerStream Reject CheckedLater;
-    ExploreHistory "quoratepb.Explore/History" Unary Reject CheckedLater;
-    ExploreUndo "quoratepb.Explore/Undo" Unary Reject CheckedLater;
-    UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin;
-    UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin;
-    UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin;
+    Put "etcdserverpb.KV/Put" Unary Reject CheckedLater CountedLater;
+    Range "etcdserverpb.KV/Range" Unary ServeSerializable CheckedLater CountedLater;
+    Txn "etcdserverpb.KV/Txn" Unary Reject CheckedLater CountedLater;
+    DeleteRange "etcdserverpb.KV/DeleteRange" Unary Reject CheckedLater CountedLater;
+    Watch "etcdserverpb.Watch/Watch" BothStream Reject CheckedLater CountedLater;
+    LeaseKeepAlive "etcdserverpb.Lease/LeaseKeepAlive" BothStream Reject CheckedLater CountedLater;
+    Compact "etcdserverpb.KV/Compact" Unary Reject Admin Write;
+    RangeStream "etcdserverpb.KV/RangeStream" ServerStream Reject CheckedLater CountedLater;
+    LeaseGrant "etcdserverpb.Lease/LeaseGrant" Unary Reject CheckedLater Write;
+    LeaseRevoke "etcdserverpb.Lease/LeaseRevoke" Unary Reject CheckedLater Write;
+    LeaseTimeToLive "etcdserverpb.Lease/LeaseTimeToLive" Unary Reject CheckedLater Read;
+    LeaseLeases "etcdserverpb.Lease/LeaseLeases" Unary Reject CheckedLater Read;
+    Status "etcdserverpb.Maintenance/Status" Unary Serve User Ignored;
+    Alarm "etcdserverpb.Maintenance/Alarm" Unary Reject CheckedLater Ignored;
+    Defragment "etcdserverpb.Maintenance/Defragment" Unary Reject Admin Store;
+    Hash "etcdserverpb.Maintenance/Hash" Unary Reject Admin Store;
+    HashKV "etcdserverpb.Maintenance/HashKV" Unary Reject Admin Store;
+    MoveLeader "etcdserverpb.Maintenance/MoveLeader" Unary Reject Admin Write;
+    Downgrade "etcdserverpb.Maintenance/Downgrade" Unary Reject Admin Write;
+    Snapshot "etcdserverpb.Maintenance/Snapshot" ServerStream Serve Admin Store;
+    MemberList "etcdserverpb.Cluster/MemberList" Unary Reject User Ignored;
+    MemberAdd "etcdserverpb.Cluster/MemberAdd" Unary Reject Admin Write;
+    MemberRemove "etcdserverpb.Cluster/MemberRemove" Unary Reject Admin Write;
+    MemberUpdate "etcdserverpb.Cluster/MemberUpdate" Unary Reject Admin Write;
+    MemberPromote "etcdserverpb.Cluster/MemberPromote" Unary Reject Admin Write;
+    Authenticate "etcdserverpb.Auth/Authenticate" Unary Reject Anyone Write;
+    AuthEnable "etcdserverpb.Auth/AuthEnable" Unary Reject CheckedLater Write;
+    AuthDisable "etcdserverpb.Auth/AuthDisable" Unary Reject CheckedLater Write;
+    AuthStatus "etcdserverpb.Auth/AuthStatus" Unary Reject Anyone Ignored;
+    UserAdd "etcdserverpb.Auth/UserAdd" Unary Reject CheckedLater Write;
+    UserGet "etcdserverpb.Auth/UserGet" Unary Reject CheckedLater Read;
+    UserList "etcdserverpb.Auth/UserList" Unary Reject CheckedLater Read;
+    UserDelete "etcdserverpb.Auth/UserDelete" Unary Reject CheckedLater Write;
+    UserChangePassword "etcdserverpb.Auth/UserChangePassword" Unary Reject CheckedLater Write;
+    UserGrantRole "etcdserverpb.Auth/UserGrantRole" Unary Reject CheckedLater Write;
+    UserRevokeRole "etcdserverpb.Auth/UserRevokeRole" Unary Reject CheckedLater Write;
+    RoleAdd "etcdserverpb.Auth/RoleAdd" Unary Reject CheckedLater Write;
+    RoleGet "etcdserverpb.Auth/RoleGet" Unary Reject CheckedLater Read;
+    RoleList "etcdserverpb.Auth/RoleList" Unary Reject CheckedLater Read;
+    RoleDelete "etcdserverpb.Auth/RoleDelete" Unary Reject CheckedLater Write;
+    RoleGrantPermission "etcdserverpb.Auth/RoleGrantPermission" Unary Reject CheckedLater Write;
+    RoleRevokePermission "etcdserverpb.Auth/RoleRevokePermission" Unary Reject CheckedLater Write;
+    HealthCheck "grpc.health.v1.Health/Check" Unary Reject Anyone Ignored;
+    HealthList "grpc.health.v1.Health/List" Unary Reject Anyone Ignored;
+    HealthWatch "grpc.health.v1.Health/Watch" ServerStream Reject Anyone Ignored;
+    Lock "v3lockpb.Lock/Lock" Unary Reject CheckedLater CountedLater;
+    Unlock "v3lockpb.Lock/Unlock" Unary Reject CheckedLater CountedLater;
+    Campaign "v3electionpb.Election/Campaign" Unary Reject CheckedLater CountedLater;
+    Proclaim "v3electionpb.Election/Proclaim" Unary Reject CheckedLater CountedLater;
+    Leader "v3electionpb.Election/Leader" Unary Reject CheckedLater CountedLater;
+    Observe "v3electionpb.Election/Observe" ServerStream Reject CheckedLater CountedLater;
+    Resign "v3electionpb.Election/Resign" Unary Reject CheckedLater CountedLater;
+    ExploreList "quoratepb.Explore/List" Unary Reject CheckedLater CountedLater;
+    ExploreSearch "quoratepb.Explore/Search" ServerStream Reject CheckedLater CountedLater;
+    ExploreHistory "quoratepb.Explore/History" Unary Reject CheckedLater CountedLater;
+    ExploreUndo "quoratepb.Explore/Undo" Unary Reject CheckedLater CountedLater;
+    UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin Ignored;
+    UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
+    UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
 }
 
 /// The number of methods that support fast calls (`fast_calls`). They are the first rows of the table, because each
@@ -108,6 +109,7 @@ struct Row {
     kind: Kind,
     learners: Learners,
     access: Access,
+    load: Load,
 }
 
 /// The kind of a method: which sides send a stream of messages.
@@ -140,6 +142,19 @@ pub(crate) enum Access {
     /// Depends on the request, so `grpc/call.rs` does not check the user. The permission is checked later, for example
     /// when the request is applied or when its keys are read.
     CheckedLater,
+}
+
+/// How a call counts in the usage statistics. A call without keys has the name of its method instead of a prefix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Load {
+    Read,
+    Write,
+    /// A read of the whole store.
+    Store,
+    /// The keys, watchers or renewals of the call are counted when they are known.
+    CountedLater,
+    /// The tools that show the statistics make these calls.
+    Ignored,
 }
 
 impl Kind {
@@ -189,6 +204,15 @@ impl Method {
     #[must_use]
     pub fn name(self) -> &'static str {
         self.row().name
+    }
+
+    /// Returns the name without the service.
+    pub(crate) fn short_name(self) -> &'static str {
+        self.name().rsplit_once('/').map_or(self.name(), |(_, name)| name)
+    }
+
+    pub(crate) fn load(self) -> Load {
+        self.row().load
     }
 
     /// Returns true if a service with this name exists.

@@ -13,7 +13,7 @@
 //! But some clients use a different prefix each time. So the first request after a change of the prefix is added to the
 //! table of prefixes at once, which is cheaper than collecting the figures of a single request.
 
-use crate::figures::{Counters, Figures, Ids, Work};
+use crate::figures::{Counter, Counters, Figures, Ids, Work};
 use crate::leases::RecentLeases;
 use crate::table::{Loads, Row, ShardLimits, Table, hash_name, id};
 use crate::tables::Tables;
@@ -23,6 +23,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 limits::limit! {
     /// Maximum number of IP addresses that have their own figures for closed connections. With more addresses, the
@@ -42,8 +43,12 @@ pub struct Client {
 
 impl Client {
     /// Adds a new connection to `clients`, and returns its handle.
-    pub(crate) fn new(clients: &Arc<Clients>, address: Option<SocketAddr>) -> Self {
-        let connection = Arc::new(Connection::new(address, &clients.hasher));
+    pub(crate) fn new(
+        clients: &Arc<Clients>,
+        address: Option<SocketAddr>,
+        common_name: &str,
+    ) -> Self {
+        let connection = Arc::new(Connection::new(address, common_name, &clients.hasher));
         let mut connections = clients.connections();
         let number = connections.next;
         connections.next += 1;
@@ -57,32 +62,21 @@ impl Client {
         self.connection.leases.record(lease, user_id(&self.clients.hasher, user));
     }
 
+    /// Counts the renewal of a lease as a read. Without a user, this needs no lock.
+    #[inline]
+    pub fn count_renewal(&self, user: &str) {
+        if user.is_empty() {
+            self.connection.renewals.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.count(user, RENEWALS, [(Counter::Reads, 1)]);
+        }
+    }
+
     /// Counts `work` for this connection, for `user` and for the key prefix. `user` is empty if there is none.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count<const N: usize>(&self, user: &str, prefix: &[u8], work: Work<N>) {
-        let Self { clients, connection, .. } = self;
-        let hash = hash_name(&clients.hasher, prefix);
-        let state = &mut *connection.state();
-        // Equivalent to `state.user != user`, but compares no bytes if `user` is empty, as without authentication.
-        if state.user.len() != user.len() || (!user.is_empty() && *state.user != *user) {
-            state.change_user(user, connection.id, clients);
-        }
-        if state.prefix_hash == hash {
-            if !state.is_repeated {
-                state.start_repetition(prefix);
-            }
-            return state.repeated.add(work);
-        }
-        if state.is_repeated {
-            state.flush_repeated(connection.id, &clients.tables);
-        }
-        state.prefix_hash = hash;
-        let ids = state.ids(connection.id);
-        // The prefix has changed. The table of prefixes gets the work now; the client and the user get it later.
-        // The "sender" is the client and the user, which are the same for all requests in `pending`.
-        state.pending.count_for_sender(work, ids.prefix);
-        clients.tables.prefixes.count_in_prefix(hash, prefix, work, ids);
+        self.connection.count(&self.clients, user, prefix, work);
     }
 }
 
@@ -100,6 +94,8 @@ struct Connection {
     address: Option<SocketAddr>,
     state: Mutex<State>,
     leases: RecentLeases,
+    /// Renewals without a user that `state` does not contain yet.
+    renewals: AtomicU64,
 }
 
 /// The figures of a connection.
@@ -107,6 +103,9 @@ struct Connection {
 struct State {
     /// The user of the last request.
     user: String,
+    /// The name in the client's certificate, or empty.
+    common_name: Box<str>,
+    /// The id of [`State::user_name`].
     user_id: u32,
     /// The hash of the prefix of the last request.
     prefix_hash: u64,
@@ -124,17 +123,61 @@ struct State {
     older: Figures,
 }
 
+/// The prefix for which renewals count. Prefixes of keys end with a slash.
+const RENEWALS: &[u8] = b"(LeaseKeepAlive)";
+
 /// The name of clients that do not use the network.
 const LOCAL: &str = "local";
 
 impl Connection {
-    fn new(address: Option<SocketAddr>, hasher: &RandomState) -> Self {
+    fn new(address: Option<SocketAddr>, common_name: &str, hasher: &RandomState) -> Self {
         let canonical =
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let (state, leases) = Default::default();
-        let mut connection = Self { id: 0, address: address.map(canonical), state, leases };
+        let (leases, renewals) = Default::default();
+        let state = Mutex::new(State {
+            common_name: common_name.into(),
+            user_id: user_id(hasher, common_name),
+            ..State::default()
+        });
+        let mut connection =
+            Self { id: 0, address: address.map(canonical), state, leases, renewals };
         connection.id = id(hash_name(hasher, &connection.host()));
         connection
+    }
+
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
+    fn count<const N: usize>(&self, clients: &Clients, user: &str, prefix: &[u8], work: Work<N>) {
+        let hash = hash_name(&clients.hasher, prefix);
+        let state = &mut *self.state();
+        // Equivalent to `state.user != user`, but compares no bytes if `user` is empty, as without authentication.
+        if state.user.len() != user.len() || (!user.is_empty() && *state.user != *user) {
+            state.change_user(user, self.id, clients);
+        }
+        if state.prefix_hash == hash {
+            if !state.is_repeated {
+                state.start_repetition(prefix);
+            }
+            return state.repeated.add(work);
+        }
+        if state.is_repeated {
+            state.flush_repeated(self.id, &clients.tables);
+        }
+        state.prefix_hash = hash;
+        let ids = state.ids(self.id);
+        // The prefix has changed. The table of prefixes gets the work now; the client and the user get it later.
+        // The "sender" is the client and the user, which are the same for all requests in `pending`.
+        state.pending.count_for_sender(work, ids.prefix);
+        clients.tables.prefixes.count_in_prefix(hash, prefix, work, ids);
+    }
+
+    /// Adds all collected work to the tables.
+    fn flush(&self, clients: &Clients) {
+        let renewals = self.renewals.swap(0, Ordering::Relaxed);
+        if renewals > 0 {
+            self.count(clients, "", RENEWALS, [(Counter::Reads, renewals)]);
+        }
+        self.state().flush_all(self.id, clients);
     }
 
     /// Returns the address without the port.
@@ -162,6 +205,11 @@ impl Connection {
 }
 
 impl State {
+    /// Returns the name for which the last request counts in the table of users.
+    fn user_name(&self) -> &str {
+        if self.user.is_empty() { &self.common_name } else { &self.user }
+    }
+
     /// Returns the ids of the last request. `client` is the id of the client.
     #[inline]
     fn ids(&self, client: u32) -> Ids {
@@ -194,8 +242,8 @@ impl State {
         // Attribute all requests in `figures` to this client and user.
         figures.set_sender(client, self.user_id);
         self.recent.merge(&figures);
-        if !self.user.is_empty() && !figures.is_empty() {
-            let name = self.user.as_bytes();
+        let name = self.user_name().as_bytes();
+        if !name.is_empty() && !figures.is_empty() {
             clients.tables.users.add(hash_name(&clients.hasher, name), name, &figures);
         }
     }
@@ -206,7 +254,7 @@ impl State {
         self.flush_all(client, clients);
         self.user.clear();
         self.user.push_str(user);
-        self.user_id = user_id(&clients.hasher, user);
+        self.user_id = user_id(&clients.hasher, self.user_name());
     }
 }
 
@@ -248,7 +296,7 @@ impl Clients {
     fn close(&self, number: u64) {
         let mut connections = self.connections();
         let connection = connections.open.remove(&number).expect("a connection is closed once");
-        connection.state().flush_all(connection.id, self);
+        connection.flush(self);
         let row = connection.row(connection.host());
         if !row.recent.is_empty() || !row.older.is_empty() {
             self.closed.merge(row);
@@ -272,7 +320,7 @@ impl Clients {
     /// Adds the figures that the connections have collected to the tables.
     pub(crate) fn flush_pending(&self) {
         for connection in self.connections().open.values() {
-            connection.state().flush_all(connection.id, self);
+            connection.flush(self);
         }
     }
 
@@ -319,7 +367,10 @@ impl Clients {
             requested.map(|(lease, user)| LeaseClient {
                 lease,
                 client: String::from_utf8_lossy(&open.name()).into_owned(),
-                user: users.get(&user).copied().unwrap_or_default().to_owned(),
+                user: users.get(&user).map_or_else(
+                    || open.state().common_name.to_string(),
+                    |user| (*user).to_owned(),
+                ),
             })
         });
         rows.take(limit).collect()

@@ -284,3 +284,18 @@ fn merged_rows_add_only_new_bytes_to_the_metric_of_their_parent() {
     (0..40_000).for_each(|number| write(&format!("/new/{number}/"), 10_000));
     assert_eq!(metric(), Some(1_000_007));
 }
+
+#[test]
+fn renewals_count_and_a_certificate_names_a_client_without_a_user() {
+    let usage = Usage::default();
+    let client = usage.connect_with_certificate(address(1, 7), "api-server");
+    (0..3).for_each(|_| client.count_renewal(""));
+    client.count_renewal("ann");
+    let renewals = |user, reads| row("10.0.0.1", "(LeaseKeepAlive)", user, reads, 0);
+    assert_eq!(rows(&usage, Group::User, false), [renewals("api-server", 3), renewals("ann", 1)]);
+    client.record_lease(5, "");
+    assert_eq!(usage.lease_clients(&[5], [], 1)[0].user, "api-server");
+    client.count_renewal("");
+    drop(client);
+    assert_eq!(rows(&usage, Group::Client, false), [renewals("api-server", 5)]);
+}

@@ -33,7 +33,17 @@ impl Usage {
     /// Adds a connection. `address` is `None` for a client on this machine that does not use the network.
     #[must_use]
     pub fn connect(&self, address: Option<SocketAddr>) -> Client {
-        Client::new(&self.clients, address)
+        self.connect_with_certificate(address, "")
+    }
+
+    /// Adds a connection whose requests without a user count for `common_name`, the name in its certificate.
+    #[must_use]
+    pub fn connect_with_certificate(
+        &self,
+        address: Option<SocketAddr>,
+        common_name: &str,
+    ) -> Client {
+        Client::new(&self.clients, address, common_name)
     }
 
     /// Starts a new period. [`Usage::activity`] can return the activity since this call. The totals are not reset.

@@ -4,7 +4,7 @@
 use crate::audit::buffer::Importance;
 use crate::audit::line::Fields;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may_take_effect};
-use crate::audit::rules::{prefix_range, short_name};
+use crate::audit::rules::prefix_range;
 use crate::audit::{AuditedClient, Requester};
 use crate::methods::Method;
 use api::authpb::permission::Type;
@@ -131,7 +131,7 @@ impl PendingCall {
         let user = login.as_deref().unwrap_or(identity.info().username);
         let subject = Subject {
             user: user.as_bytes(),
-            method: short_name(self.method),
+            method: self.method.short_name(),
             class: self.class,
             is_denied: matches!(&result, Err(status) if is_denied(status)),
         };

@@ -4,7 +4,6 @@
 use crate::audit::Requester;
 use crate::audit::buffer::Importance;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied};
-use crate::audit::rules::short_name;
 use crate::methods::Method;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{RangeRequest, TxnRequest};
@@ -73,7 +72,7 @@ impl PendingRead {
         }
         let identity = self.requester.identity().unwrap_or_default();
         let user = identity.info().username.as_bytes();
-        let method = short_name(self.method);
+        let method = self.method.short_name();
         let subject = Subject { user, method, class: Class::Read, is_denied };
         let mut decision = rules.decide(&subject);
         self.keys().for_each(|(key, range_end)| decision.add_key(key, range_end));

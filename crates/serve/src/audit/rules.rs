@@ -52,11 +52,6 @@ const READS: &str = "reads";
 /// The method name for the deletion of keys when their lease expires, which no client has requested.
 pub(super) const LEASE_EXPIRY: &str = "LeaseExpiry";
 
-/// Returns the name of a method without its service.
-pub(super) fn short_name(method: Method) -> &'static str {
-    method.name().rsplit_once('/').map_or(method.name(), |(_, name)| name)
-}
-
 /// The decision whether a request is logged. The caller adds the keys of the request one by one.
 #[derive(Debug)]
 pub(super) struct Decision<'a> {
@@ -291,7 +286,7 @@ impl Parser<'_> {
 
 /// Returns the method name that equals `typed` when case is ignored. `reads` and `LeaseExpiry` count as method names.
 fn method_name(typed: &str) -> Result<String, String> {
-    let names = || Method::all().map(short_name).chain([LEASE_EXPIRY, READS]);
+    let names = || Method::all().map(Method::short_name).chain([LEASE_EXPIRY, READS]);
     if let Some(name) = names().find(|name| name.eq_ignore_ascii_case(typed)) {
         return Ok(name.to_owned());
     }

@@ -13,7 +13,6 @@ use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
 use crate::audit::put::UserAndKey;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may_take_effect};
-use crate::audit::rules::short_name;
 use crate::methods::Method;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
@@ -92,7 +91,7 @@ impl AuditedClient {
         let user = auth::name_from_bytes(user);
         let subject = Subject {
             user: user.as_bytes(),
-            method: short_name(method),
+            method: method.short_name(),
             // A transaction can have executed a branch that only reads.
             class: if is_change { Class::Change } else { Class::Read },
             is_denied: result.err().is_some_and(is_denied),

@@ -9,7 +9,7 @@ use super::request_queue::RequestQueue;
 use crate::caller::Caller;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed_on_stream;
-use crate::grpc::lease::{record_client, renew};
+use crate::grpc::lease::{count_renewal, record_client, renew};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use bytes::Bytes;
 use grpc::Status;
@@ -63,6 +63,7 @@ impl KeepAlive {
                 // The usage statistics list the clients of each lease. `None`: without authentication, there is no
                 // user.
                 record_client(&self.caller, id, None);
+                count_renewal(&self.caller, None);
                 responder.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
                 return;
             }

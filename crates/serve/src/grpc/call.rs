@@ -56,6 +56,7 @@ impl<'a> Call<'a> {
             Access::Admin if server.is_auth_enabled() => caller.require_admin(server).await?,
             _ => {}
         }
+        resources.count_call(method, caller);
         Ok(Self { resources, caller })
     }
 

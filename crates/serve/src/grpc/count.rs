@@ -6,7 +6,9 @@
 //! those in `failure` if `success` changes nothing.
 
 use crate::budget::Connection;
+use crate::caller::Caller;
 use crate::grpc::resources::Resources;
+use crate::methods::{Load, Method};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
@@ -41,6 +43,22 @@ pub(super) trait CountedWrite: Sized {
 }
 
 impl Resources {
+    /// Counts a call according to the [`Load`] of its method.
+    pub(super) fn count_call(&self, method: Method, caller: &Caller) {
+        if matches!(method.load(), Load::CountedLater | Load::Ignored) {
+            return;
+        }
+        let identity =
+            self.server.identify_now(&caller.credentials).and_then(Result::ok).unwrap_or_default();
+        let sender = sender(&caller.connection, &identity);
+        let name = format!("({})", method.short_name()).into_bytes();
+        match method.load() {
+            Load::Write => self.usage.write(sender, &name, 0),
+            Load::Store => self.usage.read(sender, &name, 0, self.server.status().in_use_bytes),
+            _ => self.usage.read(sender, &name, 0, 0),
+        }
+    }
+
     /// Counts a request that is proposed: as a deletion if it only deletes, and otherwise as a write, even if it
     /// changes nothing.
     ///

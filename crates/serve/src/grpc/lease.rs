@@ -40,6 +40,7 @@ pub(crate) async fn renew(
     } else {
         None
     };
+    count_renewal(caller, identity.as_ref());
     // Compat: the header has the revision from before the renewal.
     let header = Some(server.headers().at(server.revision()));
     let ttl = match server.lease_renew(id).await {
@@ -52,6 +53,13 @@ pub(crate) async fn renew(
         Err(error) => return Err(status(error)),
     };
     Ok(LeaseKeepAliveResponse { header, id, ttl })
+}
+
+#[inline]
+pub(crate) fn count_renewal(caller: &Caller, identity: Option<&Identity>) {
+    if let Some(client) = &caller.connection.usage {
+        client.count_renewal(identity.map_or("", |identity| identity.info().username));
+    }
 }
 
 /// Records the caller as a client of a lease, for the statistics of the gRPC service `Usage`.

@@ -222,7 +222,7 @@ fn each_method_has_its_fields_and_is_logged_according_to_its_class() {
         }
     }
     let line = |row: &Row| {
-        let (name, fields) = (short_name(row.method), row.fields);
+        let (name, fields) = (row.method.short_name(), row.fields);
         format!("\"{name}\",\"request\":{fields},\"revision\":9,\"result\":\"ok\"}}")
     };
     assert_eq!(all.lines(), rows.iter().map(line).collect::<Vec<_>>());

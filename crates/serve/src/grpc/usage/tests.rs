@@ -198,3 +198,31 @@ fn a_period_has_a_maximum_length() {
     assert_eq!(period_duration(700), Ok(Duration::from_millis(700)));
     assert_eq!(period_duration(701), Err(invalid("period: choose 0 to 700 milliseconds")));
 }
+
+#[tokio::test]
+async fn calls_without_keys_count_for_their_methods() {
+    let member = Member::start().await;
+    member.put("a", 100_000).await;
+    let caller = client(&member, 1);
+    for method in
+        [Method::LeaseGrant, Method::LeaseLeases, Method::HashKV, Method::Snapshot, Method::Status]
+    {
+        member.call(&caller, method).await;
+    }
+    lease::renew(&member.server, &caller, 7).await.expect("a missing lease is no error");
+    let rows = rows(&member, &caller, Group::Prefix).await;
+    let rows = rows.iter().filter(|row| row.client == "10.0.0.1");
+    let rows: Vec<_> = rows
+        .map(|row| (&row.prefix[..], row.reads, row.writes, row.read_bytes >= 100_000))
+        .collect();
+    let expected: [(&[u8], _, _, _); 5] = [
+        (b"(HashKV)", 1, 0, true),
+        (b"(Snapshot)", 1, 0, true),
+        (b"(LeaseGrant)", 0, 1, false),
+        (b"(LeaseKeepAlive)", 1, 0, false),
+        (b"(LeaseLeases)", 1, 0, false),
+    ];
+    assert_eq!(rows.len(), expected.len(), "{rows:?}");
+    assert!(expected.iter().all(|row| rows.contains(row)), "{rows:?}");
+    member.server.stop().await;
+}
