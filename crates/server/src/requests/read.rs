@@ -71,11 +71,12 @@ impl Server {
         *self.shared.lead.borrow() != 0
     }
 
-    /// Waits until this member knows a leader, but at most until one election timeout after it has lost the last one.
+    /// Waits until this member knows a leader, but at most until three election timeouts after it lost the last one.
     /// So the caller waits for an election that is running, and not for a cluster without a quorum.
     pub async fn wait_for_election(&self) {
         let Some(lost_at) = *lock(&self.shared.leader_lost_at) else { return };
-        let remaining = self.config().election_timeout().saturating_sub(lost_at.elapsed());
+        let leaderless_max = LEADERLESS_TIMEOUTS_MAX.get() * self.config().election_timeout();
+        let remaining = leaderless_max.saturating_sub(lost_at.elapsed());
         let mut lead = self.shared.lead.subscribe();
         // After a timeout, `has_leader` is false.
         let _ = tokio::time::timeout(remaining, lead.wait_for(|lead| *lead != 0)).await;
