@@ -7,19 +7,20 @@ use api::quoratepb::Activity;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Counter {
     Reads,
-    /// Keys that reads have visited in the index.
+    /// Keys that reads have visited in the index. A deleted key counts as [`READ_KEYS_PER_DELETED_KEY`] of them.
     ReadKeys,
     ReadBytes,
     Writes,
     WrittenBytes,
     Deletes,
-    /// Deleted keys, except for the first one of each request.
-    DeletedKeys,
     Watches,
     Events,
     EventBytes,
     SlowRequests,
 }
+
+/// The load of deleting a key, in keys that are read. A counter of its own would enlarge every row.
+pub(crate) const READ_KEYS_PER_DELETED_KEY: u64 = 25;
 
 /// The number of variants of [`Counter`].
 const COUNTERS: usize = Counter::SlowRequests as usize + 1;
@@ -27,7 +28,7 @@ const COUNTERS: usize = Counter::SlowRequests as usize + 1;
 /// The load for each unit of a [`Counter`], in the order of its variants. A put of a small value is 1.
 ///
 /// The weights are estimates from the numbers of instructions in `tests/budget/budget-x86_64.txt`: about 50,000 for a
-/// put (`Writes`), 24,000 for a read of one key (`Reads`), and 11,000 for a change in the store alone (`DeletedKeys`).
+/// put (`Writes`), 24,000 for a read of one key (`Reads`), and 11,000 for a change in the store alone (a deleted key).
 /// A read of many keys takes 500 instructions for each key (`ReadKeys`). A watch event takes 390, but that number
 /// excludes the sending of the event, so `Events` has a higher weight.
 ///
@@ -41,7 +42,6 @@ const LOADS: [f64; COUNTERS] = [
     1.0,      // Writes
     0.000_2,  // WrittenBytes
     1.0,      // Deletes
-    0.25,     // DeletedKeys
     0.5,      // Watches
     0.1,      // Events
     0.000_05, // EventBytes

@@ -1,7 +1,7 @@
 //! [`Usage`], which counts requests and events.
 
 use crate::clients::{Client, Clients};
-use crate::figures::{Counter, Counters, Work};
+use crate::figures::{Counter, Counters, READ_KEYS_PER_DELETED_KEY, Work};
 use api::quoratepb::LeaseClient;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -100,7 +100,8 @@ impl Usage {
     /// Counts the outcome of a request: whether it was slow, and how many keys it deleted. `deleted` must exclude the
     /// first key, which [`Usage::delete`] has already counted.
     pub fn completed(&self, sender: Sender<'_>, prefix: &[u8], is_slow: bool, deleted: u64) {
-        let work = [(Counter::SlowRequests, u64::from(is_slow)), (Counter::DeletedKeys, deleted)];
+        let keys = deleted.saturating_mul(READ_KEYS_PER_DELETED_KEY);
+        let work = [(Counter::SlowRequests, u64::from(is_slow)), (Counter::ReadKeys, keys)];
         self.count(sender, prefix, work);
     }
 
