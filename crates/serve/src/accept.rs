@@ -222,20 +222,15 @@ mod tests {
         let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
         let port = Port::open(listener.expect("the socket can be bound"), with_json(&member));
         let mut stream = UnixStream::connect(&path).await.expect("the server listens");
-        let body = r#"{"create_request":{"key":"YQ=="}}"#;
-        let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length";
-        let request = format!("{head}: {}\r\n\r\n{body}", body.len());
-        stream.write_all(request.as_bytes()).await.expect("an open connection");
-        let mut response = Vec::new();
-        while !response.ends_with(b"}\n\r\n") {
-            response.push(stream.read_u8().await.expect("the watch is created"));
-        }
+        let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
+        stream.write_all(head.as_bytes()).await.expect("an open connection");
+        stream.read_u8().await.expect("the server requests the body");
         port.stop.send(true).expect("the port is open");
         // A listener removes the file of its socket when it is closed.
         while path.exists() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(!port.accepting.is_finished(), "the watch is still open");
+        assert!(!port.accepting.is_finished(), "the request is still open");
         port.accepting.abort();
         member.server.stop().await;
     }

@@ -206,11 +206,13 @@ impl Connection {
 
     /// Waits until the connection only finishes its open calls, because the member is about to stop.
     pub(crate) async fn draining(&self) {
-        match self.draining.clone() {
-            // If the sender was dropped, the server stops as well.
-            Some(mut draining) => drop(draining.wait_for(|draining| *draining).await),
-            None => std::future::pending().await,
+        // A WebSocket can outlive the sender.
+        if let Some(mut draining) = self.draining.clone()
+            && draining.wait_for(|draining| *draining).await.is_ok()
+        {
+            return;
         }
+        std::future::pending::<()>().await;
     }
 
     pub(crate) fn is_draining(&self) -> bool {

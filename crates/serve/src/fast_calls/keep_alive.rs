@@ -186,6 +186,7 @@ mod tests {
         // With authentication, a task renews the lease.
         stream.message(renewal);
         assert!(tasks() > before && stream.queue.is_some());
+        drop(stream);
         timeout(Duration::from_secs(20), all_ended()).await.expect("the task ends");
         assert_eq!(member.server.metrics().leases.renewed.get(), 0);
         member.server.stop().await;
