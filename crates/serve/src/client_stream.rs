@@ -17,7 +17,7 @@
 //! the wait for a lock or a leadership ends at once, because a client that has left would block all others.
 
 use crate::body::{Body, BoxError, Response};
-use crate::budget::Connection;
+use crate::call::connection::Connection;
 use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
 use http::{Method, StatusCode};
@@ -324,7 +324,7 @@ impl AsyncWrite for ClientStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::{Budget, MemoryNeed};
+    use crate::call::budget::{Budget, MemoryNeed};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
     use tokio::net::{TcpListener, TcpStream};
     use tokio::time::{Instant, sleep, timeout};

@@ -12,15 +12,16 @@
 
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
-use crate::budget::{Budget, Connection};
-use crate::caller::Caller;
+use crate::call::budget::Budget;
+use crate::call::caller::Caller;
+use crate::call::connection::Connection;
+use crate::call::resources::Resources;
 use crate::client_stream::ClientStream;
 use crate::config::Http2Limits;
 use crate::fast_calls::{Calls, HEADER_FIELDS};
 use crate::grpc::OVERHEAD_BYTES;
-use crate::grpc::resources::Resources;
+use crate::grpc::errors;
 use crate::grpc::service::GrpcService;
-use crate::grpc_errors;
 use crate::http::Http;
 use crate::http::responses::not_found;
 use crate::metrics::RequestMetrics;
@@ -195,7 +196,6 @@ impl Api {
         let is_traced = self.grpc.as_ref().is_some_and(|grpc| grpc.metrics.is_tracing());
         let local = if is_traced { stream.local_address() } else { None };
         let name = client.certificate.as_ref().map_or("", |certificate| &certificate.common_name);
-        // `budget::Connection` is not the socket, but the state that all requests of this connection share.
         let connection_state = Connection::from(client.address)
             .with_audit_log(self.audited_client(&client))
             .with_usage(
@@ -379,9 +379,7 @@ impl RequestRouter {
         let request = request.map(Body::new);
         match (&self.api.grpc, &self.api.http) {
             // Compat: without TLS, HTTP/2 is only for gRPC.
-            (Some(grpc), _)
-                if is_http2 && (!self.secure || grpc_errors::is_grpc_call(&request)) =>
-            {
+            (Some(grpc), _) if is_http2 && (!self.secure || errors::is_grpc_call(&request)) => {
                 grpc.handle(request, &self.caller).await
             }
             (_, Some(http)) => http.handle(request, &self.caller, self.secure).await,
@@ -393,7 +391,7 @@ impl RequestRouter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::{MemoryNeed, STALLED_CLIENT_TIMEOUT};
+    use crate::call::budget::{MemoryNeed, STALLED_CLIENT_TIMEOUT};
     use crate::http::Access;
     use crate::metrics::Metrics;
     use crate::testing::Member;

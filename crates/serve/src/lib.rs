@@ -5,19 +5,17 @@
 //!
 //! A request arrives through `accept.rs` and `connection.rs`. `fast_calls/` handles the frequent gRPC calls in the
 //! connection's own task, `grpc/service.rs` all other gRPC calls, and `http/` everything else. `methods.rs` contains
-//! the table of all methods, and `grpc/` their implementations, with one file for each service.
+//! the table of all methods, `call/` the checks and records that they share, and `services/` their implementations.
 
 pub mod accept;
 mod audit;
 mod body;
-mod budget;
-mod caller;
+mod call;
 mod client_stream;
 mod concurrency;
 mod connection;
 mod fast_calls;
 mod grpc;
-mod grpc_errors;
 pub mod http;
 pub mod limits;
 pub mod member;
@@ -28,7 +26,7 @@ pub mod peer_port {
     pub use server::PeerPaths;
 }
 pub mod ports;
-mod slow_requests;
+mod services;
 pub mod spans;
 #[cfg(test)]
 mod testing;

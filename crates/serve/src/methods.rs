@@ -4,10 +4,10 @@
 //! All calls use this table:
 //! - fast calls, which `fast_calls` handles directly in the connection's task (only for the most frequent methods);
 //! - all other calls over HTTP/2, and calls as JSON (`grpc/service.rs`);
-//! - calls within the process (`grpc/direct.rs`).
+//! - calls within the process (`services/direct.rs`).
 //!
-//! `grpc/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`. Only
-//! `grpc/call.rs` creates a `Call`, after its checks for learners and users. So no kind of call can skip these checks.
+//! `services/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`. Only
+//! `call/gate.rs` creates a `Call`, after its checks for learners and users. So no kind of call can skip these checks.
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
@@ -139,7 +139,7 @@ pub(crate) enum Access {
     User,
     /// Users with the role root.
     Admin,
-    /// Depends on the request, so `grpc/call.rs` does not check the user. The permission is checked later, for example
+    /// Depends on the request, so `call/gate.rs` does not check the user. The permission is checked later, for example
     /// when the request is applied or when its keys are read.
     CheckedLater,
 }

@@ -1,12 +1,12 @@
 //! A running [`Member`] with its gRPC service, for unit tests.
 
-use crate::caller::Caller;
-use crate::grpc::call::Call;
-use crate::grpc::resources::Resources;
+use crate::call::caller::Caller;
+use crate::call::gate::Call;
+use crate::call::resources::Resources;
 use crate::grpc::service::GrpcService;
-use crate::grpc::{auth, kv};
 use crate::methods::Method;
 use crate::metrics::Metrics;
+use crate::services::{auth, kv};
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,

@@ -204,7 +204,7 @@ pub(super) fn add_deleted_keys(fields: &mut Fields<'_>, keys: &[Bytes]) {
 /// Returns the kind of a call, or `None` if it has no line of its own.
 fn class(method: Method, request: &[u8]) -> Option<Class> {
     Some(match method {
-        // `grpc/write.rs`, `grpc/kv.rs` and `grpc/watch.rs` create the lines of these requests.
+        // `services/write.rs`, `services/kv.rs` and `services/watch.rs` create the lines of these requests.
         Method::Put | Method::Range | Method::Txn | Method::DeleteRange | Method::Watch => {
             return None;
         }
@@ -251,7 +251,7 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         | Method::RoleGrantPermission
         | Method::RoleRevokePermission => Class::Change,
         // This includes `ExploreUndo`, although it changes keys: its line covers only its read of the range. It writes
-        // with transactions, which `grpc/write.rs` checks and logs as changes, like those of a client.
+        // with transactions, which `services/write.rs` checks and logs as changes, like those of a client.
         _ => Class::Read,
     })
 }

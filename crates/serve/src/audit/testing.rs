@@ -1,8 +1,8 @@
 //! An audit log for unit tests.
 
 use super::{AuditLog, AuditedClient};
-use crate::budget::Connection;
-use crate::caller::Caller;
+use crate::call::caller::Caller;
+use crate::call::connection::Connection;
 use crate::config::AuditSettings;
 use crate::config::log::Rotation;
 use std::path::{Path, PathBuf};

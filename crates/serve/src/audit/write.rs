@@ -1,6 +1,6 @@
 //! Creates the audit log lines of puts, deletions and transactions, for all transports.
 //!
-//! `grpc/write.rs` completes these requests on the thread that applies them. The user and the keys are decoded from the
+//! `services/write.rs` completes these requests on the thread that applies them. The user and the keys are decoded from the
 //! raft log entry, so no copy of them must be kept while the request waits. `put.rs` creates the lines of successful
 //! puts.
 //!

@@ -1,4 +1,4 @@
-//! The algorithms of the services Lock and Election, which consist of ordinary requests to the store. `grpc/lock.rs`
+//! The algorithms of the services Lock and Election, which consist of ordinary requests to the store. `services/lock.rs`
 //! calls them with this member as the store. The requests have the identity of the service's client, and are checked as
 //! if that client had sent them.
 //!

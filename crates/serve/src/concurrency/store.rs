@@ -1,5 +1,5 @@
 //! The interface through which the services Lock and Election access the store, and the conversion of their errors.
-//! `grpc/direct.rs` implements the interface for the store of this member.
+//! `services/direct.rs` implements the interface for the store of this member.
 
 use api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, WatchResponse};
 use client::Code;

@@ -5,11 +5,11 @@
 //! handles the rest of the stream, because responses must have the order of the requests.
 
 use super::end_on_event::EndOnEvent;
-use super::request_queue::RequestQueue;
-use crate::caller::Caller;
+use crate::call::caller::Caller;
+use crate::call::request_queue::RequestQueue;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed_on_stream;
-use crate::grpc::lease::{count_renewal, record_client, renew};
+use crate::services::lease::{count_renewal, record_client, renew};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use bytes::Bytes;
 use grpc::Status;
@@ -115,10 +115,10 @@ impl KeepAlive {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::Connection;
+    use crate::call::connection::Connection;
     use crate::fast_calls::watch::tests::unread_call;
-    use crate::grpc::lease;
     use crate::methods::Method;
+    use crate::services::lease;
     use crate::testing::Member;
     use api::etcdserverpb::LeaseGrantRequest;
     use server::Config;

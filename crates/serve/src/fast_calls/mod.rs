@@ -9,15 +9,14 @@
 
 mod end_on_event;
 mod keep_alive;
-mod request_queue;
 mod unary;
 mod watch;
 
-use crate::caller::{Caller, LEADER_FIELD, TOKEN_FIELDS};
-use crate::grpc::call::Call as AdmittedCall;
+use crate::call::caller::{Caller, LEADER_FIELD, TOKEN_FIELDS};
+use crate::call::gate::Call as AdmittedCall;
+use crate::call::resources::Resources;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed;
-use crate::grpc::resources::Resources;
 use crate::methods::Method;
 use crate::metrics::connection_counter::{ConnectionCounter, StartedCall};
 use crate::metrics::{RequestMetrics, VersionId};

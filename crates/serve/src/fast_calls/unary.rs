@@ -1,12 +1,12 @@
 //! Starts the fast calls that have one request and one response (`Put`, `Txn`, `DeleteRange` and `Range`), and sends
 //! their results.
 
-use crate::grpc::call::Call;
+use crate::call::gate::Call;
+use crate::call::resources::BudgetedResponse;
 use crate::grpc::encode::{CallResponse, range_bytes};
-use crate::grpc::kv;
-use crate::grpc::range::RangeReply;
 use crate::grpc::range_message::RangeMessage;
-use crate::grpc::resources::BudgetedResponse;
+use crate::services::kv;
+use crate::services::range::RangeReply;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use grpc::Status;
 use http2::Responder;

@@ -7,14 +7,14 @@
 //! does not read cannot keep sending requests: the `http2` crate stops reopening the receive window of its stream.
 
 use super::end_on_event::EndOnEvent;
-use super::request_queue::RequestQueue;
-use crate::caller::Caller;
+use crate::call::caller::Caller;
+use crate::call::request_queue::RequestQueue;
+use crate::call::resources::Resources;
+use crate::call::watch_counter::WatchCounter;
 use crate::grpc::encode::{CallResponse, EventsResponse, events_bytes};
 use crate::grpc::handler::malformed_on_stream;
-use crate::grpc::resources::Resources;
-use crate::grpc::watch::{RequestHandler, fragments, progress_period, response};
-use crate::grpc::watch_counter::WatchCounter;
-use crate::grpc::watched_ranges::RecheckedRanges;
+use crate::services::watch::{RequestHandler, fragments, progress_period, response};
+use crate::services::watched_ranges::RecheckedRanges;
 use api::etcdserverpb::WatchRequest;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -226,10 +226,10 @@ impl Drop for Outbox {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::call::request_queue::WAITING_REQUESTS_MAX;
     use crate::fast_calls::keep_alive::KeepAlive;
-    use crate::fast_calls::request_queue::WAITING_REQUESTS_MAX;
-    use crate::grpc::auth;
     use crate::methods::Method;
+    use crate::services::auth;
     use crate::testing::Member;
     use api::etcdserverpb::watch_request::RequestUnion;
     use api::etcdserverpb::{AuthRoleAddRequest, WatchCreateRequest};

@@ -147,7 +147,7 @@ fn put_range(mut result: RangeResult, out: &mut Buffer) {
 }
 
 /// Encodes the fields after the records.
-pub(super) fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
+pub(crate) fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
     if more {
         out.put_slice(&[RANGE_MORE, 1]);
     }
@@ -155,7 +155,7 @@ pub(super) fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
 }
 
 /// Encodes a record as a field of a range response.
-pub(super) fn put_record(record: &[u8], out: &mut impl BufMut) {
+pub(crate) fn put_record(record: &[u8], out: &mut impl BufMut) {
     put_field(RANGE_KVS, record, out);
 }
 
@@ -186,14 +186,14 @@ fn event_len(event: &WatchEvent) -> usize {
     type_len + field_len(event.record.len()) + previous_len
 }
 
-pub(super) fn put_header(header: &ResponseHeader, out: &mut impl BufMut) {
+pub(crate) fn put_header(header: &ResponseHeader, out: &mut impl BufMut) {
     out.put_u8(HEADER);
     encode_varint(header.encoded_len() as u64, out);
     header.encode_raw(out);
 }
 
 /// Returns the length of a field with `len` bytes, including its tag and length prefix.
-pub(super) fn field_len(len: usize) -> usize {
+pub(crate) fn field_len(len: usize) -> usize {
     1 + encoded_len_varint(len as u64) + len
 }
 

@@ -2,9 +2,9 @@
 //! and returns messages, independent of the transport. `dispatch.rs` creates the handlers, and
 //! `service.rs` calls them.
 
-use crate::budget::MemoryShare;
-use crate::grpc::call::Incoming;
-use crate::grpc::resources::BudgetedResponse;
+use crate::call::budget::MemoryShare;
+use crate::call::gate::Incoming;
+use crate::call::resources::BudgetedResponse;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -79,12 +79,12 @@ impl<T: Message> Encode for T {
 }
 
 /// Decodes the message of a unary call.
-pub(super) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
+pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
     T::decode(message).map_err(|_| malformed())
 }
 
 /// Decodes a message of a streaming call.
-pub(super) fn decode_on_stream<T: Message + Default>(message: Bytes) -> Result<T, Status> {
+pub(crate) fn decode_on_stream<T: Message + Default>(message: Bytes) -> Result<T, Status> {
     T::decode(message).map_err(|_| malformed_on_stream())
 }
 

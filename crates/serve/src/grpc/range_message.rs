@@ -9,8 +9,8 @@
 //! sent. Otherwise, clients that request many ranges and read none of them could exhaust the memory.
 
 use super::encode::{field_len, put_header, put_range_end, put_record};
-use crate::budget::{MemoryShare, RANGE_PART_BYTES};
-use crate::grpc::status::read_status;
+use crate::call::budget::{MemoryShare, RANGE_PART_BYTES};
+use crate::call::status::read_status;
 use api::etcdserverpb::ResponseHeader;
 use grpc::Status;
 use http2::Buffer;
@@ -113,7 +113,7 @@ fn records_len(records: &LocatedRange, indexes: Range<usize>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::MemoryNeed;
+    use crate::call::budget::MemoryNeed;
     use crate::grpc::encode::{EncodedRange, range_bytes};
     use crate::testing::Member;
     use mvcc::{RangeQuery, Read as _};

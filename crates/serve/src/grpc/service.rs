@@ -3,15 +3,15 @@
 //! gRPC requests over HTTP/2 (`transport.rs`) and JSON requests (`http/gateway`) share this code. The frequent calls
 //! that `fast_calls` serves in the task of their connection do not use it.
 
-use crate::budget::Budget;
-use crate::caller::Caller;
-use crate::grpc::call::Incoming;
-use crate::grpc::dispatch;
+use crate::call::budget::Budget;
+use crate::call::caller::Caller;
+use crate::call::gate::Incoming;
+use crate::call::resources::Resources;
 use crate::grpc::handler::{Handler, Messages, Replies, Reply, ResponseFuture};
-use crate::grpc::resources::Resources;
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
 use crate::metrics::counted_call::CountedCall;
+use crate::services::dispatch;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};

@@ -6,11 +6,11 @@
 
 use super::framing;
 use crate::body::{Body, BoxError};
-use crate::budget::keep_share_until_sent;
-use crate::caller::Caller;
+use crate::call::budget::keep_share_until_sent;
+use crate::call::caller::Caller;
 use crate::grpc::OVERHEAD_BYTES;
+use crate::grpc::errors::{self, ContentType};
 use crate::grpc::service::{CallReplies, GrpcService};
-use crate::grpc_errors::{self, ContentType};
 use crate::methods::Method;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
@@ -30,7 +30,7 @@ impl GrpcService {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        if let Some(rejection) = grpc_errors::reject_non_grpc(&request) {
+        if let Some(rejection) = errors::reject_non_grpc(&request) {
             return rejection;
         }
         let content_type = ContentType::of(&request);
@@ -46,7 +46,7 @@ impl GrpcService {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
         let Some(method) = Method::of_path(path) else {
-            let text = grpc_errors::unknown_method_message(path);
+            let text = errors::unknown_method_message(path);
             return Err(Status::new(Code::Unimplemented, text));
         };
         let is_compressed = framing::is_compressed(&head.headers)?;

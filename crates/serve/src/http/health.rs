@@ -6,8 +6,8 @@
 use super::path::values;
 use super::responses::{PLAIN, error, not_allowed, respond};
 use crate::body::Response;
+use crate::call::slow_requests::{self, ReadTimer};
 use crate::metrics::Metrics;
-use crate::slow_requests::{self, ReadTimer};
 use api::etcdserverpb::AlarmType;
 use http::{HeaderValue, StatusCode, header};
 use mvcc::RangeQuery;
@@ -224,9 +224,9 @@ async fn read(server: &Server, serializable: bool) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Caller;
-    use crate::grpc::maintenance;
+    use crate::call::caller::Caller;
     use crate::methods::Method;
+    use crate::services::maintenance;
     use crate::testing::Member;
     use api::etcdserverpb::AlarmRequest;
     use api::etcdserverpb::alarm_request::AlarmAction;

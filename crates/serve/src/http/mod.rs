@@ -21,7 +21,7 @@ mod vars;
 pub use config::Access;
 
 use crate::body::{Body, Response};
-use crate::caller::Caller;
+use crate::call::caller::Caller;
 use crate::grpc::service::GrpcService;
 use crate::metrics::{KeyPrefixes, Metrics};
 use console_port::ConsolePort;

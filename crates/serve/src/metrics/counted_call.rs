@@ -2,9 +2,9 @@
 //! the module `fast_calls` handles ("fast calls") are counted by `connection_counter.rs` instead.
 
 use super::requests::RequestMetrics;
-use crate::budget::Connection;
+use crate::call::connection::Connection;
+use crate::call::slow_requests::{RequestDetails, SlowRequestLog};
 use crate::methods::{FAST_METHODS, Method};
-use crate::slow_requests::{RequestDetails, SlowRequestLog};
 use crate::spans::{PARENT_HEADER, Span};
 use grpc::Code;
 use http::{HeaderMap, HeaderValue};
@@ -86,7 +86,7 @@ impl Drop for CountedCall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Caller;
+    use crate::call::caller::Caller;
     use crate::grpc::service::CallReplies;
     use crate::testing::Member;
     use api::etcdserverpb::watch_request::RequestUnion;

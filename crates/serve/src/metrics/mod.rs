@@ -25,7 +25,7 @@ pub use requests::RequestMetrics;
 
 use crate::audit::AuditLog;
 use crate::body::{Response, whole};
-use crate::budget::block_in_place;
+use crate::call::budget::block_in_place;
 use crate::http::encoding::wants_gzip;
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -189,7 +189,7 @@ fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Caller;
+    use crate::call::caller::Caller;
     use crate::methods::Method;
     use crate::testing::Member;
     use bytes::Bytes;

@@ -16,7 +16,7 @@ pub(super) use remote::Remote;
 
 use super::gateway;
 use crate::body::{Body, Response, whole};
-use crate::caller::Caller;
+use crate::call::caller::Caller;
 use crate::grpc::service::GrpcService;
 use config::{ConsoleSettings, Url};
 use console::{Rejection, Rules};

@@ -4,8 +4,8 @@
 //! This member first checks a call as if it executed the call itself. Then it sends the request to the client URLs of
 //! the other member, as `etcdctl` would. The target must be a member of the cluster, so this is no general proxy.
 
-use crate::caller::Caller;
-use crate::grpc::call::Call;
+use crate::call::caller::Caller;
+use crate::call::gate::Call;
 use crate::grpc::handler::{Messages, Reply, malformed};
 use crate::grpc::service::{CallReplies, GrpcService};
 use crate::methods::Method;

@@ -20,7 +20,7 @@ use super::console_port::Remote;
 use super::path::unescape;
 use super::responses::{error, respond_with};
 use crate::body::{Body, Response, whole};
-use crate::caller::Caller;
+use crate::call::caller::Caller;
 use crate::grpc::service::{CallReplies, GrpcService};
 use api::schema::Method;
 use deadline::Deadline;

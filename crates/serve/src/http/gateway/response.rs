@@ -3,7 +3,7 @@
 use super::deadline::Deadline;
 use super::{error_response, json, message_types};
 use crate::body::{Body, Response, in_parts, whole};
-use crate::budget::{SMALL_RESPONSE_BYTES, block_in_place, keep_share_until_sent};
+use crate::call::budget::{SMALL_RESPONSE_BYTES, block_in_place, keep_share_until_sent};
 use crate::grpc::handler::{Replies, Reply};
 use api::schema::Method;
 use bytes::Bytes;

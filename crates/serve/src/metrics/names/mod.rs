@@ -293,9 +293,9 @@ fn signed(number: i64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Caller;
-    use crate::grpc::auth;
+    use crate::call::caller::Caller;
     use crate::methods::Method;
+    use crate::services::auth;
     use crate::testing;
     use api::etcdserverpb::AuthRoleAddRequest;
 

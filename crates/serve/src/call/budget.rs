@@ -1,0 +1,430 @@
+//! A shared memory budget for all large responses, so that they cannot exhaust the member's memory, however many there
+//! are.
+//!
+//! A large response waits for a share of the budget, and keeps the share until its last byte is sent. The share covers
+//! the whole response, or, for a response that is read and sent in parts, only the parts that are in memory at the same
+//! time.
+//!
+//! A client that never reads its response would keep its share, and block all other clients. So
+//! while a response waits for its share, the budget closes connections that have a share and read
+//! nothing.
+
+use crate::body::{Body, BoxError, Response};
+use crate::call::connection::Connection;
+use bytes::Bytes;
+use grpc::{Code, Status};
+use hyper::body::Frame;
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
+//
+// A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
+// slice of an HTTP body that is already encoded (`BudgetedBody`).
+limits::limit! {
+    /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
+    /// so that many large responses cannot exhaust the memory.
+    pub(crate) const RESPONSE_BUDGET_KIB: u64 = 262_144, random_min 1;
+
+    /// Size in bytes up to which a response needs no share of the budget. Most responses are smaller, and should not
+    /// wait.
+    pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10, random_min 1;
+
+    /// Time for which a client may read nothing before its connection is closed, if other responses wait for the
+    /// memory.
+    pub(crate) const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
+
+    /// Time for which a response waits for memory before the call is rejected.
+    const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(5);
+
+    /// The budget lists the connections that have a share. When the list reaches this length, the connections that have
+    /// released their shares are removed from it.
+    const BUDGET_HOLDERS_MAX: usize = 256, random_min 1;
+
+    /// Bytes of a large response body that are passed to the transport at once. The server notices that a client reads
+    /// only when the transport requests the next piece. So with larger pieces, a slow client would look like one that
+    /// reads nothing.
+    const RESPONSE_PIECE_BYTES: usize = 256 << 10, random_min 1 << 10;
+
+    /// Maximum size in bytes of a part of a large range response, unless the part is a single larger record. A part of
+    /// this size stays in the processor's cache until it is sent. Parts of 64 KiB need more system calls, and a sixth
+    /// more of the server's time.
+    pub(crate) const RANGE_PART_BYTES: usize = 256 << 10, random_min 1;
+}
+
+/// Bytes for each permit of the semaphore.
+const UNIT_BYTES: u64 = 1 << 10;
+
+/// While a response is encoded, it is in memory twice: as the records from the store, and as the encoded message.
+const COPIES: u64 = 2;
+
+/// Parts of a response that are in memory at once: the current one, and the previous one while the
+/// transport still sends it.
+const PARTS: u64 = 2;
+
+/// The memory that a response needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryNeed {
+    /// A response of this length in bytes, which is encoded as a whole before it is sent.
+    Whole(u64),
+    /// A response that is read and sent in parts.
+    Parts {
+        /// Bytes of the response.
+        bytes: u64,
+        /// Bytes of the list with the locations of the records, which stays in memory while the parts are read.
+        index_bytes: u64,
+    },
+}
+
+impl MemoryNeed {
+    /// Returns the number of bytes to reserve.
+    fn bytes(self) -> u64 {
+        match self {
+            Self::Whole(bytes) => bytes.saturating_mul(COPIES),
+            Self::Parts { bytes, index_bytes } => {
+                index_bytes.saturating_add(bytes.min(PARTS * RANGE_PART_BYTES.get() as u64))
+            }
+        }
+    }
+}
+
+/// The memory budget. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Budget {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// One permit for each [`UNIT_BYTES`] of the budget.
+    permits: Arc<Semaphore>,
+    /// The total number of permits.
+    units: u64,
+    /// The connections that have a share of the budget. A connection that has released its shares stays in the list
+    /// until the next call of `retain_holders`.
+    holders: Mutex<Vec<Weak<Connection>>>,
+}
+
+/// The use of the budget by one connection.
+#[derive(Debug)]
+pub(super) struct BudgetAccount {
+    /// The number of responses that have a share of the budget.
+    large_responses: AtomicU64,
+    /// The number of `large_responses` that the server still prepares. The client cannot read them
+    /// yet.
+    in_preparation: AtomicU64,
+    opened_at: Instant,
+    /// The time at which the client last read bytes of a response, or at which a large response became ready to be
+    /// sent, in milliseconds since `opened_at`. Only updated while the connection has a share of the budget.
+    last_progress: AtomicU64,
+    /// The connection is in the list [`Shared::holders`].
+    is_listed: AtomicBool,
+    /// Notified when the budget closes the connection, see the method `must_close`.
+    must_close: Notify,
+}
+
+impl Default for BudgetAccount {
+    fn default() -> Self {
+        Self {
+            large_responses: AtomicU64::new(0),
+            in_preparation: AtomicU64::new(0),
+            opened_at: Instant::now(),
+            last_progress: AtomicU64::new(0),
+            is_listed: AtomicBool::new(false),
+            must_close: Notify::new(),
+        }
+    }
+}
+
+impl Connection {
+    /// Records that the client has read bytes of a response.
+    pub(crate) fn record_progress(&self) {
+        if self.budget.large_responses.load(Ordering::Relaxed) > 0 {
+            self.budget
+                .last_progress
+                .store(millis(self.budget.opened_at.elapsed()), Ordering::Relaxed);
+        }
+    }
+
+    /// Returns true if a large response is ready to be sent, and the client has read nothing for
+    /// `STALLED_CLIENT_TIMEOUT`.
+    fn is_stalled(&self) -> bool {
+        let large_responses = self.budget.large_responses.load(Ordering::Relaxed);
+        large_responses > self.budget.in_preparation.load(Ordering::Relaxed)
+            && self.time_without_progress() >= STALLED_CLIENT_TIMEOUT.get()
+    }
+
+    /// Returns the time for which the client has read nothing.
+    fn time_without_progress(&self) -> Duration {
+        let last_progress =
+            Duration::from_millis(self.budget.last_progress.load(Ordering::Relaxed));
+        self.budget.opened_at.elapsed().saturating_sub(last_progress)
+    }
+
+    /// Waits until the connection must be closed, because its client reads nothing while other responses wait for
+    /// memory.
+    pub async fn must_close(&self) {
+        self.budget.must_close.notified().await;
+    }
+}
+
+/// A share of the budget for one response.
+#[derive(Debug, Clone)]
+pub struct MemoryShare(Arc<ShareState>);
+
+impl MemoryShare {
+    /// Records that the response is ready to be sent. From this time on, its client must read it.
+    pub(crate) fn mark_prepared(&self) {
+        self.0.mark_prepared();
+    }
+
+    /// Releases half of the share after the records were encoded, because only the encoded message remains in memory
+    /// (see [`COPIES`]). Also marks the response as ready to be sent.
+    pub(crate) fn release_records(&self) {
+        self.0.release_records();
+    }
+
+    /// Returns the size of the response, estimated from the share. Only valid for `MemoryNeed::Whole`, and before
+    /// `release_records`.
+    pub(crate) fn response_bytes(&self) -> u64 {
+        lock(&self.0.permit).num_permits() as u64 * UNIT_BYTES / COPIES
+    }
+
+    /// Wraps `bytes` in a `Bytes` that keeps the share until it is dropped. A transport drops the bytes after it has
+    /// sent them.
+    pub(crate) fn attach_to(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        Bytes::from_owner(BudgetedBytes { bytes, _share: self })
+    }
+}
+
+/// Bytes with their share of the budget.
+struct BudgetedBytes<T> {
+    bytes: T,
+    _share: MemoryShare,
+}
+
+impl<T: AsRef<[u8]>> AsRef<[u8]> for BudgetedBytes<T> {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes.as_ref()
+    }
+}
+
+#[derive(Debug)]
+struct ShareState {
+    permit: Mutex<OwnedSemaphorePermit>,
+    is_prepared: AtomicBool,
+    connection: Arc<Connection>,
+}
+
+impl Drop for ShareState {
+    fn drop(&mut self) {
+        // A response that is dropped during its preparation must no longer count in `in_preparation`.
+        self.mark_prepared();
+        self.connection.budget.large_responses.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl ShareState {
+    fn mark_prepared(&self) {
+        if !self.is_prepared.swap(true, Ordering::Relaxed) {
+            // Restart `STALLED_CLIENT_TIMEOUT`, because the client could not read this response before.
+            self.connection.record_progress();
+            self.connection.budget.in_preparation.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// See [`MemoryShare::release_records`].
+    fn release_records(&self) {
+        self.mark_prepared();
+        let mut permit = lock(&self.permit);
+        let spare = permit.num_permits() - permit.num_permits() / to_usize(COPIES);
+        drop(permit.split(spare));
+    }
+}
+
+impl Default for Budget {
+    /// Creates the budget of a member.
+    fn default() -> Self {
+        Self::new(RESPONSE_BUDGET_KIB.get() << 10)
+    }
+}
+
+impl Budget {
+    /// Creates a budget of `bytes` bytes.
+    #[must_use]
+    pub fn new(bytes: u64) -> Self {
+        // The semaphore acquires at most `u32::MAX` permits at once.
+        let units = (bytes / UNIT_BYTES).clamp(1, u64::from(u32::MAX));
+        let permits = Arc::new(Semaphore::new(to_usize(units)));
+        let shared = Shared { permits, units, holders: Mutex::default() };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// Waits for a share of the budget for a response on `connection`. A response that exceeds the
+    /// budget gets the whole budget.
+    ///
+    /// # Errors
+    /// Returns `ResourceExhausted` if the memory is not available within `BUDGET_TIMEOUT`.
+    pub async fn reserve(
+        &self,
+        connection: &Arc<Connection>,
+        need: MemoryNeed,
+    ) -> Result<MemoryShare, Status> {
+        let units = (need.bytes() / UNIT_BYTES).clamp(1, self.shared.units);
+        let units = u32::try_from(units).unwrap_or(u32::MAX);
+        let acquisition = Arc::clone(&self.shared.permits).acquire_many_owned(units);
+        tokio::pin!(acquisition);
+        let deadline = Instant::now() + BUDGET_TIMEOUT.get();
+        let permit = loop {
+            let next_check = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);
+            match tokio::time::timeout_at(next_check, acquisition.as_mut()).await {
+                Ok(permit) => break permit.expect("the semaphore is never closed"),
+                Err(_) if Instant::now() >= deadline => return Err(exhausted()),
+                Err(_) => self.close_stalled_connections(),
+            }
+        };
+        connection.budget.in_preparation.fetch_add(1, Ordering::Relaxed);
+        connection.budget.large_responses.fetch_add(1, Ordering::Relaxed);
+        self.add_holder(connection);
+        let state = ShareState {
+            permit: Mutex::new(permit),
+            is_prepared: AtomicBool::new(false),
+            connection: Arc::clone(connection),
+        };
+        Ok(MemoryShare(Arc::new(state)))
+    }
+
+    /// Returns the number of free bytes.
+    #[cfg(test)]
+    pub(crate) fn free(&self) -> u64 {
+        self.shared.permits.available_permits() as u64 * UNIT_BYTES
+    }
+
+    /// Adds a connection to the list, unless the list contains it.
+    fn add_holder(&self, connection: &Arc<Connection>) {
+        let mut holders = lock(&self.shared.holders);
+        if connection.budget.is_listed.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        if holders.len() >= BUDGET_HOLDERS_MAX.get() {
+            retain_holders(&mut holders, |connection| {
+                connection.budget.large_responses.load(Ordering::Relaxed) > 0
+            });
+        }
+        holders.push(Arc::downgrade(connection));
+    }
+
+    fn close_stalled_connections(&self) {
+        let mut holders = lock(&self.shared.holders);
+        retain_holders(&mut holders, |connection| {
+            let is_stalled = connection.is_stalled();
+            if is_stalled {
+                connection.budget.must_close.notify_one();
+            }
+            !is_stalled && connection.budget.large_responses.load(Ordering::Relaxed) > 0
+        });
+    }
+}
+
+/// Removes connections from [`Shared::holders`], unless `is_kept` returns true for them.
+///
+/// The caller has locked the list. So a connection that gets a share during this call is either
+/// kept, or added again when the lock is released.
+fn retain_holders(holders: &mut Vec<Weak<Connection>>, is_kept: impl Fn(&Connection) -> bool) {
+    holders.retain(|holder| {
+        let Some(connection) = holder.upgrade() else { return false };
+        let is_listed = is_kept(&connection);
+        connection.budget.is_listed.store(is_listed, Ordering::Relaxed);
+        is_listed
+    });
+}
+
+fn exhausted() -> Status {
+    Status::new(Code::ResourceExhausted, "etcdserver: too many requests")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // The guarded data stays consistent when a thread panics.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn to_usize(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Keeps the share of the budget until the body of the response is sent.
+pub(crate) fn keep_share_until_sent(response: Response, share: Option<MemoryShare>) -> Response {
+    match share {
+        None => response,
+        Some(share) => {
+            let unsent = Bytes::new();
+            response.map(|body| Body::new(BudgetedBody { body, unsent, share }))
+        }
+    }
+}
+
+/// A body that is sent in pieces of limited size, and keeps its share of the budget.
+struct BudgetedBody {
+    body: Body,
+    /// The bytes of the current data frame that were not passed to the transport yet.
+    unsent: Bytes,
+    share: MemoryShare,
+}
+
+impl hyper::body::Body for BudgetedBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.share.0.connection.record_progress();
+        if self.unsent.is_empty() {
+            // Polling the inner body can take long, because it encodes and compresses a large message.
+            let polled = block_in_place(|| Pin::new(&mut self.body).poll_frame(context));
+            let frame = match std::task::ready!(polled) {
+                Some(Ok(frame)) => frame,
+                end => return Poll::Ready(end),
+            };
+            match frame.into_data() {
+                Ok(data) => {
+                    self.share.release_records();
+                    // Attach the share to the data, because the transport can still buffer the last pieces after it has
+                    // dropped the body.
+                    self.unsent = self.share.clone().attach_to(data);
+                }
+                Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+            }
+        }
+        let len = self.unsent.len().min(RESPONSE_PIECE_BYTES.get());
+        Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(len)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.unsent.is_empty() && self.body.is_end_stream()
+    }
+}
+
+/// Runs work that takes long, such as compressing a large response. In a multi-threaded runtime, other threads take
+/// over the tasks of this thread while the work runs.
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,100 @@
+//! The state of a client connection, which all its calls share.
+
+use crate::audit::AuditedClient;
+use crate::call::budget::BudgetAccount;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+
+/// The state of a client connection that all its calls share, such as its use of the budget and its addresses.
+#[derive(Debug, Default)]
+pub struct Connection {
+    pub(super) budget: BudgetAccount,
+    /// Notified when an HTTP/1 client has closed its side of the connection during a request. Most such clients have
+    /// left, but a script can still wait for the response.
+    pub(crate) half_closed: Notify,
+    /// Becomes true when the port of the connection is closed, because the member is about to stop.
+    draining: Option<watch::Receiver<bool>>,
+    origin: Origin,
+    /// The audit log for the requests of the client, if there is one.
+    pub(crate) audit: Option<Arc<AuditedClient>>,
+    /// The request statistics of the client (crate `usage`); `None` if the client is unknown.
+    pub(crate) usage: Option<usage::Client>,
+    /// The local address of the connection, if calls are traced.
+    local_address: Option<SocketAddr>,
+    /// Counts the connection towards the limit of open connections (`limits.rs`), if there is one.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The location of a client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// Unknown, for example because a program that embeds the member serves its API with its own HTTP server.
+    #[default]
+    Unknown,
+    /// On this machine: in this process, or connected through a unix socket.
+    Local,
+    /// At a network address.
+    Address(SocketAddr),
+}
+
+impl Connection {
+    /// Creates the state of a connection from a client at the address `remote`. The address is `None` for a unix socket
+    /// or a client in this process.
+    #[must_use]
+    pub fn from(remote: Option<SocketAddr>) -> Self {
+        let origin = remote.map_or(Origin::Local, Origin::Address);
+        Self { origin, ..Self::default() }
+    }
+
+    /// Adds the request statistics of the client.
+    pub(crate) fn with_usage(self, usage: Option<usage::Client>) -> Self {
+        Self { usage, ..self }
+    }
+
+    /// Adds the audit log.
+    pub(crate) fn with_audit_log(self, audit: Option<Arc<AuditedClient>>) -> Self {
+        Self { audit, ..self }
+    }
+
+    /// Adds the permit of the connection, which is kept until all work for the client has ended.
+    pub(crate) fn with_permit(self, permit: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _permit: permit, ..self }
+    }
+
+    /// Adds the signal for [`Connection::draining`].
+    pub(crate) fn with_draining(self, draining: watch::Receiver<bool>) -> Self {
+        Self { draining: Some(draining), ..self }
+    }
+
+    /// Waits until the connection only finishes its open calls, because the member is about to stop.
+    pub(crate) async fn draining(&self) {
+        // A WebSocket can outlive the sender.
+        if let Some(mut draining) = self.draining.clone()
+            && draining.wait_for(|draining| *draining).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.as_ref().is_some_and(|draining| *draining.borrow())
+    }
+
+    /// Adds the local address of the connection.
+    pub(crate) fn with_local_address(self, local_address: Option<SocketAddr>) -> Self {
+        Self { local_address, ..self }
+    }
+
+    /// Returns the local address of the connection, if calls are traced.
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
+        self.local_address
+    }
+
+    /// Returns the location of the client.
+    #[must_use]
+    pub fn origin(&self) -> Origin {
+        self.origin
+    }
+}

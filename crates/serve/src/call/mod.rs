@@ -1,0 +1,14 @@
+//! The checks, limits and records of calls, for all methods and protocols. Start with `gate.rs`.
+
+pub(crate) mod budget;
+pub(crate) mod caller;
+pub(crate) mod connection;
+pub(crate) mod count;
+pub(crate) mod gate;
+pub(crate) mod request_queue;
+pub(crate) mod resources;
+pub(crate) mod response_size;
+pub(crate) mod slow_requests;
+pub(crate) mod stats;
+pub(crate) mod status;
+pub(crate) mod watch_counter;

@@ -1,0 +1,336 @@
+//! The gRPC service `Lease`: checks the permissions of a call, passes it to the [`Server`], and builds the response.
+
+use crate::call::caller::Caller;
+use crate::call::gate::Call;
+use crate::call::status::{status, wrong_reply_type};
+use crate::services::fill_revision;
+use api::etcdserverpb::{
+    InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use apply::Reply;
+use auth::{AuthInfo, AuthStore};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use grpc::{Code, Status};
+use server::{Error, Identity, Server};
+use tokio::sync::oneshot;
+
+limits::limit! {
+    /// Maximum number of leases of a cluster; further grants are rejected. The reason is that each segment file of the
+    /// store starts with a copy of all leases, and a segment cannot exceed 4 GiB.
+    const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
+}
+
+/// Renews a lease to its full time to live, if the caller may write all keys that are attached to it.
+pub(crate) async fn renew(
+    server: &Server,
+    caller: &Caller,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let identity = if server.is_auth_enabled() {
+        let checked = check_keys(server, caller, [id], AuthStore::check_write).await;
+        if let Err(error) = &checked
+            && let Some(requester) = caller.audit_requester()
+        {
+            requester.renewal_failed(id, error);
+        }
+        Some(checked?)
+    } else {
+        None
+    };
+    count_renewal(caller, identity.as_ref());
+    // Compat: the header has the revision from before the renewal.
+    let header = Some(server.headers().at(server.revision()));
+    let ttl = match server.lease_renew(id).await {
+        Ok(ttl) => {
+            record_client(caller, id, identity.as_ref());
+            ttl
+        }
+        // Compat: for a missing lease, the time to live is 0.
+        Err(Error::Api(api::Error::LeaseNotFound)) => 0,
+        Err(error) => return Err(status(error)),
+    };
+    Ok(LeaseKeepAliveResponse { header, id, ttl })
+}
+
+#[inline]
+pub(crate) fn count_renewal(caller: &Caller, identity: Option<&Identity>) {
+    if let Some(client) = &caller.connection.usage {
+        client.count_renewal(identity.map_or("", |identity| identity.info().username));
+    }
+}
+
+/// Records the caller as a client of a lease, for the statistics of the gRPC service `Usage`.
+#[inline]
+pub(crate) fn record_client(caller: &Caller, id: i64, identity: Option<&Identity>) {
+    if let Some(client) = &caller.connection.usage {
+        client.record_lease(id, identity.map_or("", |identity| identity.info().username));
+    }
+}
+
+/// Checks that the caller is authenticated, and that `check` succeeds for every key that is attached to one of the
+/// `leases`. An administrator needs no permissions for keys. `check` is [`AuthStore::check_read`] or
+/// [`AuthStore::check_write`], whose last argument, the range end, is empty for a single key. Returns the user.
+pub(crate) async fn check_keys(
+    server: &Server,
+    caller: &Caller,
+    leases: impl IntoIterator<Item = i64>,
+    check: impl Fn(&AuthStore, AuthInfo<'_>, &Bytes, &Bytes) -> Result<(), api::Error>,
+) -> Result<Identity, Status> {
+    // The auth revision is read again at the end, to detect a change of permissions while this function runs.
+    let revision_before = server.auth().revision();
+    let identity = caller.authenticated_user(server).await?;
+    if server.auth().check_admin(identity.info()).is_ok() {
+        return Ok(identity);
+    }
+    // Compat: a signed token contains the auth revision at which it was issued, and only `check` rejects an outdated
+    // one. So an outdated token is accepted from an administrator, or if the leases have no keys.
+    for id in leases {
+        let (keys, auth) = (server.lease_keys(id).await.map_err(status)?, server.auth());
+        keys.iter().try_for_each(|key| check(&auth, identity.info(), key, &Bytes::new()))?;
+    }
+    if server.auth().revision() == revision_before {
+        Ok(identity)
+    } else {
+        Err(api::Error::AuthOldRevision.into())
+    }
+}
+
+pub(crate) async fn grant(
+    call: Call<'_>,
+    mut grant: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, Status> {
+    let server = call.server();
+    let identity = call.caller().authenticated_user(server).await?;
+    if let Err(error) = server.check_quota(apply::GRANT_COST) {
+        let (alarm_sender, alarm) = oneshot::channel();
+        server.after_nospace_alarm(move || {
+            // An error means that the client has disconnected.
+            let _ = alarm_sender.send(());
+        });
+        // Respond only after the NOSPACE alarm was activated, its activation has failed, or the member has stopped.
+        let _ = alarm.await;
+        return Err(status(error));
+    }
+    if server.lease_count() >= LEASES_MAX.get() {
+        let text = format!(
+            "the cluster has reached its limit of {} leases: revoke some",
+            LEASES_MAX.get()
+        );
+        return Err(Status::new(Code::ResourceExhausted, text));
+    }
+    if grant.id == 0 {
+        grant.id = server.new_lease_id();
+    }
+    let (header, lease_grant) = (identity.header(), Some(grant));
+    let request = InternalRaftRequest { header, lease_grant, ..Default::default() };
+    let Reply::LeaseGrant(mut response) = server.propose(request).await.map_err(status)? else {
+        return Err(wrong_reply_type());
+    };
+    record_client(call.caller(), response.id, Some(&identity));
+    fill_revision(server, &mut response.header);
+    Ok(response)
+}
+
+pub(crate) async fn revoke(
+    call: Call<'_>,
+    request: LeaseRevokeRequest,
+) -> Result<LeaseRevokeResponse, Status> {
+    let server = call.server();
+    let (header, lease_revoke) =
+        (call.caller().authenticated_user(server).await?.header(), Some(request));
+    let request = InternalRaftRequest { header, lease_revoke, ..Default::default() };
+    let Reply::LeaseRevoke(mut response) = server.propose(request).await.map_err(status)? else {
+        return Err(wrong_reply_type());
+    };
+    fill_revision(server, &mut response.header);
+    Ok(response)
+}
+
+/// Renews leases in the order of the requests. The stream of responses ends after the first error.
+pub(crate) fn keep_alive(
+    call: Call<'_>,
+    requests: BoxStream<'static, Result<LeaseKeepAliveRequest, Status>>,
+) -> BoxStream<'static, Result<LeaseKeepAliveResponse, Status>> {
+    let (server, caller) = (call.server().clone(), call.caller().clone());
+    let interrupted = caller.interrupted(&server);
+    let state = Some((requests, server, caller, interrupted));
+    let responses = stream::unfold(state, |state| async {
+        let (mut requests, server, caller, mut interrupted) = state?;
+        let request = tokio::select! {
+            request = requests.next() => request?,
+            error = &mut interrupted => return Some((Err(error.into()), None)),
+        };
+        let response = match request {
+            Ok(request) => renew(&server, &caller, request.id).await,
+            Err(error) => {
+                // Compat: as in etcd, a client that disconnects does not count as a failure to receive.
+                if error.code != Code::Cancelled {
+                    server.metrics().leases.receive_failures.inc();
+                }
+                Err(error)
+            }
+        };
+        let next = response.is_ok().then_some((requests, server, caller, interrupted));
+        Some((response, next))
+    });
+    responses.boxed()
+}
+
+/// Returns the remaining time of a lease. If the client also requests the attached keys, the caller must be
+/// permitted to read all of them.
+pub(crate) async fn time_to_live(
+    call: Call<'_>,
+    LeaseTimeToLiveRequest { id, keys: with_keys }: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let server = call.server();
+    if server.is_auth_enabled() {
+        check_keys(server, call.caller(), with_keys.then_some(id), AuthStore::check_read).await?;
+    }
+    let times = server.lease_times(id, with_keys).await.map_err(status)?;
+    if with_keys && server.is_auth_enabled() {
+        // The leader may know of keys that this member did not know at the first check.
+        let (identity, auth) = (call.caller().authenticated_user(server).await?, server.auth());
+        if auth.check_admin(identity.info()).is_err() {
+            let mut keys = times.iter().flat_map(|times| &times.keys);
+            keys.try_for_each(|key| auth.check_read(identity.info(), key, &Bytes::new()))?;
+        }
+    }
+    let mut response = match times {
+        Some(times) => LeaseTimeToLiveResponse {
+            header: None,
+            id,
+            ttl: times.ttl,
+            granted_ttl: times.granted_ttl,
+            keys: times.keys,
+        },
+        // Compat: for a missing lease, the time to live is -1.
+        None => LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() },
+    };
+    fill_revision(server, &mut response.header);
+    Ok(response)
+}
+
+/// Lists all leases, if the caller may read all keys that are attached to any of them.
+pub(crate) async fn leases(
+    call: Call<'_>,
+    _: LeaseLeasesRequest,
+) -> Result<LeaseLeasesResponse, Status> {
+    let server = call.server();
+    let ids = server.leases().await.map_err(status)?;
+    if server.is_auth_enabled() {
+        check_keys(server, call.caller(), ids.iter().copied(), AuthStore::check_read).await?;
+    }
+    let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
+    let mut response = LeaseLeasesResponse { header: None, leases };
+    fill_revision(server, &mut response.header);
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::methods::Method;
+    use crate::services::auth;
+    use crate::testing::Member;
+    use api::authpb::UserAddOptions;
+    use api::etcdserverpb::{AlarmType, AuthRoleAddRequest, AuthUserAddRequest};
+    use futures_util::FutureExt as _;
+    use server::Config;
+
+    #[tokio::test]
+    async fn a_full_store_grants_no_leases() {
+        let config = Config { quota_bytes: Some(1), ..Config::default() };
+        let (member, caller) = (Member::start_with(config).await, Caller::default());
+        let call = member.call(&caller, Method::LeaseGrant).await;
+        let rejected = grant(call, LeaseGrantRequest { ttl: 600, id: 1 }).await;
+        assert_eq!(rejected, Err(api::Error::NoSpace.into()));
+        let alarms = member.server.alarms();
+        assert_eq!(alarms.first().map(|alarm| alarm.alarm), Some(AlarmType::Nospace as i32));
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn the_number_of_leases_is_limited() {
+        let _limit = LEASES_MAX.set(2);
+        let (member, caller) = (Member::start().await, Caller::default());
+        let call = member.call(&caller, Method::LeaseGrant).await;
+        let grant = async |id| {
+            let granted = grant(call, LeaseGrantRequest { ttl: 600, id }).await;
+            granted.map(drop).map_err(|status| status.code)
+        };
+        assert_eq!(grant(1).await, Ok(()));
+        assert_eq!(grant(2).await, Ok(()));
+        assert_eq!(grant(3).await, Err(Code::ResourceExhausted));
+        member.server.stop().await;
+    }
+
+    /// A check fails if the auth revision changes while the check waits for the keys of the lease. The user could have
+    /// lost the permission for one of these keys.
+    #[tokio::test]
+    async fn a_change_of_permissions_fails_a_running_check_but_not_a_later_renewal() {
+        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let member = Member::start_with(config).await;
+        let root = member.enable_auth().await;
+        let call = member.call(&root, Method::UserAdd).await;
+        let options = Some(UserAddOptions { no_password: true });
+        let add = AuthUserAddRequest { name: "a".into(), options, ..AuthUserAddRequest::default() };
+        auth::user_add(call, add).await.expect("a new user");
+        grant(call, LeaseGrantRequest { ttl: 600, id: 1 }).await.expect("a new lease");
+        let mut user = Caller::default();
+        user.credentials.common_name = Some("a".into());
+        // The test needs a check that has started and still waits for the keys. Another thread reads the keys, and
+        // sometimes finishes before the first poll ends. In that case, start another check.
+        let check = loop {
+            let mut check =
+                Box::pin(check_keys(&member.server, &user, [1], AuthStore::check_write));
+            if check.as_mut().now_or_never().is_none() {
+                break check;
+            }
+        };
+        auth::role_add(call, AuthRoleAddRequest { name: "r".into() }).await.expect("a new role");
+        assert_eq!(check.await.map(drop), Err(api::Error::AuthOldRevision.into()));
+        let renewed = renew(&member.server, &user, 1).await;
+        assert_eq!(renewed.map(|response| response.ttl), Ok(600));
+        member.server.stop().await;
+    }
+
+    /// Only real errors increase the metric `receive_failures`, because operators have alerts for it.
+    #[tokio::test]
+    async fn a_client_that_disconnects_is_not_a_failure() {
+        let (member, caller) = (Member::start().await, Caller::default());
+        let call = member.call(&caller, Method::LeaseKeepAlive).await;
+        for (code, failures) in [(Code::Cancelled, 0), (Code::Internal, 1)] {
+            let error = Status::new(code, "text");
+            let requests = stream::iter([Err(error.clone())]).boxed();
+            let responses: Vec<_> = keep_alive(call, requests).collect().await;
+            assert_eq!(responses, [Err(error)]);
+            assert_eq!(member.server.metrics().leases.receive_failures.get(), failures, "{code:?}");
+        }
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_stopped_member_renews_no_leases() {
+        let config = Config { strict_reconfig_check: false, ..Config::default() };
+        let member = Member::start_with(config).await;
+        // With a second voter, a renewal needs a confirmation of the leadership, which a stopped member cannot obtain.
+        let _port = member.add_silent_voter().await;
+        member.server.stop().await;
+        let rejected = renew(&member.server, &Caller::default(), 1).await;
+        assert!(rejected.is_err(), "{rejected:?}");
+    }
+
+    #[tokio::test]
+    async fn only_a_denied_renewal_has_a_line_in_the_audit_log() {
+        let (member, log) = (Member::start().await, crate::audit::testing::TestLog::open(""));
+        renew(&member.server, &log.caller(), 30).await.expect("all clients may renew");
+        member.enable_auth().await;
+        renew(&member.server, &log.caller(), 31).await.expect_err("there is no user");
+        let line = r#""LeaseKeepAlive","request":{"lease":"1f"},"result":"rejected","error":"etcdserver: user name is empty"}"#;
+        assert_eq!(log.lines(), [line]);
+        member.server.stop().await;
+    }
+}

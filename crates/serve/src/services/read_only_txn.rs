@@ -1,0 +1,116 @@
+//! Read-only transactions. `kv.rs` starts them, and `read.rs` calls their two steps: `prepare`
+//! identifies the user and reserves memory for a large response, and `execute` reads the keys. They do
+//! not go through the raft log.
+
+use crate::call::caller::Caller;
+use crate::call::connection::Connection;
+use crate::call::count::{read_prefix, read_size, sender};
+use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
+use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
+use crate::call::stats;
+use crate::call::status::read_status;
+use crate::services::complete_header;
+use crate::services::read::Read;
+use api::etcdserverpb::{TxnRequest, TxnResponse};
+use apply::Operations;
+use grpc::Status;
+use prost::Message as _;
+use server::{Identity, describe};
+use std::sync::Arc;
+
+/// A read-only transaction in progress.
+pub(super) struct ReadOnlyTxn {
+    request: TxnRequest,
+    timer: ReadTimer,
+    slow_log: SlowRequestLog,
+}
+
+impl ReadOnlyTxn {
+    pub(super) fn new(request: TxnRequest, slow_log: SlowRequestLog) -> Self {
+        Self { request, timer: ReadTimer::start(), slow_log }
+    }
+
+    /// Executes the transaction on the applied state.
+    fn run(
+        self,
+        resources: &Resources,
+        connection: &Connection,
+        identity: &Identity,
+    ) -> Result<TxnResponse, Status> {
+        let (server, request) = (&resources.server, self.request);
+        if server.is_auth_enabled() {
+            apply::Permissions::without_lease_checks(&server.auth(), identity.info())
+                .check_txn(&request)?;
+        }
+        let mut operations = Operations::default();
+        let mut response = apply::read(&server.view(), &request, &mut operations);
+        if let Ok(response) = &mut response {
+            complete_header(&resources.headers, &mut response.header);
+        }
+        // Compat: the metrics and `log_read` use `reading`, the duration without the wait for the read index. Only
+        // `slow_log` and the usage statistics use the total duration.
+        let elapsed = self.timer.elapsed();
+        let reading = elapsed.reading.unwrap_or_default();
+        // Despite the name of its module, this function records the metrics of every transaction, slow or not.
+        slow_requests::read_only_txn(server, &operations, response.is_ok(), reading);
+        let (sender, prefix) = (sender(connection, identity), read_prefix(&request));
+        let (keys, bytes) = response.as_ref().map_or((0, 0), read_size);
+        resources.usage.read(sender, prefix, keys, bytes);
+        if self.slow_log.is_slow(elapsed.total) {
+            // Count the request as slow in the usage statistics. The last two arguments are `is_slow` and `deleted`.
+            resources.usage.completed(sender, prefix, true, 0);
+        }
+        let error = response.as_ref().err().map(ToString::to_string);
+        slow_requests::log_read(server, reading, "read-only txn ", error.as_deref(), || {
+            let size = response.as_ref().map(|response| format!("size:{}", response.encoded_len()));
+            (describe::txn(&request), size.unwrap_or_default())
+        });
+        self.slow_log.log(elapsed.total, || stats::txn(&request, response.as_ref().ok()));
+        let response = response.map_err(|error| read_status(&error))?;
+        // The permissions were checked before the read, and can have changed while it ran.
+        server.check_auth_unchanged(identity)?;
+        Ok(response)
+    }
+}
+
+impl Read for ReadOnlyTxn {
+    type Prepared = PreparedCall;
+    type Response = BudgetedResponse<TxnResponse>;
+
+    fn timer(&mut self) -> &mut ReadTimer {
+        &mut self.timer
+    }
+
+    async fn prepare(
+        &mut self,
+        resources: &Resources,
+        caller: &Caller,
+    ) -> Result<PreparedCall, Status> {
+        resources.prepare(&self.request, caller).await
+    }
+
+    fn execute(
+        self,
+        resources: &Resources,
+        caller: &Caller,
+        prepared: Result<PreparedCall, Status>,
+        done: impl FnOnce(Result<Self::Response, Status>) + Send + 'static,
+    ) {
+        // `share` is the memory that `prepare` has reserved for the response.
+        let (share, identity) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => return done(Err(error)),
+        };
+        // A small response needs no reservation, and is read on this thread.
+        if share.is_none() {
+            let response = self.run(resources, &caller.connection, &identity);
+            return done(response.map(|response| BudgetedResponse { response, share }));
+        }
+        let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));
+        // Reading and encoding a large response takes long, so it must not block this thread.
+        resources.runtime.clone().spawn_blocking(move || {
+            let response = self.run(&resources, &connection, &identity);
+            done(response.map(|response| BudgetedResponse { response, share }));
+        });
+    }
+}
