@@ -13,12 +13,12 @@
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
 use crate::call::budget::Budget;
-use crate::call::caller::Caller;
+use crate::call::caller::{Caller, FIELD_NAMES};
 use crate::call::connection::Connection;
 use crate::call::resources::Resources;
 use crate::client_stream::ClientStream;
 use crate::config::Http2Limits;
-use crate::fast_calls::{Calls, HEADER_FIELDS};
+use crate::fast_calls::Calls;
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::errors;
 use crate::grpc::service::GrpcService;
@@ -351,8 +351,7 @@ fn options(max_request_bytes: usize, limits: Http2Limits) -> http2::Options {
         keepalive_timeout: limits.keepalive_timeout,
         ping_interval_min: limits.keepalive_min_time,
         handshake_timeout: FIRST_BYTES_TIMEOUT.get(),
-        // The names of the request header fields that `fast_calls` reads.
-        names: HEADER_FIELDS,
+        names: FIELD_NAMES,
         ..http2::Options::default()
     }
 }

@@ -1,13 +1,7 @@
 //! The methods of the client API: their kinds, whether a learner serves them, and which users may
 //! call them.
 //!
-//! All calls use this table:
-//! - fast calls, which `fast_calls` handles directly in the connection's task (only for the most frequent methods);
-//! - all other calls over HTTP/2, and calls as JSON (`grpc/service.rs`);
-//! - calls within the process (`services/direct.rs`).
-//!
-//! `services/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`. Only
-//! `call/gate.rs` creates a `Call`, after its checks for learners and users. So no kind of call can skip these checks.
+//! `call/gate.rs` applies this table to all calls, and `services/dispatch.rs` maps each method to its function.
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
@@ -230,6 +224,11 @@ impl Method {
     #[must_use]
     pub fn has_request_stream(self) -> bool {
         self.kind() == Kind::BothStream
+    }
+
+    /// Returns true for a put, a range, a transaction and a deletion.
+    pub(crate) fn is_key_request(self) -> bool {
+        matches!(self, Self::Put | Self::Range | Self::Txn | Self::DeleteRange)
     }
 
     /// Returns true if the method has one request and one response.

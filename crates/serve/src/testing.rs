@@ -61,8 +61,7 @@ impl Member {
 
     /// Returns a call of `method` that `Call::admit` has accepted. Panics if the call is rejected.
     pub(crate) async fn call<'a>(&'a self, caller: &'a Caller, method: Method) -> Call<'a> {
-        // `false`: the request is not a serializable range.
-        let call = Call::admit(self.resources(), caller, method, false).await;
+        let call = Call::admit(self.resources(), caller, method).await;
         call.expect("the call is admitted")
     }
 

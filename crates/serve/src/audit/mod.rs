@@ -25,6 +25,7 @@ pub(crate) mod testing;
 mod write;
 mod writer;
 
+pub(crate) use call::PendingCall;
 pub use rules::RuleError;
 pub(crate) use write::WriteResponse;
 

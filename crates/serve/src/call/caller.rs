@@ -3,19 +3,73 @@
 
 use crate::audit::Requester;
 use crate::call::connection::Connection;
+use crate::spans::PARENT_HEADER;
 use futures_util::future::BoxFuture;
 use grpc::Status;
-use http::HeaderMap;
-use http2::GATEWAY_PREFIX;
+use http::{HeaderMap, HeaderValue};
+use http2::{GATEWAY_PREFIX, Head};
 use server::{Credentials, Error, Identity, Server, WatchOptions};
 use std::sync::Arc;
 
-/// The metadata fields that can contain a token, in the order of the search (etcd
-/// `rpctypes/metadatafields.go`).
-pub(crate) const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
+/// A field of the metadata of a call (etcd `rpctypes/metadatafields.go`).
+#[derive(Clone, Copy)]
+pub(crate) enum Field {
+    HasLeader,
+    Version,
+    Token,
+    Authorization,
+}
 
-/// The metadata field that a client sets to `true` if its call requires a leader.
-pub(crate) const LEADER_FIELD: &str = "hasleader";
+/// The name of each [`Field`]. HTTP/2 connections find these fields while they decode a request.
+pub(crate) const FIELD_NAMES: &[&str] =
+    &["hasleader", "client-api-version", "token", "authorization"];
+
+/// The header fields of a call.
+pub(crate) trait Metadata {
+    fn field(&self, field: Field) -> Option<&[u8]>;
+
+    fn trace_parent(&self) -> Option<&[u8]>;
+
+    /// Returns true if any name has [`GATEWAY_PREFIX`]. etcd checks only `grpcgateway-accept`, which is missing if the
+    /// gateway's client sends no `Accept` header.
+    fn has_gateway_field(&self) -> bool;
+
+    fn token(&self) -> Option<&[u8]> {
+        self.field(Field::Token).or_else(|| self.field(Field::Authorization))
+    }
+
+    fn needs_leader(&self) -> bool {
+        self.field(Field::HasLeader) == Some(b"true")
+    }
+}
+
+impl Metadata for Head<'_> {
+    fn field(&self, field: Field) -> Option<&[u8]> {
+        self.named(field as usize)
+    }
+
+    fn trace_parent(&self) -> Option<&[u8]> {
+        self.get(PARENT_HEADER)
+    }
+
+    fn has_gateway_field(&self) -> bool {
+        Head::has_gateway_field(self)
+    }
+}
+
+impl Metadata for HeaderMap {
+    fn field(&self, field: Field) -> Option<&[u8]> {
+        self.get(FIELD_NAMES[field as usize]).map(HeaderValue::as_bytes)
+    }
+
+    fn trace_parent(&self) -> Option<&[u8]> {
+        self.get(PARENT_HEADER).map(HeaderValue::as_bytes)
+    }
+
+    fn has_gateway_field(&self) -> bool {
+        self.keys().any(|name| name.as_str().as_bytes().starts_with(GATEWAY_PREFIX))
+    }
+}
 
 /// The sender of a call. The default has no credentials, and its address is unknown.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +88,7 @@ impl Caller {
         Some(Requester { client, credentials: self.credentials.clone() })
     }
 
-    /// Returns the caller with the token of one call. `value` is the value of one of the [`TOKEN_FIELDS`].
+    /// Returns the caller with the token of one call. `value` is the value of [`Metadata::token`].
     pub(crate) fn with_token(&self, value: &[u8]) -> Self {
         let mut caller = self.clone();
         // A value that is not UTF-8 needs no error here: it is rejected later, like any other invalid token.
@@ -45,11 +99,8 @@ impl Caller {
 
     /// Returns true if a JSON gateway with a client certificate has forwarded the call. The certificate then identifies
     /// the gateway, and not the user of the call.
-    ///
-    /// `has_gateway_field` returns true if the call has any field with [`GATEWAY_PREFIX`]. etcd checks only
-    /// `grpcgateway-accept`, which is missing if the gateway's client sends no `Accept` header.
-    pub(crate) fn is_behind_gateway(&self, has_gateway_field: impl FnOnce() -> bool) -> bool {
-        self.credentials.common_name.is_some() && has_gateway_field()
+    pub(crate) fn is_behind_gateway(&self, metadata: &impl Metadata) -> bool {
+        self.credentials.common_name.is_some() && metadata.has_gateway_field()
     }
 
     /// Returns a copy of the caller whose client certificate does not identify a user.
@@ -60,17 +111,13 @@ impl Caller {
     }
 
     /// Returns the caller of one call: the header fields supply its token and `needs_leader`.
-    pub(crate) fn with_headers(&self, headers: &HeaderMap) -> Self {
-        let token = TOKEN_FIELDS.iter().find_map(|name| headers.get(*name));
-        let has_gateway_field =
-            || headers.keys().any(|name| name.as_str().as_bytes().starts_with(GATEWAY_PREFIX));
-        let caller = match token {
-            Some(token) => self.with_token(token.as_bytes()),
-            None if self.is_behind_gateway(has_gateway_field) => self.without_certificate(),
+    pub(crate) fn with_metadata(&self, metadata: &impl Metadata) -> Self {
+        let caller = match metadata.token() {
+            Some(token) => self.with_token(token),
+            None if self.is_behind_gateway(metadata) => self.without_certificate(),
             None => self.clone(),
         };
-        let needs_leader = headers.get(LEADER_FIELD).is_some_and(|field| field == "true");
-        Self { needs_leader, ..caller }
+        Self { needs_leader: self.needs_leader || metadata.needs_leader(), ..caller }
     }
 
     /// Returns the error that ends a call without an end of its own, such as a watch, when the client should move to
@@ -125,7 +172,7 @@ mod tests {
             let fields = fields.iter().map(|(name, value)| {
                 (name.parse().expect("the header name is valid"), HeaderValue::from_static(value))
             });
-            Caller::default().with_headers(&fields.collect()).credentials.token
+            Caller::default().with_metadata(&fields.collect::<HeaderMap>()).credentials.token
         };
         assert_eq!(token(&[]), None);
         assert_eq!(token(&[("token", "a.1")]).as_deref(), Some("a.1"));
@@ -140,7 +187,7 @@ mod tests {
         let name = |field: &'static str| {
             let fields =
                 [(field.parse().expect("the header name is valid"), HeaderValue::from_static("x"))];
-            caller.with_headers(&fields.into_iter().collect()).credentials.common_name
+            caller.with_metadata(&fields.into_iter().collect::<HeaderMap>()).credentials.common_name
         };
         assert_eq!(name("accept").as_deref(), Some("root"));
         assert_eq!(name("grpcgateway-accept"), None);

@@ -1,20 +1,287 @@
-//! The common checks of all gRPC calls: whether this member, if it is a learner, serves the method; whether there is a
-//! leader, if the client requires one; and whether the user may call the method. The implementation of each method
-//! takes a [`Call`], which only [`Call::admit`] and [`Call::admit_frequent`] create. The latter does not check the
-//! user, and only debug builds assert that the method allows this.
+//! The gate that every call passes, whatever its protocol. A check, a limit or a record for all calls belongs here.
+//!
+//! ```text
+//! open -> received -> enter -> authorize -> (the method runs) -> sent -> close
+//! ```
+//! A stream enters before its first message, and then reports each message with `received` and `sent`.
+//!
+//! `fast_calls` has one [`Gate`] for a connection, and a [`CallRecord`] for each call. All other calls have both in an
+//! [`OpenCall`]: the remaining gRPC calls, JSON, and the inner calls of locks and elections.
+//!
+//! Invariants:
+//! - The implementation of a method takes a [`Call`], which only this file creates. So no protocol can skip a check.
+//! - A request for keys passes without an allocation or a shared counter, unless it is traced or has a new token.
+//!
+//! The keys that a request has read or written are known only after its execution. So they enter the usage statistics,
+//! the audit log and the log of slow requests from `services/`, which all protocols share.
 
-use crate::call::caller::Caller;
+use crate::audit::PendingCall;
+use crate::call::caller::{Caller, Field, Metadata};
 use crate::call::resources::Resources;
+use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
-use grpc::Status;
+use crate::metrics::VersionId;
+use crate::metrics::call_counter::{CallCounter, StartedCall};
+use crate::spans::{Operation, Span, Traced as _};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use bytes::Bytes;
+use grpc::{Code, Status};
 use server::Server;
+use std::sync::Arc;
+use std::time::Instant;
 
-/// A received call before the checks.
-#[derive(Clone)]
-pub(crate) struct Incoming {
-    pub method: Method,
-    pub resources: Resources,
-    pub caller: Caller,
+/// Checks and records the calls of one client.
+pub(crate) struct Gate {
+    resources: Resources,
+    /// The client, without the metadata of a call.
+    client: Caller,
+    /// The latest token with its caller. The next call usually has the same one.
+    last_caller: Option<(Box<[u8]>, Arc<Caller>)>,
+    /// `None` for inner calls. Compat: metrics and traces have only the calls that a client has sent.
+    counter: Option<CallCounter>,
+}
+
+/// The state of a call, from [`Gate::open`] to [`Gate::close`].
+pub(crate) struct CallRecord {
+    method: Method,
+    /// The caller, if it differs from [`Gate::client`].
+    caller: Option<Arc<Caller>>,
+    /// The call requires a leader, and there is none.
+    lacks_leader: bool,
+    version: VersionId,
+    /// Set while the metrics count the call as running.
+    started: Option<StartedCall>,
+    span: Option<Box<Span>>,
+}
+
+/// The request of a call.
+#[derive(Clone, Copy)]
+pub(crate) enum Request<'a> {
+    Put(&'a PutRequest),
+    Range(&'a RangeRequest),
+    Txn(&'a TxnRequest),
+    DeleteRange(&'a DeleteRangeRequest),
+    /// The encoded request of another method.
+    Other(&'a Bytes),
+    /// The requests of a stream arrive later.
+    Stream,
+}
+
+impl Gate {
+    pub(crate) fn new(resources: Resources, client: Caller, counter: Option<CallCounter>) -> Self {
+        Self { resources, client, last_caller: None, counter }
+    }
+
+    /// Reads the metadata of a new call. Nothing is counted yet, so the record may be dropped.
+    pub(crate) fn open(&mut self, method: Method, metadata: &impl Metadata) -> CallRecord {
+        let needs_leader = self.client.needs_leader || metadata.needs_leader();
+        let mut record = CallRecord {
+            method,
+            caller: self.caller_of(method, metadata),
+            lacks_leader: needs_leader && !self.resources.server().has_leader(),
+            version: VersionId::UNKNOWN,
+            started: None,
+            span: None,
+        };
+        if let Some(counter) = &mut self.counter {
+            record.version = counter.version(metadata.field(Field::Version));
+            let address = self.client.connection.local_address();
+            record.span = counter.span(method, address, || metadata.trace_parent());
+        }
+        record
+    }
+
+    /// The credentials are also read while authentication is disabled, because it can be enabled during the call.
+    fn caller_of(&mut self, method: Method, metadata: &impl Metadata) -> Option<Arc<Caller>> {
+        let token = metadata.token();
+        // These requests use only the credentials of their caller, and not `needs_leader`.
+        if method.is_key_request() {
+            match (token, &self.last_caller) {
+                (None, _) if !self.client.is_behind_gateway(metadata) => return None,
+                (Some(token), Some((last, caller))) if *token == **last => {
+                    return Some(Arc::clone(caller));
+                }
+                _ => {}
+            }
+        }
+        let caller = Arc::new(self.client.with_metadata(metadata));
+        self.last_caller = token.map(|token| (token.into(), Arc::clone(&caller)));
+        Some(caller)
+    }
+
+    /// Records a message from the client. Compat: the end of a stream counts as a message of 0 bytes.
+    pub(crate) fn received(&self, record: &CallRecord, bytes: usize) {
+        if let Some(counter) = &self.counter {
+            counter.received(record.method, bytes);
+        }
+    }
+
+    /// Starts a call, unless this member cannot serve it.
+    ///
+    /// Compat: a call that a learner rejects is not counted. One without a leader counts as a request of its client,
+    /// but not as a started call.
+    #[inline]
+    pub(crate) fn enter<'a>(
+        &'a self,
+        record: &'a mut CallRecord,
+        request: Request<'_>,
+    ) -> Result<Entered<'a>, Status> {
+        let method = record.method;
+        check_learner(self.resources.server(), method, request)?;
+        if let Some(counter) = &self.counter {
+            counter.count_request(method, record.version);
+        }
+        if record.lacks_leader {
+            return Err(api::Error::NoLeader.into());
+        }
+        record.started = self.counter.as_ref().map(|counter| counter.call_started(method));
+        if let Some(span) = &mut record.span
+            && let Some(operation) = request.operation()
+        {
+            span.start_inner(operation);
+        }
+        Ok(Entered {
+            method,
+            call: Call { resources: &self.resources, caller: self.caller(record) },
+        })
+    }
+
+    /// Records a message to the client.
+    pub(crate) fn sent(&self, record: &CallRecord, bytes: usize) {
+        if let Some(counter) = &self.counter {
+            counter.sent(record.method, bytes);
+        }
+    }
+
+    /// Records the end of a call. Further calls have no effect.
+    pub(crate) fn close(&self, record: &mut CallRecord, code: Code) {
+        if let (Some(counter), Some(started)) = (&self.counter, record.started.take()) {
+            counter.finished(started, code);
+        }
+        if let Some(span) = record.span.take() {
+            span.end(code);
+        }
+    }
+
+    fn caller<'a>(&'a self, record: &'a CallRecord) -> &'a Caller {
+        record.caller.as_deref().unwrap_or(&self.client)
+    }
+}
+
+impl CallRecord {
+    pub(crate) fn method(&self) -> Method {
+        self.method
+    }
+
+    /// Returns true if the call may have to wait before it enters, which only an [`OpenCall`] can do.
+    pub(crate) fn must_wait(&self) -> bool {
+        self.lacks_leader
+    }
+}
+
+/// A call that runs in a task. If it is dropped before `close`, its client has stopped waiting.
+pub(crate) struct OpenCall {
+    gate: Gate,
+    record: CallRecord,
+    audit: Option<PendingCall>,
+    /// The start of a call that is logged here if it is slow.
+    timer: Option<Instant>,
+}
+
+impl OpenCall {
+    pub(crate) fn new(mut gate: Gate, method: Method, metadata: &impl Metadata) -> Self {
+        let record = gate.open(method, metadata);
+        Self { gate, record, audit: None, timer: None }
+    }
+
+    pub(crate) fn method(&self) -> Method {
+        self.record.method
+    }
+
+    pub(crate) fn received(&self, bytes: usize) {
+        self.gate.received(&self.record, bytes);
+    }
+
+    /// Runs [`Gate::enter`]. A call that requires a leader first waits for a running election.
+    pub(crate) async fn enter(&mut self, request: Request<'_>) -> Result<Entered<'_>, Status> {
+        let (server, method) = (self.gate.resources.server(), self.record.method);
+        if self.record.lacks_leader {
+            server.wait_for_election().await;
+            self.record.lacks_leader = !server.has_leader();
+        }
+        let requester = self.gate.caller(&self.record).audit_requester();
+        let entered = self.gate.enter(&mut self.record, request);
+        if let Request::Other(message) = request {
+            // `UsageActivity` is slow on purpose: it measures the load for a period that the client chooses.
+            self.timer = (method.is_unary() && method != Method::UsageActivity).then(Instant::now);
+            if let Some(requester) = requester {
+                self.audit = requester.call(method, message)?;
+            }
+        }
+        entered
+    }
+
+    /// Records the result of the method, which for a stream is its start. `encode` returns the encoded response.
+    pub(crate) fn executed<T>(
+        &mut self,
+        result: &Result<T, Status>,
+        encode: impl FnOnce(&T) -> Vec<u8>,
+    ) {
+        if let Some(audit) = self.audit.take() {
+            audit.completed(result, encode);
+        }
+        if let Err(status) = result {
+            self.close(status.code);
+        }
+    }
+
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.gate.sent(&self.record, bytes);
+    }
+
+    pub(crate) fn close(&mut self, code: Code) {
+        if let Some(started) = self.timer.take() {
+            let slow_log =
+                self.gate.resources.slow_log(self.method(), &self.gate.client.connection);
+            slow_log.log(started.elapsed(), || RequestDetails::UNKNOWN);
+        }
+        self.gate.close(&mut self.record, code);
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.close(Code::Cancelled);
+    }
+}
+
+/// A call that this member can serve, and whose user is not checked yet.
+pub(crate) struct Entered<'a> {
+    method: Method,
+    call: Call<'a>,
+}
+
+impl<'a> Entered<'a> {
+    /// Checks that the user may call the method, and adds the call to the usage statistics.
+    pub(crate) async fn authorize(self) -> Result<Call<'a>, Status> {
+        let Call { resources, caller } = self.call;
+        let server = resources.server();
+        match self.method.access() {
+            Access::User if server.is_auth_enabled() => {
+                drop(caller.authenticated_user(server).await?)
+            }
+            Access::Admin if server.is_auth_enabled() => caller.require_admin(server).await?,
+            _ => {}
+        }
+        resources.count_call(self.method, caller);
+        Ok(self.call)
+    }
+
+    /// Replaces `authorize` for a method whose permissions and load depend on its keys.
+    pub(crate) fn authorize_by_keys(self) -> Call<'a> {
+        debug_assert_eq!(self.method.access(), Access::CheckedLater, "{:?}", self.method);
+        self.call
+    }
 }
 
 /// A call that has passed the checks. `resources` has the server and the other state that all calls share.
@@ -24,58 +291,15 @@ pub(crate) struct Call<'a> {
     caller: &'a Caller,
 }
 
-impl Incoming {
-    /// Runs [`Call::admit`]. `serializable` is true only for a serializable range, and false for all other requests.
-    pub(crate) async fn admit(&self, serializable: bool) -> Result<Call<'_>, Status> {
-        Call::admit(&self.resources, &self.caller, self.method, serializable).await
-    }
-
-    /// Runs only the checks for a learner and for a missing leader. Compat: for some methods, etcd reports these errors
-    /// before it decodes or validates the request, so their handlers call this function before [`Incoming::admit`].
-    pub(crate) fn check_member(&self) -> Result<(), Status> {
-        // `false`: the request is not a serializable range.
-        check_learner_and_leader(self.resources.server(), &self.caller, self.method, false)
-    }
-}
-
 impl<'a> Call<'a> {
-    /// Runs all common checks. `serializable` is true for a serializable range, which a learner may serve. The user is
-    /// not checked here for methods with [`Access::CheckedLater`], whose permissions depend on the request.
+    /// Runs the checks for work without a record of its own: the steps of an undo, and a call for another member.
     pub(crate) async fn admit(
         resources: &'a Resources,
         caller: &'a Caller,
         method: Method,
-        serializable: bool,
     ) -> Result<Self, Status> {
-        let server = resources.server();
-        check_learner_and_leader(server, caller, method, serializable)?;
-        match method.access() {
-            Access::User if server.is_auth_enabled() => {
-                drop(caller.authenticated_user(server).await?)
-            }
-            Access::Admin if server.is_auth_enabled() => caller.require_admin(server).await?,
-            _ => {}
-        }
-        resources.count_call(method, caller);
-        Ok(Self { resources, caller })
-    }
-
-    /// Like [`Call::admit`], but without the check of the user, so that the frequent calls in `fast_calls` need not
-    /// wait. The method must have [`Access::CheckedLater`]: the permissions are checked when the request is applied or
-    /// read.
-    pub(crate) fn admit_frequent(
-        resources: &'a Resources,
-        caller: &'a Caller,
-        method: Method,
-        serializable: bool,
-    ) -> Result<Self, Status> {
-        debug_assert_eq!(
-            method.access(),
-            Access::CheckedLater,
-            "{method:?} needs a check of the user"
-        );
-        check_learner_and_leader(resources.server(), caller, method, serializable)?;
-        Ok(Self { resources, caller })
+        check_learner(resources.server(), method, Request::Stream)?;
+        Entered { method, call: Self { resources, caller } }.authorize().await
     }
 
     pub(crate) fn resources(self) -> &'a Resources {
@@ -91,19 +315,27 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Rejects a call if this member is a learner that does not serve the method, or if the client requires a leader and
-/// there is none.
-fn check_learner_and_leader(
-    server: &Server,
-    caller: &Caller,
-    method: Method,
-    serializable: bool,
-) -> Result<(), Status> {
-    if server.is_learner() && !method.is_served_by_learner(serializable) {
-        return Err(api::Error::NotSupportedForLearner.into());
+impl Request<'_> {
+    fn operation(self) -> Option<Operation> {
+        match self {
+            Self::Put(request) => Some(request.operation()),
+            Self::Range(request) => Some(request.operation()),
+            Self::Txn(request) => Some(request.operation()),
+            Self::DeleteRange(request) => Some(request.operation()),
+            Self::Other(_) | Self::Stream => None,
+        }
     }
-    if caller.needs_leader && !server.has_leader() {
-        return Err(api::Error::NoLeader.into());
+}
+
+fn check_learner(server: &Server, method: Method, request: Request<'_>) -> Result<(), Status> {
+    let is_serializable = matches!(request, Request::Range(range) if range.serializable);
+    if server.is_learner() && !method.is_served_by_learner(is_serializable) {
+        return Err(api::Error::NotSupportedForLearner.into());
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod protocols;
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,5 @@
 //! Records the durations of reads, and logs slow reads and other slow requests. This module is used by the functions in
-//! `grpc/` that execute requests for keys, and by `metrics/counted_call.rs` for all other requests. `http/health.rs`
+//! `grpc/` that execute requests for keys, and by `call/gate.rs` for all other requests. `http/health.rs`
 //! uses it to record the read of a health check.
 //!
 //! Invariant: a fast request only costs one or two reads of the clock. The text of a log entry is

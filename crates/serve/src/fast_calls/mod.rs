@@ -4,241 +4,164 @@
 //! `grpc/transport.rs`.
 //!
 //! `connection.rs` creates one [`Calls`] for each HTTP/2 connection. The `http2` crate calls it in
-//! the connection's task, so this code must not block. Permissions and the semantics of calls are
-//! implemented in `grpc` and the layers below, which all kinds of calls share.
+//! the connection's task, so this code must not block. It only connects that crate to `call/gate.rs` and to
+//! `services/`, which all protocols share.
 
-mod end_on_event;
-mod keep_alive;
 mod unary;
-mod watch;
 
-use crate::call::caller::{Caller, LEADER_FIELD, TOKEN_FIELDS};
-use crate::call::gate::Call as AdmittedCall;
+use crate::call::caller::Caller;
+use crate::call::gate::{Call, CallRecord, Entered, Gate, Request};
 use crate::call::resources::Resources;
+use crate::call::session::{ResponseSink, Session};
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed;
 use crate::methods::Method;
-use crate::metrics::connection_counter::{ConnectionCounter, StartedCall};
-use crate::metrics::{RequestMetrics, VersionId};
-use crate::spans::{PARENT_HEADER, Span, Traced};
-use api::etcdserverpb::RangeRequest;
+use crate::metrics::RequestMetrics;
+use crate::metrics::call_counter::CallCounter;
+use crate::services::lease::KeepAlive;
+use crate::services::watch::Watch;
 use bytes::Bytes;
 use grpc::{Code, Status};
-use http2::{Handler, Head, Responder, Route};
-use keep_alive::KeepAlive;
+use http2::{Handler, Head, PauseGuard, Route};
 use prost::Message;
 use std::sync::Arc;
-use watch::Watch;
 
-/// The header fields that [`Calls`] reads, for [`http2::Options::names`]. The constants below are
-/// their positions in this list.
-pub(crate) const HEADER_FIELDS: &[&str] =
-    &[LEADER_FIELD, "client-api-version", TOKEN_FIELDS[0], TOKEN_FIELDS[1]];
-const LEADER_FIELD_INDEX: usize = 0;
-const VERSION_FIELD_INDEX: usize = 1;
-const TOKEN_FIELD_INDEXES: [usize; 2] = [2, 3];
+type Responder = http2::Responder<CallResponse>;
 
-/// Handles the frequent calls of one connection, and counts them.
+/// Handles the frequent calls of one connection.
 pub(crate) struct Calls {
-    resources: Resources,
-    /// The client, without the token of a call.
-    caller: Caller,
-    /// The token of the latest unary call that had one, and the `Caller` for that token. This is a cache: the next call
-    /// usually has the same token.
-    last_caller: Option<(Box<[u8]>, Arc<Caller>)>,
-    counts: ConnectionCounter,
+    gate: Gate,
 }
 
 /// An open call.
-pub(crate) struct Call {
-    method: Method,
+pub(crate) struct FastCall {
+    record: CallRecord,
     kind: Kind,
-    /// The caller of a unary call, if it differs from that of the connection. A stream keeps its caller in `kind`.
-    caller: Option<Arc<Caller>>,
-    /// Set once the metrics count the call as started. For a unary call, that is when its request arrives.
-    started: Option<StartedCall>,
-    /// The API version of the client, for metrics.
-    version: VersionId,
-    /// The span of the call, if it is sampled.
-    span: Option<Box<Span>>,
 }
 
 enum Kind {
-    Unary(Responder<CallResponse>),
-    KeepAlive(KeepAlive),
-    Watch(Box<Watch>),
+    Unary(Responder),
+    KeepAlive(Session<KeepAlive, Responder>),
+    Watch(Session<Watch, Responder>),
 }
 
 impl Calls {
     pub(crate) fn new(resources: Resources, caller: Caller, metrics: Arc<RequestMetrics>) -> Self {
-        Self { resources, caller, last_caller: None, counts: ConnectionCounter::new(metrics) }
+        Self { gate: Gate::new(resources, caller, Some(CallCounter::for_fast_calls(metrics))) }
     }
 
-    /// Returns the caller of a unary call, or `None` if the connection's caller applies. The two differ only if the
-    /// call has a token or was forwarded by a JSON gateway. A gateway's certificate does not identify the user of the
-    /// call.
-    ///
-    /// The header fields are also read while authentication is disabled, because it can be enabled before the request
-    /// arrives.
-    fn caller_of(&mut self, head: &Head<'_>) -> Option<Arc<Caller>> {
-        let Some(token) = TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) else {
-            let is_behind_gateway = self.caller.is_behind_gateway(|| head.has_gateway_field());
-            return is_behind_gateway.then(|| Arc::new(self.caller.without_certificate()));
-        };
-        if let Some((last_token, caller)) = &self.last_caller
-            && **last_token == *token
-        {
-            return Some(Arc::clone(caller));
-        }
-        let caller = Arc::new(self.caller.with_token(token));
-        self.last_caller = Some((token.into(), Arc::clone(&caller)));
-        Some(caller)
-    }
-
-    /// Returns the caller of a stream. The header fields are also read while authentication is disabled, because it
-    /// can be enabled while the stream is open.
-    fn caller_of_stream(&self, head: &Head<'_>, needs_leader: bool) -> Caller {
-        let caller = match TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) {
-            Some(token) => self.caller.with_token(token),
-            None if self.caller.is_behind_gateway(|| head.has_gateway_field()) => {
-                self.caller.without_certificate()
-            }
-            None => self.caller.clone(),
-        };
-        Caller { needs_leader, ..caller }
-    }
-
-    /// Counts a call as started, and rejects it if this member is a learner that does not serve it, or if the caller
-    /// requires a leader and there is none. Permissions are checked later, when the request is executed.
-    ///
-    /// Compat: a call that a learner rejects is not counted.
-    fn admit<'a>(
-        &'a self,
-        call: &'a mut Call,
-        serializable: bool,
-    ) -> Result<AdmittedCall<'a>, Status> {
-        if !self.resources.server().is_learner() || call.method.is_served_by_learner(serializable) {
-            self.counts.count_request(call.method, call.version);
-            call.started = Some(self.counts.call_started(call.method));
-        }
-        let caller = call.caller.as_deref().unwrap_or(&self.caller);
-        AdmittedCall::admit_frequent(&self.resources, caller, call.method, serializable)
-    }
-
-    /// Starts a unary call: decodes its request, calls `admit`, and passes the admitted call and the request to
-    /// `execute`. If decoding or `admit` fails, responds with the error instead.
-    fn start<T: Message + Default + Traced>(
+    /// Decodes the request of a unary call, and passes it through the gate to `execute`.
+    fn start<T: Message + Default>(
         &self,
-        call: &mut Call,
+        record: &mut CallRecord,
         message: Bytes,
-        responder: Responder<CallResponse>,
-        serializable: impl FnOnce(&T) -> bool,
-        execute: impl FnOnce(AdmittedCall<'_>, T, Responder<CallResponse>),
+        responder: Responder,
+        execute: impl FnOnce(Call<'_>, T, Responder),
+        for_gate: impl FnOnce(&T) -> Request<'_>,
     ) {
-        let Ok(request) = T::decode(message) else {
-            return responder.finish(malformed());
-        };
-        if let Some(span) = &mut call.span {
-            span.start_inner(request.operation());
-        }
-        match self.admit(call, serializable(&request)) {
-            Ok(admitted) => execute(admitted, request, responder),
+        let Ok(request) = T::decode(message) else { return responder.finish(malformed()) };
+        match self.gate.enter(record, for_gate(&request)) {
+            Ok(call) => execute(call.authorize_by_keys(), request, responder),
             Err(status) => responder.finish(status),
         }
     }
 }
 
-/// Always returns false. This is the argument `serializable` of `Calls::start` for puts, deletions and transactions.
-/// That argument only decides whether a learner serves the request, and learners serve none of these.
-fn never_serializable<T>(_: &T) -> bool {
-    false
-}
-
 impl Handler for Calls {
     type Response = CallResponse;
-    type Call = Call;
+    type Call = FastCall;
 
-    fn open(&mut self, head: &Head<'_>, responder: &Responder<CallResponse>) -> Route<Call> {
+    fn open(&mut self, head: &Head<'_>, responder: &Responder) -> Route<FastCall> {
         let Some(method) = Method::fast_of_path(head.path()) else { return Route::Service };
-        let server = self.resources.server();
-        if !method.is_unary() && server.is_learner() {
-            return Route::Reject(api::Error::NotSupportedForLearner.into());
-        }
-        let needs_leader = head.named(LEADER_FIELD_INDEX) == Some(b"true");
-        if needs_leader && !server.has_leader() {
-            // The call may have to wait for an election, which needs a task.
+        let mut record = self.gate.open(method, head);
+        // The service runs a call in its own task. A client that announces compression also receives a compressed
+        // response, and compressing a large one here would delay the other calls of the connection.
+        if record.must_wait() || (method.is_unary() && head.is_compressed()) {
             return Route::Service;
         }
-        let version = self.counts.version(head.named(VERSION_FIELD_INDEX));
-        if method.is_unary() && head.is_compressed() {
-            // A client that announces compression for its request also receives a compressed response. Compressing a
-            // large response here would delay the other calls of the connection, so the service handles the call in its
-            // own task.
-            return Route::Service;
-        }
-        let local_address = self.caller.connection.local_address();
-        let span = self.counts.span(method, local_address, || head.get(PARENT_HEADER));
         if method.is_unary() {
-            let (kind, caller) = (Kind::Unary(responder.clone()), self.caller_of(head));
-            return Route::Unary(Call { method, kind, caller, started: None, version, span });
+            return Route::Unary(FastCall { record, kind: Kind::Unary(responder.clone()) });
         }
-        let (server, caller) = (self.resources.server(), self.caller_of_stream(head, needs_leader));
-        let kind = if method == Method::Watch {
-            Kind::Watch(Box::new(Watch::new(&self.resources, caller, responder.clone())))
-        } else {
-            Kind::KeepAlive(KeepAlive::new(server, caller, responder.clone()))
-        };
-        let mut call = Call { method, kind, caller: None, started: None, version, span };
-        // `false`: a stream is never a serializable read.
-        match self.admit(&mut call, false) {
-            Ok(_) => Route::Streaming(call),
-            Err(status) => Route::Reject(status),
-        }
+        let kind =
+            match self.gate.enter(&mut record, Request::Stream).map(Entered::authorize_by_keys) {
+                Ok(call) if method == Method::Watch => {
+                    Kind::Watch(Session::open(call, responder.clone()))
+                }
+                Ok(call) => Kind::KeepAlive(Session::open(call, responder.clone())),
+                Err(status) => {
+                    self.gate.close(&mut record, status.code);
+                    return Route::Reject(status);
+                }
+            };
+        Route::Streaming(FastCall { record, kind })
     }
 
-    fn message(&mut self, call: &mut Call, message: Bytes) {
-        self.counts.received(call.method, message.len());
-        let responder = match &mut call.kind {
+    fn message(&mut self, FastCall { record, kind }: &mut FastCall, message: Bytes) {
+        self.gate.received(record, message.len());
+        let responder = match kind {
             Kind::Unary(responder) => responder.clone(),
-            Kind::KeepAlive(keep_alive) => return keep_alive.message(message),
-            Kind::Watch(watch) => return watch.message(message),
+            Kind::KeepAlive(session) => return session.message(message),
+            Kind::Watch(session) => return session.message(message),
         };
-        match call.method {
-            Method::Put => self.start(call, message, responder, never_serializable, unary::put),
-            Method::Txn => self.start(call, message, responder, never_serializable, unary::txn),
-            Method::DeleteRange => {
-                self.start(call, message, responder, never_serializable, unary::delete_range);
+        match record.method() {
+            Method::Put => {
+                self.start(record, message, responder, unary::put, |put| Request::Put(put))
             }
-            // The only other fast call with one request is `Method::Range`.
-            _ => {
-                let serializable = |request: &RangeRequest| request.serializable;
-                self.start(call, message, responder, serializable, unary::range);
+            Method::Txn => {
+                self.start(record, message, responder, unary::txn, |txn| Request::Txn(txn))
             }
+            Method::Range => {
+                self.start(record, message, responder, unary::range, |range| Request::Range(range))
+            }
+            _ => self.start(record, message, responder, unary::delete_range, |delete| {
+                Request::DeleteRange(delete)
+            }),
         }
     }
 
-    fn half_closed(&mut self, call: &mut Call) {
-        self.counts.received_all(call.method);
+    fn half_closed(&mut self, call: &mut FastCall) {
+        self.gate.received(&call.record, 0);
         match &mut call.kind {
-            Kind::KeepAlive(keep_alive) => keep_alive.half_closed(),
-            // Compat: a watch continues after the client has closed its side of the stream.
-            Kind::Watch(_) | Kind::Unary(_) => {}
+            Kind::KeepAlive(session) => session.half_closed(),
+            Kind::Watch(session) => session.half_closed(),
+            Kind::Unary(_) => {}
         }
     }
 
-    fn sent(&mut self, call: &mut Call, response: Option<&CallResponse>, bytes: usize) {
-        self.counts.sent(call.method, bytes);
-        if let (Kind::Watch(watch), Some(response)) = (&call.kind, response) {
-            watch.sent(response.events());
+    fn sent(&mut self, call: &mut FastCall, response: Option<&CallResponse>, bytes: usize) {
+        self.gate.sent(&call.record, bytes);
+        match (&call.kind, response) {
+            (Kind::KeepAlive(session), Some(response)) => session.sent(response),
+            (Kind::Watch(session), Some(response)) => session.sent(response),
+            _ => {}
         }
     }
 
-    fn closed(&mut self, call: Call, code: Code) {
-        if let Some(started) = call.started {
-            self.counts.finished(started, code);
-        }
-        if let Some(span) = call.span {
-            span.end(code);
-        }
+    fn closed(&mut self, mut call: FastCall, code: Code) {
+        self.gate.close(&mut call.record, code);
+    }
+}
+
+impl ResponseSink for Responder {
+    type Pause = PauseGuard<CallResponse>;
+
+    fn send(&self, response: CallResponse) {
+        Responder::send(self, response);
+    }
+
+    fn end(&self, status: Status) {
+        self.clone().finish(status);
+    }
+
+    fn is_closed(&self) -> bool {
+        Responder::is_closed(self)
+    }
+
+    fn queued_bytes(&self) -> usize {
+        Responder::queued_bytes(self)
+    }
+
+    fn pause(&self) -> Self::Pause {
+        Responder::pause(self)
     }
 }

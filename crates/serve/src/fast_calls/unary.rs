@@ -14,7 +14,7 @@ use prost::Message as _;
 
 pub(super) fn put(call: Call<'_>, request: PutRequest, responder: Responder<CallResponse>) {
     kv::put(call, request, move |result| match result {
-        Ok(response) => responder.send_last(CallResponse::Put(response)),
+        Ok(reply) => responder.send_last(CallResponse::Put(reply.response)),
         Err(status) => responder.finish(status),
     });
 }

@@ -3,13 +3,17 @@
 //! `service.rs` calls them.
 
 use crate::call::budget::MemoryShare;
-use crate::call::gate::Incoming;
+use crate::call::gate::OpenCall;
 use crate::call::resources::BudgetedResponse;
+use crate::grpc::encode::CallResponse;
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use grpc::{Code, Status};
+use http2::{Buffer, ResponseMessage};
 use prost::Message;
+use std::task::{Context, Poll};
 
 /// The messages of a client on a stream.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
@@ -17,18 +21,36 @@ pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 /// The messages to a client on a stream. After an error, the stream ends.
 pub(crate) type Replies = BoxStream<'static, Result<Reply, Status>>;
 
-/// The future that a [`Handler`] returns.
-pub(crate) type ResponseFuture<T> = BoxFuture<'static, Result<T, Status>>;
-
-/// The function that implements a method.
+/// The function that implements a method, with its steps through the gate.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     /// One request, one response.
-    Unary(fn(Incoming, Bytes) -> ResponseFuture<Reply>),
-    /// One request, a stream of responses.
-    ServerStream(fn(Incoming, Bytes) -> ResponseFuture<Replies>),
-    /// A stream of requests, a stream of responses: a bidirectional stream in gRPC's terms.
-    BothStream(fn(Incoming, Messages) -> ResponseFuture<Replies>),
+    Unary(fn(&mut OpenCall, Bytes) -> ResponseFuture<'_, Reply>),
+    /// A stream of responses.
+    Stream(fn(&mut OpenCall, Messages) -> ResponseFuture<'_, Box<dyn Responses>>),
+}
+
+/// The future that a [`Handler`] returns.
+pub(crate) type ResponseFuture<'a, T> = BoxFuture<'a, Result<T, Status>>;
+
+/// The source of a stream of responses.
+pub(crate) trait Responses: Send {
+    /// Returns the next response. Reports the requests that it reads to `call`.
+    fn poll_response(
+        &mut self,
+        call: &OpenCall,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Reply, Status>>>;
+}
+
+impl<T: Message + 'static> Responses for BoxStream<'static, Result<T, Status>> {
+    fn poll_response(
+        &mut self,
+        _: &OpenCall,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Reply, Status>>> {
+        self.poll_next_unpin(context).map_ok(Reply::new)
+    }
 }
 
 /// A message to a client, which is not encoded yet.
@@ -48,6 +70,12 @@ impl Reply {
         self.message.len()
     }
 
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
+        let mut message = Vec::new();
+        self.put(&mut message);
+        message
+    }
+
     /// Appends the encoded message.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         self.message.put(out);
@@ -57,6 +85,26 @@ impl Reply {
 impl<T: Message + 'static> From<BudgetedResponse<T>> for Reply {
     fn from(BudgetedResponse { response, share }: BudgetedResponse<T>) -> Self {
         Self { share, ..Self::new(response) }
+    }
+}
+
+impl From<CallResponse> for Reply {
+    fn from(response: CallResponse) -> Self {
+        let mut buffer = Buffer::with_capacity(0);
+        ResponseMessage::encode(response, &mut buffer);
+        Self { message: Box::new(Encoded(buffer.to_vec())), share: None }
+    }
+}
+
+struct Encoded(Vec<u8>);
+
+impl Encode for Encoded {
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.0);
     }
 }
 
@@ -77,6 +125,22 @@ impl<T: Message> Encode for T {
         self.encode(out).expect("the space was reserved");
     }
 }
+
+/// Returns the first message of a call, and reads no others. Without one, returns the error of grpc-go.
+pub(crate) async fn single(call: &mut OpenCall, mut requests: Messages) -> Result<Bytes, Status> {
+    let request = requests.next().await.unwrap_or_else(|| {
+        Err(if call.method().is_unary() {
+            Status::new(Code::Unknown, "EOF")
+        } else {
+            Status::new(Code::Internal, NO_REQUEST)
+        })
+    });
+    call.received(request.as_ref().map_or(0, Bytes::len));
+    request
+}
+
+pub(crate) const NO_REQUEST: &str =
+    "cardinality violation: received no request message from non-client-streaming RPC";
 
 /// Decodes the message of a unary call.
 pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {

@@ -1,25 +1,23 @@
-//! Calls a gRPC method with encoded messages, and records the call in the metrics ("counts" it) and in the audit log.
+//! Calls a gRPC method with encoded messages.
 //!
 //! gRPC requests over HTTP/2 (`transport.rs`) and JSON requests (`http/gateway`) share this code. The frequent calls
 //! that `fast_calls` serves in the task of their connection do not use it.
 
 use crate::call::budget::Budget;
 use crate::call::caller::Caller;
-use crate::call::gate::Incoming;
+use crate::call::gate::{Gate, OpenCall};
 use crate::call::resources::Resources;
-use crate::grpc::handler::{Handler, Messages, Replies, Reply, ResponseFuture};
+use crate::grpc::handler::{Handler, Messages, Replies, Reply, decode, single};
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
-use crate::metrics::counted_call::CountedCall;
+use crate::metrics::call_counter::CallCounter;
 use crate::services::dispatch;
-use api::etcdserverpb::RangeRequest;
-use bytes::Bytes;
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use grpc::{Code, Status};
 use http::HeaderMap;
-use prost::Message as _;
-use std::future::ready;
+use prost::Message;
 use std::sync::Arc;
+use std::task::Poll;
 
 /// All gRPC calls of a member as a `tower` service, for any server with HTTP/2. Clones are cheap.
 ///
@@ -35,6 +33,19 @@ pub struct GrpcService {
 pub(crate) enum CallReplies {
     One(Reply),
     Stream(Replies),
+}
+
+impl CallReplies {
+    /// Returns the responses for a caller in this process.
+    pub(crate) fn decoded<T: Message + Default + 'static>(
+        self,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let replies = match self {
+            Self::One(reply) => stream::iter([Ok(reply)]).boxed(),
+            Self::Stream(replies) => replies,
+        };
+        replies.map(|reply| decode(reply?.to_vec().into())).boxed()
+    }
 }
 
 impl std::fmt::Debug for GrpcService {
@@ -67,165 +78,59 @@ impl GrpcService {
         client: &Caller,
         requests: Messages,
     ) -> Result<CallReplies, Status> {
-        let (resources, caller) = (self.resources.clone(), client.with_headers(headers));
-        if caller.needs_leader && !resources.server().has_leader() {
-            resources.server().wait_for_election().await;
-        }
-        let incoming = Incoming { method, resources, caller };
-        let requests = self.count_requests(method, requests);
-        match dispatch::handler(method) {
-            Handler::Unary(handler) => {
-                // Compat: as in etcd, a unary call without a message does not count as started or handled.
-                let request = single(requests, Code::Unknown, "EOF").await?;
-                // `count_call` needs `serializable` only on a learner, so other members skip the decoding.
-                let is_learner = self.resources.server().is_learner();
-                let serializable = is_learner && is_serializable(method, &request);
-                let counted_call = self.count_call(method, serializable, headers, client);
-                let encode = |reply: &Reply| {
-                    let mut message = Vec::new();
-                    reply.put(&mut message);
-                    message
-                };
-                let reply = call_with_audit(incoming, request, handler, encode).await;
-                if let (Some(counted_call), Ok(reply)) = (&counted_call, &reply) {
-                    counted_call.sent(reply.encoded_len());
-                }
-                finish(counted_call, reply.as_ref().err());
-                reply.map(CallReplies::One)
-            }
-            Handler::ServerStream(handler) => {
-                let counted_call = self.count_call(method, false, headers, client);
-                let request = single(requests, Code::Internal, NO_REQUEST);
-                let replies = async {
-                    call_with_audit(incoming, request.await?, handler, |_| Vec::new()).await
-                };
-                count_replies(counted_call, replies.await)
-            }
-            // These calls have no audit line of their own: the audit log has a line for each watcher of a watch stream,
-            // and none for renewals of leases.
-            Handler::BothStream(handler) => {
-                let counted_call = self.count_call(method, false, headers, client);
-                count_replies(counted_call, handler(incoming, requests).await)
-            }
-        }
+        let counter = CallCounter::shared(Arc::clone(&self.metrics));
+        let gate = Gate::new(self.resources.clone(), client.clone(), Some(counter));
+        execute(OpenCall::new(gate, method, headers), requests).await
     }
+}
 
-    /// Counts the start of a call. `serializable` is true for a serializable range, and matters only on a learner.
-    ///
-    /// Compat: etcd does not count the calls that a learner rejects, so this returns `None` for them.
-    fn count_call(
-        &self,
-        method: Method,
-        serializable: bool,
-        headers: &HeaderMap,
-        client: &Caller,
-    ) -> Option<CountedCall> {
-        let server = self.resources.server();
-        let is_counted = !server.is_learner() || method.is_served_by_learner(serializable);
-        let slow_threshold = server.config().warning_request;
-        is_counted.then(|| {
-            CountedCall::start(&self.metrics, method, headers, &client.connection, slow_threshold)
-        })
-    }
-
-    /// Counts the messages of the client. Compat: as in etcd, the end of a stream counts as a message.
-    fn count_requests(&self, method: Method, requests: Messages) -> Messages {
-        let metrics = Arc::clone(&self.metrics);
-        let with_end = requests.map(Some).chain(stream::once(ready(None)));
-        let counted = with_end.filter_map(move |request| {
-            let bytes = match &request {
-                Some(Ok(message)) => message.len(),
-                Some(Err(_)) | None => 0,
+/// Runs the method of a call, and reports its messages and its end to the gate.
+pub(crate) async fn execute(mut call: OpenCall, requests: Messages) -> Result<CallReplies, Status> {
+    match dispatch::handler(call.method()) {
+        Handler::Unary(handler) => {
+            let reply = match single(&mut call, requests).await {
+                Ok(request) => handler(&mut call, request).await,
+                Err(error) => Err(error),
             };
-            metrics.received(method, 1, bytes as u64);
-            ready(request)
-        });
-        counted.boxed()
-    }
-}
-
-/// Calls a method. If the audit log is enabled, records the call in it. While that log cannot be written, a call that
-/// changes data is rejected if `--audit-log-on-error` requires this. `encode` returns the encoded response for the
-/// audit log, or no bytes for a stream.
-async fn call_with_audit<T>(
-    incoming: Incoming,
-    request: Bytes,
-    handler: fn(Incoming, Bytes) -> ResponseFuture<T>,
-    encode: fn(&T) -> Vec<u8>,
-) -> Result<T, Status> {
-    let Incoming { method, caller, .. } = &incoming;
-    // `requester.call` only starts the audit record. The record is logged when it is completed or dropped, so a
-    // cancelled call is logged too.
-    let audit = match caller.audit_requester() {
-        Some(requester) => requester.call(*method, &request)?,
-        None => None,
-    };
-    let result = handler(incoming, request).await;
-    if let Some(audit) = audit {
-        audit.completed(&result, encode);
-    }
-    result
-}
-
-/// Returns true for a serializable range. A learner serves only such ranges.
-fn is_serializable(method: Method, request: &Bytes) -> bool {
-    method == Method::Range
-        && RangeRequest::decode(request.clone()).is_ok_and(|range| range.serializable)
-}
-
-/// The error text of grpc-go for a server-streaming call without a request message.
-const NO_REQUEST: &str =
-    "cardinality violation: received no request message from non-client-streaming RPC";
-
-/// Returns the first message of a call, and reads no others. `code` and `text` are the error if there is no message.
-async fn single(mut requests: Messages, code: Code, text: &'static str) -> Result<Bytes, Status> {
-    requests.next().await.unwrap_or_else(|| Err(Status::new(code, text)))
-}
-
-fn finish(counted_call: Option<CountedCall>, error: Option<&Status>) {
-    if let Some(mut counted_call) = counted_call {
-        counted_call.finish(error.map_or(Code::Ok, |status| status.code));
-    }
-}
-
-/// Counts the messages to the client and the end of the call.
-fn count_replies(
-    counted_call: Option<CountedCall>,
-    replies: Result<Replies, Status>,
-) -> Result<CallReplies, Status> {
-    let replies = match (replies, counted_call) {
-        (Ok(replies), Some(counted_call)) => {
-            let state = (replies, counted_call);
-            let counted = stream::unfold(state, |(mut replies, mut counted_call)| async {
-                let reply = replies.next().await;
+            call.executed(&reply, Reply::to_vec);
+            let reply = reply?;
+            call.sent(reply.encoded_len());
+            call.close(Code::Ok);
+            Ok(CallReplies::One(reply))
+        }
+        Handler::Stream(handler) => {
+            let responses = handler(&mut call, requests).await;
+            call.executed(&responses, |_| Vec::new());
+            let mut open = Some((call, responses?));
+            let replies = stream::poll_fn(move |context| {
+                let Some((call, responses)) = &mut open else { return Poll::Ready(None) };
+                let reply = std::task::ready!(responses.poll_response(call, context));
                 match &reply {
-                    Some(Ok(reply)) => counted_call.sent(reply.encoded_len()),
-                    Some(Err(status)) => counted_call.finish(status.code),
-                    // After an error, the end was already counted, and this has no effect.
-                    None => counted_call.finish(Code::Ok),
+                    Some(Ok(reply)) => call.sent(reply.encoded_len()),
+                    Some(Err(status)) => call.close(status.code),
+                    None => call.close(Code::Ok),
                 }
-                Some((reply?, (replies, counted_call)))
+                if !matches!(reply, Some(Ok(_))) {
+                    open = None;
+                }
+                Poll::Ready(reply)
             });
-            counted.boxed()
+            Ok(CallReplies::Stream(replies.boxed()))
         }
-        (Ok(replies), None) => replies,
-        (Err(status), counted_call) => {
-            finish(counted_call, Some(&status));
-            return Err(status);
-        }
-    };
-    Ok(CallReplies::Stream(replies))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::handler::{malformed, malformed_on_stream};
+    use crate::grpc::handler::{NO_REQUEST, malformed, malformed_on_stream};
     use crate::metrics::Metrics;
     use crate::testing::Member;
+    use bytes::Bytes;
     use http::HeaderValue;
     use http_body_util::BodyExt as _;
     use server::Config;
+    use std::future::ready;
     use std::time::Duration;
     use tokio::time::timeout;
 
@@ -315,13 +220,24 @@ mod tests {
         member.server.stop().await;
     }
 
-    #[test]
-    fn only_a_valid_range_request_can_be_serializable() {
-        let range = |serializable| RangeRequest { serializable, ..RangeRequest::default() };
-        let requests = [true, false].map(|serializable| range(serializable).encode_to_vec().into());
-        assert!(is_serializable(Method::Range, &requests[0]));
-        assert!(!is_serializable(Method::Range, &requests[1]));
-        assert!(!is_serializable(Method::Txn, &requests[0]));
-        assert!(!is_serializable(Method::Range, &Bytes::from_static(b"\xff")));
+    /// Only real errors increase the metric `receive_failures`, because operators have alerts for it.
+    #[tokio::test]
+    async fn a_client_that_disconnects_is_not_a_failure() {
+        let (member, caller) = (Member::start().await, Caller::default());
+        let metrics = member.server.metrics();
+        for (method, failures) in [
+            (Method::Watch, &metrics.watches.receive_failures),
+            (Method::LeaseKeepAlive, &metrics.leases.receive_failures),
+        ] {
+            for (code, count) in [(Code::Cancelled, 0), (Code::Internal, 1)] {
+                let error = Status::new(code, "text");
+                let requests = stream::iter([Err(error.clone())]).boxed();
+                let replies = member.grpc.call(method, &HeaderMap::new(), &caller, requests).await;
+                let replies = replies.expect("the stream opens").decoded::<()>();
+                assert_eq!(replies.collect::<Vec<_>>().await, [Err(error)]);
+                assert_eq!(failures.get(), count, "{method:?}, {code:?}");
+            }
+        }
+        member.server.stop().await;
     }
 }

@@ -10,7 +10,7 @@
 mod access;
 pub(crate) mod console_port;
 pub(crate) mod encoding;
-mod gateway;
+pub(crate) mod gateway;
 mod health;
 pub(crate) mod path;
 #[cfg(feature = "profiles")]

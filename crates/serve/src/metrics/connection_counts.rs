@@ -12,6 +12,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VersionId(pub(super) usize);
 
+impl VersionId {
+    /// The version of clients that send none.
+    pub(crate) const UNKNOWN: Self = Self(0);
+}
+
 /// A counter that only one task writes.
 #[derive(Debug, Default)]
 struct SingleWriterCounter(AtomicU64);

@@ -9,9 +9,8 @@
 //!
 //! Source: the files `metrics.go` of etcd's server.
 
-pub(crate) mod connection_counter;
+pub(crate) mod call_counter;
 mod connection_counts;
-pub(crate) mod counted_call;
 mod go_runtime;
 mod names;
 mod process;

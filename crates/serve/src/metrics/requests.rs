@@ -1,11 +1,6 @@
 //! Metrics of gRPC calls: counts by method and code, messages, bytes, durations.
 //!
-//! Fast calls are the calls of the most frequent methods, which `fast_calls` handles in the task of their connection.
-//! `connection_counter.rs` counts them, in separate counters for each connection (`connection_counts.rs`).
-//!
-//! For all other calls, `counted_call.rs` and `grpc/service.rs` call [`RequestMetrics::started`],
-//! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The metrics page contains
-//! the sum.
+//! `call_counter.rs` updates them. The page also contains the counters of each connection (`connection_counts.rs`).
 //!
 //! Invariants: counting a request needs no lock and no allocation, except for the first request with a new client
 //! version. Clients cannot add metrics without limit.
@@ -182,8 +177,12 @@ impl RequestMetrics {
 
     /// Counts a call that starts, and the API version of its client.
     pub fn started(&self, method: Method, client_api_version: Option<&str>) {
-        self.methods[method.index()].started.inc();
+        self.call_started(method);
         self.count_request(method, self.version(client_api_version));
+    }
+
+    pub(super) fn call_started(&self, method: Method) {
+        self.methods[method.index()].started.inc();
     }
 
     /// Counts a request by the API version of its client, without counting a started call.
@@ -326,7 +325,7 @@ impl RequestMetrics {
 
     /// Returns the lines of the page that start with one of the prefixes.
     #[cfg(test)]
-    pub(super) fn lines(&self, prefixes: &[&str]) -> Vec<String> {
+    pub(crate) fn lines(&self, prefixes: &[&str]) -> Vec<String> {
         let mut page = Page::default();
         self.render(&mut page);
         let text = page.finish();

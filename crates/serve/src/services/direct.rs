@@ -1,15 +1,12 @@
 //! Calls within this process. The services Lock and Election (`lock.rs`) consist of calls to KV,
-//! Watch and Lease. Each of these calls is checked like a call from a client, except that a watch
-//! skips the checks of `Call::admit`, which the call to the service has already passed.
+//! Watch and Lease. Each of these calls passes the gate like a call from a client.
 
 use crate::call::caller::Caller;
-use crate::call::gate::Call;
+use crate::call::gate::{Call, Gate, OpenCall};
 use crate::call::resources::Resources;
 use crate::concurrency::{LeaseStore, events_or_error};
+use crate::grpc::service::execute;
 use crate::methods::Method;
-use crate::services::kv;
-use crate::services::lease;
-use crate::services::watch::{Requests, WatchSession};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, RangeRequest,
@@ -18,9 +15,10 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use client::Result;
 use client::concurrency::{Events, Store};
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use grpc::Status;
-use prost::Message as _;
+use http::HeaderMap;
+use prost::Message;
 
 /// The [`Store`] that the services Lock and Election use. It calls the handlers of this member directly, with the
 /// identity of the client that called the service.
@@ -35,10 +33,24 @@ impl InProcessStore {
         Self { resources: call.resources().for_inner_requests(), caller: call.caller().clone() }
     }
 
-    /// Runs the checks that all calls have in common, and returns the admitted call.
-    async fn call(&self, method: Method) -> Result<Call<'_>> {
-        // `false`: the request is not a serializable range.
-        Call::admit(&self.resources, &self.caller, method, false).await.map_err(client_error)
+    async fn call<T: Message + Default + 'static>(
+        &self,
+        method: Method,
+        request: impl Message,
+    ) -> Result<BoxStream<'static, Result<T>>> {
+        let gate = Gate::new(self.resources.clone(), self.caller.clone(), None);
+        let call = OpenCall::new(gate, method, &HeaderMap::new());
+        let requests = stream::iter([Ok(request.encode_to_vec().into())]).boxed();
+        let replies = execute(call, requests).await.map_err(client_error)?;
+        Ok(replies.decoded::<T>().map(|reply| reply.map_err(client_error)).boxed())
+    }
+
+    async fn unary<T: Message + Default + 'static>(
+        &self,
+        method: Method,
+        request: impl Message,
+    ) -> Result<T> {
+        self.call::<T>(method, request).await?.next().await.expect("a unary call has a response")
     }
 
     /// Returns the error `Stopped` if the member is stopping, and `None` otherwise.
@@ -53,18 +65,15 @@ impl Store for InProcessStore {
     type Events = InProcessWatch;
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
-        let call = self.call(Method::Txn).await?;
-        Ok(kv::txn_async(call, request).await.map_err(client_error)?.response)
+        self.unary(Method::Txn, request).await
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        let call = self.call(Method::Range).await?;
-        Ok(kv::range_async(call, request).await.map_err(client_error)?.response)
+        self.unary(Method::Range, request).await
     }
 
     async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
-        let call = self.call(Method::DeleteRange).await?;
-        Ok(kv::delete_range_async(call, request).await.map_err(client_error)?.response)
+        self.unary(Method::DeleteRange, request).await
     }
 
     async fn watch(
@@ -76,38 +85,23 @@ impl Store for InProcessStore {
         let create =
             WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let requests: Requests = stream::iter([Ok(create)]).boxed();
-        Ok(InProcessWatch(WatchSession::new(&self.resources, &self.caller, requests)))
+        self.call(Method::Watch, create).await.map(InProcessWatch)
     }
 }
 
 impl LeaseStore for InProcessStore {
     async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse> {
-        // `lease::grant` does not write to the audit log, so this function does, even if the call is rejected.
-        let method = Method::LeaseGrant;
-        let encoded = request.encode_to_vec().into();
-        let audit = self.caller.audit_requester().map(|requester| requester.call(method, &encoded));
-        // The grant fails here if the member rejects write requests because it cannot write the audit log.
-        let audit = audit.transpose().map_err(client_error)?.flatten();
-        // `false`: the request is not a serializable range.
-        let granted = match Call::admit(&self.resources, &self.caller, method, false).await {
-            Ok(call) => lease::grant(call, request).await,
-            Err(status) => Err(status),
-        };
-        if let Some(audit) = audit {
-            audit.completed(&granted, |response| response.encode_to_vec());
-        }
-        granted.map_err(client_error)
+        self.unary(Method::LeaseGrant, request).await
     }
 }
 
 /// A watch stream with one watcher.
-pub(crate) struct InProcessWatch(WatchSession);
+pub(crate) struct InProcessWatch(BoxStream<'static, Result<WatchResponse>>);
 
 impl Events for InProcessWatch {
     async fn next(&mut self) -> Result<Option<WatchResponse>> {
         loop {
-            let response = self.0.next().await.map_err(client_error)?;
+            let Some(response) = self.0.next().await.transpose()? else { return Ok(None) };
             // Like a client library, skip the confirmation of the watch and progress notifications.
             if let Some(result) = events_or_error(response) {
                 return result.map(Some);
@@ -126,7 +120,6 @@ mod tests {
     use crate::audit::testing::TestLog;
     use crate::testing::Member;
     use api::v3electionpb::LeaderRequest;
-    use http::HeaderMap;
     use server::Config;
     use std::time::Duration;
     use testkit::Logs;

@@ -1,46 +1,40 @@
 //! Maps each method to the function that implements it.
-//!
-//! The functions require a [`Call`](crate::call::gate::Call), which only the checks in `call/gate.rs` can create. So no check can
-//! be omitted.
-//!
-//! `admit` runs three checks, and `check_member` only the first two:
-//! 1. If this member is a learner, the method must be one that learners serve.
-//! 2. If the client requires a leader, there must be a leader.
-//! 3. The user must have the permission to call the method.
-//!
-//! The argument of `admit` is `serializable`. It is true only for a serializable range, which a learner may serve.
 
-use crate::grpc::handler::{Handler, Reply, decode, decode_on_stream};
+use crate::call::gate::{OpenCall, Request};
+use crate::call::response_queue::PolledSession;
+use crate::call::session::StreamMethod;
+use crate::grpc::handler::{
+    Handler, Messages, Reply, ResponseFuture, Responses, decode, decode_on_stream, single,
+};
 use crate::methods::Method;
 use crate::services::{
     auth, cluster, explore, health, kv, lease, lock, maintenance, range_stream, usage, watch,
 };
-use futures_util::StreamExt as _;
 
-/// Wraps a function with one request and one response. The response does not count towards the memory budget.
+/// Wraps a function with one request and one response. `$reply` is `Reply::from` for a `BudgetedResponse`.
 macro_rules! unary {
     ($function:path) => {
-        Handler::Unary(|incoming, message| {
+        unary!($function, Reply::new)
+    };
+    ($function:path, $reply:path) => {
+        Handler::Unary(|call, message| {
             Box::pin(async move {
-                let request = decode(message)?;
-                // `false`, here and below: the request is not a serializable range.
-                let call = incoming.admit(false).await?;
-                Ok(Reply::new($function(call, request).await?))
+                let request = decode(message.clone())?;
+                let call = call.enter(Request::Other(&message)).await?.authorize().await?;
+                $function(call, request).await.map($reply)
             })
         })
     };
 }
 
-/// Like `unary!`, for a function whose response can be large. Such a response holds a share of the memory budget
-/// (`budget.rs`) until it is sent.
-macro_rules! budgeted {
-    ($function:path) => {
-        Handler::Unary(|incoming, message| {
+/// Like `unary!`, for a request that has its own variant of [`Request`].
+macro_rules! keys {
+    ($variant:ident, $function:path, $reply:path) => {
+        Handler::Unary(|call, message| {
             Box::pin(async move {
                 let request = decode(message)?;
-                let call = incoming.admit(false).await?;
-                // The function returns a `BudgetedResponse`. `Reply::from` moves its share into the reply.
-                Ok(Reply::from($function(call, request).await?))
+                let call = call.enter(Request::$variant(&request)).await?.authorize_by_keys();
+                $function(call, request).await.map($reply)
             })
         })
     };
@@ -49,62 +43,50 @@ macro_rules! budgeted {
 /// Wraps a function with one request and a stream of responses.
 macro_rules! server_stream {
     ($function:path) => {
-        Handler::ServerStream(|incoming, message| {
+        Handler::Stream(|call, requests| {
             Box::pin(async move {
+                let message = single(call, requests).await;
                 // Compat: etcd checks whether the member can serve the call before Go's gRPC library decodes the
                 // request. The order determines which error the client receives.
-                incoming.check_member()?;
-                let request = decode_on_stream(message)?;
-                let call = incoming.admit(false).await?;
-                let responses = $function(call, request).await?;
-                Ok(responses.map(|response| response.map(Reply::new)).boxed())
+                let call = call.enter(message.as_ref().map_or(Request::Stream, Request::Other)).await?;
+                let request = decode_on_stream(message?)?;
+                let responses = $function(call.authorize().await?, request).await?;
+                Ok(Box::new(responses) as Box<dyn Responses>)
             })
         })
     };
 }
 
-/// Wraps a function with a bidirectional stream: a stream of requests and a stream of responses.
-macro_rules! bidirectional_stream {
-    ($function:path) => {
-        Handler::BothStream(|incoming, messages| {
-            Box::pin(async move {
-                let call = incoming.admit(false).await?;
-                let requests = messages.map(|message| decode_on_stream(message?)).boxed();
-                Ok($function(call, requests).map(|response| response.map(Reply::new)).boxed())
-            })
-        })
-    };
-}
-
-/// Range: a learner serves it if the request is serializable.
-const RANGE: Handler = Handler::Unary(|incoming, message| {
+/// Starts a method with a stream of requests.
+fn session<M: StreamMethod>(
+    call: &mut OpenCall,
+    requests: Messages,
+) -> ResponseFuture<'_, Box<dyn Responses>> {
     Box::pin(async move {
-        let request: api::etcdserverpb::RangeRequest = decode(message)?;
-        let call = incoming.admit(request.serializable).await?;
-        Ok(Reply::from(kv::range_async(call, request).await?))
+        let call = call.enter(Request::Stream).await?.authorize_by_keys();
+        Ok(Box::new(PolledSession::<M>::open(call, requests)) as Box<dyn Responses>)
     })
-});
+}
 
 /// MemberAdd. Compat: invalid URLs are reported before the caller's permissions are checked.
-const MEMBER_ADD: Handler = Handler::Unary(|incoming, message| {
+const MEMBER_ADD: Handler = Handler::Unary(|call, message| {
     Box::pin(async move {
-        let request = decode(message)?;
-        incoming.check_member()?;
+        let request = decode(message.clone())?;
+        let call = call.enter(Request::Other(&message)).await?;
         cluster::check_urls(&request)?;
-        let call = incoming.admit(false).await?;
-        Ok(Reply::new(cluster::member_add(call, request).await?))
+        cluster::member_add(call.authorize().await?, request).await.map(Reply::new)
     })
 });
 
 /// Returns the function that implements a method.
 pub(crate) fn handler(method: Method) -> Handler {
     match method {
-        Method::Put => unary!(kv::put_async),
-        Method::Range => RANGE,
-        Method::Txn => budgeted!(kv::txn_async),
-        Method::DeleteRange => budgeted!(kv::delete_range_async),
-        Method::Watch => bidirectional_stream!(watch::watch),
-        Method::LeaseKeepAlive => bidirectional_stream!(lease::keep_alive),
+        Method::Put => keys!(Put, kv::put_async, Reply::new),
+        Method::Range => keys!(Range, kv::range_async, Reply::from),
+        Method::Txn => keys!(Txn, kv::txn_async, Reply::from),
+        Method::DeleteRange => keys!(DeleteRange, kv::delete_range_async, Reply::from),
+        Method::Watch => Handler::Stream(session::<watch::Watch>),
+        Method::LeaseKeepAlive => Handler::Stream(session::<lease::KeepAlive>),
         Method::Compact => unary!(kv::compact),
         Method::RangeStream => server_stream!(range_stream::range_stream),
         Method::LeaseGrant => unary!(lease::grant),
@@ -151,10 +133,10 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::Leader => unary!(lock::leader),
         Method::Observe => server_stream!(lock::observe),
         Method::Resign => unary!(lock::resign),
-        Method::ExploreList => budgeted!(explore::list),
+        Method::ExploreList => unary!(explore::list, Reply::from),
         Method::ExploreSearch => server_stream!(explore::search),
-        Method::ExploreHistory => budgeted!(explore::history),
-        Method::ExploreUndo => budgeted!(explore::undo),
+        Method::ExploreHistory => unary!(explore::history, Reply::from),
+        Method::ExploreUndo => unary!(explore::undo, Reply::from),
         Method::UsageActivity => unary!(usage::activity),
         Method::UsageLeaseClients => unary!(usage::lease_clients),
         Method::UsageStorage => unary!(usage::storage),
@@ -164,17 +146,12 @@ pub(crate) fn handler(method: Method) -> Handler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::methods::Kind;
 
     #[test]
     fn each_function_has_the_kind_of_its_method() {
         for method in Method::all() {
-            let kind = match handler(method) {
-                Handler::Unary(_) => Kind::Unary,
-                Handler::ServerStream(_) => Kind::ServerStream,
-                Handler::BothStream(_) => Kind::BothStream,
-            };
-            assert_eq!(kind, method.kind(), "{}", method.name());
+            let is_unary = matches!(handler(method), Handler::Unary(_));
+            assert_eq!(is_unary, method.is_unary(), "{}", method.name());
         }
     }
 }

@@ -24,16 +24,13 @@ use tokio::sync::oneshot;
 pub(crate) fn put(
     call: Call<'_>,
     request: PutRequest,
-    done: impl FnOnce(Result<PutResponse, Status>) + Send + 'static,
+    done: impl FnOnce(Result<BudgetedResponse<PutResponse>, Status>) + Send + 'static,
 ) {
     // Compat: the quota is checked before the request is validated.
     let quota = call.server().check_quota(apply::put_cost(&request)).map_err(status);
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
     }
-    // The response to a put counts as small, so no memory is reserved for it. `done` needs only the response itself.
-    let done =
-        |result: Result<BudgetedResponse<_>, _>| done(result.map(|budgeted| budgeted.response));
     call.resources().write(request, call.caller(), done);
 }
 
@@ -103,7 +100,7 @@ pub(crate) fn range(
 pub(crate) async fn put_async(call: Call<'_>, request: PutRequest) -> Result<PutResponse, Status> {
     let (done, response) = callback();
     put(call, request, done);
-    receive(response).await
+    Ok(receive(response).await?.response)
 }
 
 /// The async version of [`delete_range`].

@@ -2,7 +2,9 @@
 
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
+use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::status::{status, wrong_reply_type};
+use crate::grpc::encode::CallResponse;
 use crate::services::fill_revision;
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
@@ -12,9 +14,9 @@ use api::etcdserverpb::{
 use apply::Reply;
 use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt as _};
 use grpc::{Code, Status};
-use server::{Error, Identity, Server};
+use server::metrics::Counter;
+use server::{Error, Headers, Identity, Server};
 use tokio::sync::oneshot;
 
 limits::limit! {
@@ -56,7 +58,7 @@ pub(crate) async fn renew(
 }
 
 #[inline]
-pub(crate) fn count_renewal(caller: &Caller, identity: Option<&Identity>) {
+fn count_renewal(caller: &Caller, identity: Option<&Identity>) {
     if let Some(client) = &caller.connection.usage {
         client.count_renewal(identity.map_or("", |identity| identity.info().username));
     }
@@ -64,7 +66,7 @@ pub(crate) fn count_renewal(caller: &Caller, identity: Option<&Identity>) {
 
 /// Records the caller as a client of a lease, for the statistics of the gRPC service `Usage`.
 #[inline]
-pub(crate) fn record_client(caller: &Caller, id: i64, identity: Option<&Identity>) {
+fn record_client(caller: &Caller, id: i64, identity: Option<&Identity>) {
     if let Some(client) = &caller.connection.usage {
         client.record_lease(id, identity.map_or("", |identity| identity.info().username));
     }
@@ -149,34 +151,49 @@ pub(crate) async fn revoke(
     Ok(response)
 }
 
-/// Renews leases in the order of the requests. The stream of responses ends after the first error.
-pub(crate) fn keep_alive(
-    call: Call<'_>,
-    requests: BoxStream<'static, Result<LeaseKeepAliveRequest, Status>>,
-) -> BoxStream<'static, Result<LeaseKeepAliveResponse, Status>> {
-    let (server, caller) = (call.server().clone(), call.caller().clone());
-    let interrupted = caller.interrupted(&server);
-    let state = Some((requests, server, caller, interrupted));
-    let responses = stream::unfold(state, |state| async {
-        let (mut requests, server, caller, mut interrupted) = state?;
-        let request = tokio::select! {
-            request = requests.next() => request?,
-            error = &mut interrupted => return Some((Err(error.into()), None)),
-        };
-        let response = match request {
-            Ok(request) => renew(&server, &caller, request.id).await,
-            Err(error) => {
-                // Compat: as in etcd, a client that disconnects does not count as a failure to receive.
-                if error.code != Code::Cancelled {
-                    server.metrics().leases.receive_failures.inc();
-                }
-                Err(error)
-            }
-        };
-        let next = response.is_ok().then_some((requests, server, caller, interrupted));
-        Some((response, next))
-    });
-    responses.boxed()
+/// A stream of renewals.
+pub(crate) struct KeepAlive {
+    server: Server,
+    headers: Headers,
+    caller: Caller,
+}
+
+impl StreamMethod for KeepAlive {
+    type Request = LeaseKeepAliveRequest;
+
+    const ENDS_WITH_REQUESTS: bool = true;
+
+    fn open(call: Call<'_>, _: &impl ResponseSink) -> Self {
+        let server = call.server().clone();
+        Self { headers: server.headers(), server, caller: call.caller().clone() }
+    }
+
+    /// A renewal waits for the check of its permissions, and for other voters.
+    fn try_handle(
+        &self,
+        request: Self::Request,
+        sink: &impl ResponseSink,
+    ) -> Option<Self::Request> {
+        if self.server.is_auth_enabled() {
+            return Some(request);
+        }
+        let (header, id) = (Some(self.headers.at(self.server.revision())), request.id);
+        let Some(ttl) = self.server.try_lease_renew(id) else { return Some(request) };
+        count_renewal(&self.caller, None);
+        record_client(&self.caller, id, None);
+        sink.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
+        None
+    }
+
+    async fn handle(&self, request: Self::Request, sink: &impl ResponseSink) -> Result<(), Status> {
+        let response = renew(&self.server, &self.caller, request.id).await?;
+        sink.send(CallResponse::KeepAlive(response));
+        Ok(())
+    }
+
+    fn receive_failures(&self) -> &Counter {
+        &self.server.metrics().leases.receive_failures
+    }
 }
 
 /// Returns the remaining time of a lease. If the client also requests the attached keys, the caller must be
@@ -294,21 +311,6 @@ mod tests {
         assert_eq!(check.await.map(drop), Err(api::Error::AuthOldRevision.into()));
         let renewed = renew(&member.server, &user, 1).await;
         assert_eq!(renewed.map(|response| response.ttl), Ok(600));
-        member.server.stop().await;
-    }
-
-    /// Only real errors increase the metric `receive_failures`, because operators have alerts for it.
-    #[tokio::test]
-    async fn a_client_that_disconnects_is_not_a_failure() {
-        let (member, caller) = (Member::start().await, Caller::default());
-        let call = member.call(&caller, Method::LeaseKeepAlive).await;
-        for (code, failures) in [(Code::Cancelled, 0), (Code::Internal, 1)] {
-            let error = Status::new(code, "text");
-            let requests = stream::iter([Err(error.clone())]).boxed();
-            let responses: Vec<_> = keep_alive(call, requests).collect().await;
-            assert_eq!(responses, [Err(error)]);
-            assert_eq!(member.server.metrics().leases.receive_failures.get(), failures, "{code:?}");
-        }
         member.server.stop().await;
     }
 

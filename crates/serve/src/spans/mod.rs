@@ -126,6 +126,23 @@ impl Tracer {
     }
 }
 
+#[cfg(test)]
+impl Tracer {
+    /// Returns a tracer that samples all calls, and its spans as text, without ids, addresses and times.
+    pub(crate) fn recording() -> (Self, futures_util::stream::BoxStream<'static, String>) {
+        let (queue, mut spans) = tokio::sync::mpsc::channel(1);
+        let (random, random_counter, dropped) = Default::default();
+        let shared = Shared { queue, per_million: MILLION, random, random_counter, dropped };
+        let text = |FinishedSpan { start, inner, code, .. }| {
+            format!("{} {code:?} {:?}", start.name, inner.map(|inner| inner.operation))
+        };
+        let texts = futures_util::stream::poll_fn(move |context| {
+            spans.poll_recv(context).map(|span| span.map(text))
+        });
+        (Self(Arc::new(shared)), Box::pin(texts))
+    }
+}
+
 impl Span {
     /// Starts the inner span after the request has been decoded. The call's own span is already running.
     pub(crate) fn start_inner(&mut self, operation: Operation) {

@@ -1,5 +1,5 @@
 //! The inner span of a traced call: a child of the call's span that describes the operation on keys. The names of the
-//! span and of its attributes are those of etcd. Only the calls that the module `fast_calls` handles have this span.
+//! span and of its attributes are those of etcd.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `tracing.go`.
 

@@ -64,9 +64,8 @@ impl Remote {
         if self.id == server.id() {
             return grpc.call(method, headers, caller, requests).await;
         }
-        let caller = caller.with_headers(headers);
-        // `false`: the request is not a serializable range.
-        Call::admit(&grpc.resources, &caller, method, false).await?;
+        let caller = caller.with_metadata(headers);
+        Call::admit(&grpc.resources, &caller, method).await?;
         let cluster = server.cluster();
         let member = cluster.members().find(|member| member.id == self.id);
         let member = member.ok_or(api::Error::MemberNotFound)?;

@@ -13,7 +13,7 @@ mod deadline;
 mod openapi;
 mod request;
 mod response;
-mod routes;
+pub(crate) mod routes;
 mod web_socket;
 
 use super::console_port::Remote;

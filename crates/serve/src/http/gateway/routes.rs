@@ -3,7 +3,7 @@
 use api::schema::Method;
 
 /// Each path without `/v3/`, with its gRPC method. Sorted by path, because `find` uses a binary search.
-pub(super) const ROUTES: &[(&str, &str)] = &[
+pub(crate) const ROUTES: &[(&str, &str)] = &[
     ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
     ("auth/disable", "etcdserverpb.Auth/AuthDisable"),
     ("auth/enable", "etcdserverpb.Auth/AuthEnable"),

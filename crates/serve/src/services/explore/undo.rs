@@ -66,7 +66,7 @@ pub(crate) async fn undo(
     let (response, dry_run) = (UndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();
-    let call = Call::admit(&resources, call.caller(), Method::Txn, false).await?;
+    let call = Call::admit(&resources, call.caller(), Method::Txn).await?;
     let is_range = !request.range_end.is_empty();
     let view = server.view();
     let policy = Policy {

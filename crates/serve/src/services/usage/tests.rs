@@ -103,8 +103,7 @@ async fn root_sees_the_statistics_of_users_and_anonymous_callers_are_rejected() 
     assert_eq!((rows.len(), &*rows[0].user, rows[0].writes), (1, "root", 1));
     for method in [Method::UsageActivity, Method::UsageStorage, Method::UsageLeaseClients] {
         let anonymous = Caller::default();
-        // `false`: the request is not a serializable range.
-        let call = Call::admit(member.resources(), &anonymous, method, false).await;
+        let call = Call::admit(member.resources(), &anonymous, method).await;
         assert!(call.is_err(), "{method:?}");
     }
     member.server.stop().await;

@@ -1,9 +1,7 @@
-//! Counts the fast calls of one connection. These are the frequent gRPC calls (keys, watches and
-//! lease renewals), which the module `fast_calls` handles in the connection's task.
+//! Counts the calls that pass a gate (`call/gate.rs`).
 //!
-//! Frequent events are counted in the connection's own counters (`connection_counts.rs`), so that
-//! processors do not compete for the same memory. Rare events are counted in [`RequestMetrics`],
-//! which all connections share.
+//! The fast calls of a connection have their own counters (`connection_counts.rs`), so that processors do not compete
+//! for the same memory. Their errors, and all other calls, are counted in [`RequestMetrics`].
 
 use super::connection_counts::{ConnectionCounts, VersionId};
 use super::requests::RequestMetrics;
@@ -16,11 +14,10 @@ use std::time::Instant;
 
 /// Counts the calls of a connection.
 #[derive(Debug)]
-pub(crate) struct ConnectionCounter {
+pub(crate) struct CallCounter {
     metrics: Arc<RequestMetrics>,
-    counts: Arc<ConnectionCounts>,
-    /// The number under which `counts` is registered in `metrics`.
-    number: u64,
+    /// The counters for fast calls, with the number under which they are registered in `metrics`.
+    own: Option<(u64, Arc<ConnectionCounts>)>,
     /// The API version that the client sent with the last call (`None` if it sent none), and the
     /// id of that version. The outer `None` means that there was no call yet.
     last_version: Option<(Option<Box<[u8]>>, VersionId)>,
@@ -34,10 +31,19 @@ pub(crate) struct StartedCall {
     started: Option<Instant>,
 }
 
-impl ConnectionCounter {
-    pub(crate) fn new(metrics: Arc<RequestMetrics>) -> Self {
-        let (number, counts) = metrics.add_connection();
-        Self { metrics, counts, number, last_version: None }
+impl CallCounter {
+    /// Creates a counter for the fast calls of a connection. Only the connection's task may use it.
+    pub(crate) fn for_fast_calls(metrics: Arc<RequestMetrics>) -> Self {
+        Self { own: Some(metrics.add_connection()), metrics, last_version: None }
+    }
+
+    /// Creates a counter for any call.
+    pub(crate) fn shared(metrics: Arc<RequestMetrics>) -> Self {
+        Self { metrics, own: None, last_version: None }
+    }
+
+    fn own(&self) -> Option<&ConnectionCounts> {
+        self.own.as_ref().map(|(_, counts)| &**counts)
     }
 
     /// Returns the id of a client's API version. Most clients send the same version with all calls,
@@ -57,7 +63,7 @@ impl ConnectionCounter {
     /// Counts a request in `etcd_server_client_requests_total`, by the API version of its client. This is separate from
     /// `call_started`, because a request that is rejected for lack of a leader can be counted in this metric alone.
     pub(crate) fn count_request(&self, method: Method, version: VersionId) {
-        if !self.counts.count_request(method, version) {
+        if !self.own().is_some_and(|own| own.count_request(method, version)) {
             // The connection's counters are only for the version of its first request. Clients with
             // different versions can share a connection, for example through a proxy.
             self.metrics.count_request(method, version);
@@ -66,7 +72,10 @@ impl ConnectionCounter {
 
     /// Counts a call in `grpc_server_started_total`.
     pub(crate) fn call_started(&self, method: Method) -> StartedCall {
-        self.counts.call_started(method);
+        match self.own() {
+            Some(own) => own.call_started(method),
+            None => self.metrics.call_started(method),
+        }
         StartedCall { method, started: self.metrics.measures_duration().then(Instant::now) }
     }
 
@@ -83,33 +92,35 @@ impl ConnectionCounter {
     /// Counts a received message and its bytes. For a unary method, `/metrics` ignores this message count, and reports
     /// one received message for each started call.
     pub(crate) fn received(&self, method: Method, bytes: usize) {
-        self.counts.received(method, 1, bytes as u64);
-    }
-
-    /// Records that the client has closed its side of a stream. Compat: as in etcd, this counts as a received message.
-    pub(crate) fn received_all(&self, method: Method) {
-        self.counts.received(method, 1, 0);
+        match self.own() {
+            Some(own) => own.received(method, 1, bytes as u64),
+            None => self.metrics.received(method, 1, bytes as u64),
+        }
     }
 
     /// Counts a sent message and its bytes. For a unary method, `/metrics` ignores this message count, and reports one
     /// sent message for each completed call.
     pub(crate) fn sent(&self, method: Method, bytes: usize) {
-        self.counts.sent(method, 1, bytes as u64);
+        match self.own() {
+            Some(own) => own.sent(method, 1, bytes as u64),
+            None => self.metrics.sent(method, 1, bytes as u64),
+        }
     }
 
     /// Counts a completed call. Errors and durations are recorded only in the metrics that all connections share.
     pub(crate) fn finished(&self, StartedCall { method, started }: StartedCall, code: Code) {
-        if code == Code::Ok && started.is_none() {
-            self.counts.call_succeeded(method);
-        } else {
-            self.metrics.finished(method, code, started);
+        match self.own() {
+            Some(own) if code == Code::Ok && started.is_none() => own.call_succeeded(method),
+            _ => self.metrics.finished(method, code, started),
         }
     }
 }
 
-impl Drop for ConnectionCounter {
+impl Drop for CallCounter {
     fn drop(&mut self) {
-        self.metrics.remove_connection(self.number);
+        if let Some((number, _)) = self.own {
+            self.metrics.remove_connection(number);
+        }
     }
 }
 
@@ -121,7 +132,7 @@ mod tests {
     fn the_duration_of_each_call_is_measured_if_enabled() {
         // `true`: measure the duration of every call.
         let metrics = Arc::new(RequestMetrics::new(true));
-        let counter = ConnectionCounter::new(Arc::clone(&metrics));
+        let counter = CallCounter::for_fast_calls(Arc::clone(&metrics));
         for code in [Code::Ok, Code::Ok, Code::Unavailable] {
             let call = counter.call_started(Method::Put);
             counter.finished(call, code);
@@ -143,8 +154,8 @@ mod tests {
     fn counts_of_closed_connections_are_kept() {
         let metrics = Arc::new(RequestMetrics::new(false));
         let (mut first, mut second) = (
-            ConnectionCounter::new(Arc::clone(&metrics)),
-            ConnectionCounter::new(Arc::clone(&metrics)),
+            CallCounter::for_fast_calls(Arc::clone(&metrics)),
+            CallCounter::for_fast_calls(Arc::clone(&metrics)),
         );
         let version = first.version(Some(b"3.7"));
         for code in [Code::Ok, Code::Ok, Code::Cancelled] {
@@ -158,7 +169,7 @@ mod tests {
         second.count_request(Method::Watch, unknown);
         let watch = second.call_started(Method::Watch);
         second.received(Method::Watch, 1);
-        second.received_all(Method::Watch);
+        second.received(Method::Watch, 0);
         second.sent(Method::Watch, 7);
         // Another client on the same connection.
         let version = second.version(Some(b"3.7"));

@@ -1,0 +1,166 @@
+//! Runs a call whose client sends a stream of requests: `Watch` or `LeaseKeepAlive`. The protocol passes the requests
+//! to a [`Session`], and provides a [`ResponseSink`].
+//!
+//! Most requests are handled at once. From the first one that must wait, a task handles the rest of the stream, because
+//! responses must have the order of the requests.
+
+use crate::call::gate::Call;
+use crate::call::request_queue::RequestQueue;
+use crate::grpc::encode::CallResponse;
+use crate::grpc::handler::malformed_on_stream;
+use bytes::Bytes;
+use grpc::{Code, Status};
+use net::boxed;
+use prost::Message;
+use server::metrics::Counter;
+use std::sync::Arc;
+use tokio::task::AbortHandle;
+
+/// Sends the responses of a stream, from any thread. Never blocks.
+pub(crate) trait ResponseSink: Clone + Send + Sync + 'static {
+    type Pause: Send;
+
+    fn send(&self, response: CallResponse);
+
+    /// Ends the stream after the earlier responses. Only the first status counts.
+    fn end(&self, status: Status);
+
+    fn is_closed(&self) -> bool;
+
+    /// Returns the size of the responses that wait for the client.
+    fn queued_bytes(&self) -> usize;
+
+    /// Slows down the requests of the client until the result is dropped.
+    fn pause(&self) -> Self::Pause;
+}
+
+/// The implementation of a method with a stream of requests.
+pub(crate) trait StreamMethod: Send + Sync + 'static {
+    type Request: Message + Default + 'static;
+
+    /// Whether the call ends after the response to the client's last request.
+    const ENDS_WITH_REQUESTS: bool;
+
+    fn open(call: Call<'_>, sink: &impl ResponseSink) -> Self;
+
+    /// Handles a request, or returns it if it must wait.
+    fn try_handle(&self, request: Self::Request, sink: &impl ResponseSink)
+    -> Option<Self::Request>;
+
+    /// Handles a request. An error ends the stream.
+    fn handle(
+        &self,
+        request: Self::Request,
+        sink: &impl ResponseSink,
+    ) -> impl Future<Output = Result<(), Status>> + Send;
+
+    /// Does the periodic work of the stream. Returns only to end the stream.
+    fn run(&self) -> impl Future<Output = api::Error> + Send {
+        std::future::pending()
+    }
+
+    /// Called when a response leaves the queue of the sink.
+    fn sent(&self, _: &CallResponse) {}
+
+    /// Returns the metric for streams whose requests could not be read.
+    fn receive_failures(&self) -> &Counter;
+}
+
+/// An open stream.
+pub(crate) struct Session<M: StreamMethod, S: ResponseSink> {
+    method: Arc<M>,
+    sink: S,
+    /// The requests for the task; `None` as long as no request had to wait.
+    queue: Option<RequestQueue<M::Request, S::Pause>>,
+    /// The stream has ended with an error. Requests can arrive until the client knows this, and are ignored.
+    has_failed: bool,
+    /// Runs [`StreamMethod::run`], and ends the stream when the client should move to another member.
+    monitor: AbortHandle,
+}
+
+impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
+    pub(crate) fn open(call: Call<'_>, sink: S) -> Self {
+        let method = Arc::new(M::open(call, &sink));
+        let interrupted = call.caller().interrupted(call.server());
+        let monitor = {
+            let (method, sink) = (Arc::clone(&method), sink.clone());
+            tokio::spawn(boxed(async move {
+                let error = tokio::select! {
+                    error = interrupted => error,
+                    error = method.run() => error,
+                };
+                sink.end(error.into());
+            }))
+        };
+        Self { method, sink, queue: None, has_failed: false, monitor: monitor.abort_handle() }
+    }
+
+    pub(crate) fn message(&mut self, message: Bytes) {
+        if self.has_failed {
+            return;
+        }
+        let bytes = message.len();
+        let Ok(request) = M::Request::decode(message) else {
+            return self.receive_failed(malformed_on_stream());
+        };
+        let waiting = match self.queue {
+            Some(_) => Some(request),
+            None => self.method.try_handle(request, &self.sink),
+        };
+        if let Some(request) = waiting {
+            let start = || Self::start_task(Arc::clone(&self.method), self.sink.clone());
+            self.queue.get_or_insert_with(start).push(request, bytes, || self.sink.pause());
+        }
+    }
+
+    /// Handles the end of the requests.
+    pub(crate) fn half_closed(&mut self) {
+        if M::ENDS_WITH_REQUESTS {
+            // A stopping member finishes this call like a unary one.
+            self.monitor.abort();
+            // If there is a task, it ends the call after the last request in its queue.
+            if self.queue.take().is_none() {
+                self.sink.end(Status::OK);
+            }
+        }
+    }
+
+    /// Ends the stream because a request could not be read.
+    pub(crate) fn receive_failed(&mut self, error: Status) {
+        // Compat: a client that disconnects does not count as a failure.
+        if error.code != Code::Cancelled {
+            self.method.receive_failures().inc();
+        }
+        self.has_failed = true;
+        self.sink.end(error);
+    }
+
+    pub(crate) fn sent(&self, response: &CallResponse) {
+        self.method.sent(response);
+    }
+
+    fn start_task(method: Arc<M>, sink: S) -> RequestQueue<M::Request, S::Pause> {
+        let (queue, mut requests) = RequestQueue::<M::Request, S::Pause>::new();
+        tokio::spawn(boxed(async move {
+            while let Some(request) = requests.next().await {
+                if sink.is_closed() {
+                    return;
+                }
+                if let Err(status) = method.handle(request, &sink).await {
+                    return sink.end(status);
+                }
+            }
+            sink.end(Status::OK);
+        }));
+        queue
+    }
+}
+
+impl<M: StreamMethod, S: ResponseSink> Drop for Session<M, S> {
+    fn drop(&mut self) {
+        self.monitor.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests;
