@@ -130,7 +130,6 @@ impl Buffer {
     }
 }
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Minimum size in bytes of a piece of a message that is sent without a copy. Copying a shorter piece is faster
     /// than sending it as a separate slice.

@@ -51,7 +51,6 @@ impl Deadlines {
     }
 }
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Allowance for stale deadlines, which belong to ended calls. A connection keeps one stale deadline for each
     /// deadline of an open call, plus this number. If it has more, it removes all stale deadlines. A lower limit would

@@ -43,7 +43,6 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use usage::Usage;
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Time in which a new client must send its first bytes, as in Go's server. An HTTP/2 client then has this time
     /// again to acknowledge the settings.

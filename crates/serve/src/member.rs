@@ -17,9 +17,10 @@ use crate::spans::{Exporter, Tracing};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
 use net::{Boxed, boxed};
+use parking_lot::Mutex;
 use peer::NoFallback;
 use server::{Config, EmptyMember, Fatal, Server};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -316,7 +317,7 @@ impl Member {
 
     async fn stop_all(mut self) {
         self.stop.send_replace(true);
-        let mut in_process = std::mem::take(&mut *self.in_process.connections());
+        let mut in_process = std::mem::take(&mut *self.in_process.connections.lock());
         // Clients cannot repeat a write whose result is unknown, so the member runs until it has responded to the open
         // calls. `CLIENT_STOP_TIMEOUT` limits this time.
         tokio::select! {
@@ -365,16 +366,12 @@ struct InProcessListener {
 }
 
 impl InProcessListener {
-    fn connections(&self) -> MutexGuard<'_, JoinSet<()>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Serves a new connection, and returns its client side.
     fn connect(&self) -> DuplexStream {
         let (client_side, server_side) = pipe();
         let (server, api) = (self.server.clone(), self.api.clone());
         let stopping = self.stopping.clone();
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         // Remove the tasks of closed connections, so that the set does not grow.
         while connections.try_join_next().is_some() {}
         if *stopping.borrow() {

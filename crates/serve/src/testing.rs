@@ -37,7 +37,6 @@ impl Member {
         let config = Config { data_dir: data.path().join("data"), ..config };
         let server = Server::start(config).await.expect("the member starts");
         assert!(server.ready().await);
-        // `false`: without extensive metrics.
         let grpc = GrpcService::new(&server, Arc::clone(&Metrics::new(false).requests));
         Self { server, grpc, _data: data }
     }

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming};
+use parking_lot::Mutex;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -64,7 +65,7 @@ impl UnreadBody {
     /// true if the client waits for "100 Continue" before it sends the body. If that client is still waiting, this
     /// function receives nothing, and adds `Connection: close` to `response`.
     pub(crate) async fn receive(&self, expects_continue: bool, response: &mut Response) {
-        let remaining = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let remaining = self.0.lock().take();
         let Some(DroppedBody { mut incoming, was_polled }) = remaining else { return };
         if expects_continue && !was_polled {
             // The client has not received "100 Continue", so it may or may not send its body after this response. The
@@ -104,7 +105,7 @@ impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(incoming) = self.incoming.take().filter(|incoming| !incoming.is_end_stream()) {
             let remaining = DroppedBody { incoming, was_polled: self.was_polled };
-            *self.unread_body.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(remaining);
+            *self.unread_body.0.lock() = Some(remaining);
         }
     }
 }

@@ -97,6 +97,11 @@ impl Usage {
         self.count(sender, prefix, work);
     }
 
+    /// Counts an earlier request as slow.
+    pub fn slow(&self, sender: Sender<'_>, prefix: &[u8]) {
+        self.count(sender, prefix, [(Counter::SlowRequests, 1)]);
+    }
+
     /// Counts the outcome of a request: whether it was slow, and how many keys it deleted. `deleted` must exclude the
     /// first key, which [`Usage::delete`] has already counted.
     pub fn completed(&self, sender: Sender<'_>, prefix: &[u8], is_slow: bool, deleted: u64) {

@@ -93,8 +93,7 @@ impl<T: StreamData> Connection<T> {
     pub(super) fn late_data(&mut self, head: FrameHead) -> Result<(), Violation> {
         let id = head.id;
         let Some(mut stream) = self.closing.take_half_closed(id) else {
-            // An "idle frame" is a frame without effect, unrelated to the stream state "idle" of the RFC. Too many such
-            // frames close the connection.
+            // Too many useless frames close the connection.
             self.flood.record_useless_frame(self.now)?;
             if self.shutdown.accepts(id) && !self.closing.ignores(id) {
                 self.put_reset(id, Reason::STREAM_CLOSED);
@@ -141,7 +140,6 @@ impl<T: StreamData> Connection<T> {
     }
 }
 
-// `random_min` is the lowest value that a test may draw for the limit from its seed.
 limits::limit! {
     /// Maximum length of each of the two lists in `ClosingStreams`. It bounds the memory that a client can occupy. If a
     /// list is full, its first entry is removed; a stream that is removed from `half_closed` is reset.

@@ -1,15 +1,14 @@
 //! Counts the frames and cancellations of a client that cause work without a result. If a count exceeds its limit in
 //! [`Options`], the method that records the event returns a [`Violation`].
 //!
-//! - *Idle frames* are frames that neither start nor continue a request: SETTINGS, PING, WINDOW_UPDATE and the other
+//! - *Useless frames* are frames that neither start nor continue a request: SETTINGS, PING, WINDOW_UPDATE and the other
 //!   control frames, empty DATA, and frames of closed streams. Progress of a request or a response resets this count.
-//!   The term is unrelated to the stream state "idle" of the HTTP/2 RFC.
 //! - *Useless requests* are invalid requests that the server resets, and rapid resets. A rapid reset is a request that
 //!   the client cancels within [`RAPID_RESET_TIME`], before any part of the response was sent. Each complete response
 //!   reduces this count by one. Requests that were cancelled later or timed out do not count, because thousands of
 //!   calls time out at once when a member has no quorum.
-//! - Both counts decrease with time: idle frames by 100 per second, and useless requests by 1,000 per second.
-//! - A client may send as many RST_STREAM frames as it has started requests. Only further ones count as idle frames.
+//! - Both counts decrease with time: useless frames by 100 per second, and useless requests by 1,000 per second.
+//! - A client may send as many RST_STREAM frames as it has started requests. Only further ones count as useless frames.
 
 use crate::error::Violation;
 use crate::options::Options;
@@ -18,7 +17,7 @@ use std::time::{Duration, Instant};
 /// The counters of a connection.
 #[derive(Debug)]
 pub(super) struct Flood {
-    idle_frames: DecayingCounter,
+    useless_frames: DecayingCounter,
     useless_requests: DecayingCounter,
     /// The number of started requests minus the number of received RST_STREAM frames, but at least 0.
     cancellable: u32,
@@ -40,8 +39,7 @@ impl Flood {
         let counter =
             |max, decay_us| DecayingCounter { value: 0, max, decay_us, decayed_until: now };
         Self {
-            idle_frames: counter(options.idle_frames_max, 10_000),
-            // Despite its name, `cancelled_max` limits the sum of rapid resets and invalid requests.
+            useless_frames: counter(options.idle_frames_max, 10_000),
             useless_requests: counter(options.cancelled_max, 1_000),
             cancellable: 0,
         }
@@ -64,7 +62,7 @@ impl Flood {
 
     /// Records a frame without a useful effect.
     pub(super) fn record_useless_frame(&mut self, now: Instant) -> Result<(), Violation> {
-        let is_allowed = self.idle_frames.increase(now);
+        let is_allowed = self.useless_frames.increase(now);
         is_allowed
             .then_some(())
             .ok_or(Violation::excessive_load("too many control or empty frames"))
@@ -72,7 +70,7 @@ impl Flood {
 
     /// Records a frame that starts or continues a request or a response.
     pub(super) fn useful_frame(&mut self) {
-        self.idle_frames.value = 0;
+        self.useless_frames.value = 0;
     }
 
     /// Records a rapid reset by the client, or a request that the server has reset because it was invalid or exceeded a
@@ -140,12 +138,12 @@ mod tests {
     }
 
     #[test]
-    fn one_reset_per_request_does_not_count_as_an_idle_frame() {
+    fn one_reset_per_request_does_not_count_as_a_useless_frame() {
         let start = Instant::now();
         let options = Options { idle_frames_max: 2, ..Options::default() };
         let mut flood = Flood::new(&options, start);
         (0..50).for_each(|_| flood.request_started());
-        // 50 resets for the requests, and 2 that count as idle frames.
+        // 50 resets for the requests, and 2 that count as useless frames.
         for _ in 0..52 {
             assert!(flood.reset_received(start).is_ok());
         }

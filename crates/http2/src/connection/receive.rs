@@ -3,7 +3,7 @@
 //!
 //! A returned `Violation` ends the whole connection, whereas `reset` ends only one stream. The calls of `self.flood`
 //! count frames and requests that cause work without a result, and fail if there are too many (`flood.rs`).
-//! An *idle frame* is such a frame. The term is unrelated to the stream state "idle" of RFC 9113.
+//! These are *useless frames*.
 //!
 //! The stream id 0 stands for the whole connection.
 

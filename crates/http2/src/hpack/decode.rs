@@ -125,7 +125,6 @@ fn decode_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Undecodable
     huffman::decode(encoded, out)
 }
 
-// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Maximum capacity in bytes that the decoder's buffer keeps after a literal field. Usual fields are shorter, so
     /// they need no new allocation.

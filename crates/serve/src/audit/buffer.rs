@@ -11,8 +11,8 @@
 
 use crate::audit::line::{Fields, LineStart};
 use grpc::{Code, Status};
+use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 limits::limit! {
@@ -117,7 +117,7 @@ impl Buffer {
 
     /// Adds a line. `fill` adds its fields after the time and the member.
     pub(super) fn add(&self, importance: Importance, fill: impl FnOnce(&mut Fields<'_>)) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         if state.is_closed {
             return;
         }
@@ -144,7 +144,7 @@ impl Buffer {
         if !self.is_rejecting.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let state = self.lock();
+        let state = self.state.lock();
         let cause = state.error.as_deref().unwrap_or("the disk is too slow");
         // After `Unavailable`, clients may send the request to another member.
         let text = format!("quorate: the audit log cannot be written: {cause}");
@@ -162,15 +162,14 @@ impl Buffer {
     /// If `batch` still contains the rest of a failed write, this function waits until the retry is due, and moves
     /// nothing. Newer lines stay in the buffer.
     pub(super) fn take(&self, batch: &mut Vec<u8>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if batch.is_empty() {
             let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed;
-            state = self.changed.wait_while(state, is_idle).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait_while(&mut state, is_idle);
         }
         let start = Instant::now();
         while let Some(time) = state.remaining_time(start.elapsed()) {
-            let waited = self.changed.wait_timeout(state, time);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, time);
         }
         if batch.is_empty() {
             state.move_lines(batch);
@@ -182,14 +181,14 @@ impl Buffer {
     /// Removes and returns the waiting lines, without waiting for the write period.
     pub(super) fn take_now(&self) -> Vec<u8> {
         let mut batch = Vec::new();
-        self.lock().move_lines(&mut batch);
+        self.state.lock().move_lines(&mut batch);
         batch
     }
 
     /// Records the result of a write: `error` is `None` if it succeeded. Returns true if the previous write had the
     /// opposite result.
     pub(super) fn record_result(&self, error: Option<&String>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_changed = state.error.is_some() != error.is_some();
         state.error = error.cloned();
         self.update_rejection(&state);
@@ -204,7 +203,7 @@ impl Buffer {
 
     /// Adds the `stop` line, even to a full buffer. Lines that are added later are ignored.
     pub(super) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.is_closed {
             state.report_lost_lines();
             // Without this line, the next start reports that lines may be missing.
@@ -218,12 +217,7 @@ impl Buffer {
 
     /// Returns true after [`Buffer::close`].
     pub(super) fn is_closed(&self) -> bool {
-        self.lock().is_closed
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic ends the process, so no lock is poisoned.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().is_closed
     }
 }
 
@@ -282,7 +276,7 @@ mod tests {
     fn lines_are_lost_while_the_buffer_is_full() {
         let buffer = Buffer::new("m", false);
         add(&buffer, Importance::High, 1);
-        let len = buffer.lock().lines.len();
+        let len = buffer.state.lock().lines.len();
         // With a limit of exactly `len` bytes, the buffer is full, and line 2 is lost. With one byte more, line 3 is
         // added, although it exceeds the limit.
         for (max, number) in [(len, 2), (len + 1, 3)] {

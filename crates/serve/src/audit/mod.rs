@@ -38,11 +38,12 @@ use bytes::Bytes;
 use go::path_error_text;
 use grpc::Status;
 use line::{Fields, push_string};
+use parking_lot::Mutex;
 use request::{Class, Subject, add_result};
 use rules::{LEASE_EXPIRY, Rules};
 use server::{Credentials, ExpiredLease, Identity, Server};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use writer::Writer;
 
 /// The reason why the audit log cannot be opened.
@@ -161,7 +162,7 @@ impl AuditLog {
 
     /// Writes the remaining lines and the final `stop` line. Lines that are added later are ignored.
     pub(crate) fn close(&self) {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner).stop();
+        self.writer.lock().stop();
     }
 }
 

@@ -15,17 +15,16 @@ use bytes::Bytes;
 use grpc::{Code, Status};
 use hyper::body::Frame;
 
+use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
-//
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
 // slice of an HTTP body that is already encoded (`BudgetedBody`).
 limits::limit! {
@@ -194,7 +193,7 @@ impl MemoryShare {
     /// Returns the size of the response, estimated from the share. Only valid for `MemoryNeed::Whole`, and before
     /// `release_records`.
     pub(crate) fn response_bytes(&self) -> u64 {
-        lock(&self.0.permit).num_permits() as u64 * UNIT_BYTES / COPIES
+        self.0.permit.lock().num_permits() as u64 * UNIT_BYTES / COPIES
     }
 
     /// Wraps `bytes` in a `Bytes` that keeps the share until it is dropped. A transport drops the bytes after it has
@@ -243,7 +242,7 @@ impl ShareState {
     /// See [`MemoryShare::release_records`].
     fn release_records(&self) {
         self.mark_prepared();
-        let mut permit = lock(&self.permit);
+        let mut permit = self.permit.lock();
         let spare = permit.num_permits() - permit.num_permits() / to_usize(COPIES);
         drop(permit.split(spare));
     }
@@ -309,7 +308,7 @@ impl Budget {
 
     /// Adds a connection to the list, unless the list contains it.
     fn add_holder(&self, connection: &Arc<Connection>) {
-        let mut holders = lock(&self.shared.holders);
+        let mut holders = self.shared.holders.lock();
         if connection.budget.is_listed.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -322,7 +321,7 @@ impl Budget {
     }
 
     fn close_stalled_connections(&self) {
-        let mut holders = lock(&self.shared.holders);
+        let mut holders = self.shared.holders.lock();
         retain_holders(&mut holders, |connection| {
             let is_stalled = connection.is_stalled();
             if is_stalled {
@@ -348,11 +347,6 @@ fn retain_holders(holders: &mut Vec<Weak<Connection>>, is_kept: impl Fn(&Connect
 
 fn exhausted() -> Status {
     Status::new(Code::ResourceExhausted, "etcdserver: too many requests")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The guarded data stays consistent when a thread panics.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn to_usize(number: u64) -> usize {

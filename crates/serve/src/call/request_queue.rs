@@ -4,8 +4,9 @@
 //! `WAITING_REQUESTS_MAX` requests arrive before the earlier ones are taken, or if a large request waits, the server stops
 //! opening the window. This bounds the memory of the queue.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 limits::limit! {
@@ -47,7 +48,7 @@ impl<T, G> RequestQueue<T, G> {
     /// Adds a request of `bytes` bytes. If it is large, or `WAITING_REQUESTS_MAX` or more requests wait already, this
     /// calls `pause` to close the window, and keeps the returned guard until the receiver takes the request.
     pub(crate) fn push(&self, request: T, bytes: usize, pause: impl FnOnce() -> G) {
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         let is_full = queue.requests.len() >= WAITING_REQUESTS_MAX.get();
         let guard = (is_full || bytes > WAITING_REQUEST_BYTES_MAX.get()).then(pause);
         queue.requests.push_back((request, guard));
@@ -58,13 +59,13 @@ impl<T, G> RequestQueue<T, G> {
     /// Returns the number of waiting requests that keep the window closed.
     #[cfg(test)]
     pub(crate) fn guards(&self) -> usize {
-        self.0.lock().requests.iter().filter(|(_, guard)| guard.is_some()).count()
+        self.0.queue.lock().requests.iter().filter(|(_, guard)| guard.is_some()).count()
     }
 }
 
 impl<T, G> Drop for RequestQueue<T, G> {
     fn drop(&mut self) {
-        self.0.lock().is_closed = true;
+        self.0.queue.lock().is_closed = true;
         self.0.changed.notify_one();
     }
 }
@@ -75,7 +76,7 @@ impl<T, G> RequestReceiver<T, G> {
     pub(crate) async fn next(&mut self) -> Option<T> {
         loop {
             {
-                let mut queue = self.0.lock();
+                let mut queue = self.0.queue.lock();
                 if let Some((request, _)) = queue.requests.pop_front() {
                     return Some(request);
                 }
@@ -85,12 +86,6 @@ impl<T, G> RequestReceiver<T, G> {
             }
             self.0.changed.notified().await;
         }
-    }
-}
-
-impl<T, G> SharedQueue<T, G> {
-    fn lock(&self) -> MutexGuard<'_, Queue<T, G>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Records the durations of reads, and logs slow reads and other slow requests. This module is used by the functions in
-//! `grpc/` that execute requests for keys, and by `call/gate.rs` for all other requests. `http/health.rs`
+//! `services/` that execute requests for keys, and by `call/gate.rs` for all other requests. `http/health.rs`
 //! uses it to record the read of a health check.
 //!
 //! Invariant: a fast request only costs one or two reads of the clock. The text of a log entry is
@@ -37,10 +37,13 @@ impl ReadTimer {
         Self { started: Instant::now(), read_index_time: None }
     }
 
-    /// Records that the applied state is recent enough. `waited` is false if this was the case from
-    /// the start.
-    pub(crate) fn read_index_reached(&mut self, waited: bool) {
-        self.read_index_time = Some(if waited { Instant::now() } else { self.started });
+    pub(crate) fn read_index_reached(&mut self) {
+        self.read_index_time = Some(Instant::now());
+    }
+
+    /// Records that the applied state was recent enough from the start.
+    pub(crate) fn read_index_skipped(&mut self) {
+        self.read_index_time = Some(self.started);
     }
 
     pub(crate) fn elapsed(self) -> Durations {
@@ -52,26 +55,23 @@ impl ReadTimer {
     }
 }
 
-/// Records the metrics of a range request that the caller has executed.
-pub(crate) fn range(server: &Server, elapsed: Durations, succeeded: bool) {
-    let metrics = server.metrics();
-    if let Some(reading) = elapsed.reading {
-        metrics.ranges.record(succeeded, reading);
-        metrics.read.ranges.inc();
+impl Durations {
+    /// Records the metrics of a range request that the caller has executed.
+    pub(crate) fn record_range(self, server: &Server, succeeded: bool) {
+        let metrics = server.metrics();
+        if let Some(reading) = self.reading {
+            metrics.ranges.record(succeeded, reading);
+            metrics.read.ranges.inc();
+        }
+        metrics.requests.of(Op::Range).record(succeeded, self.total);
     }
-    metrics.requests.of(Op::Range).record(succeeded, elapsed.total);
-}
 
-/// Records the metrics of a read-only transaction that the caller has executed.
-pub(crate) fn read_only_txn(
-    server: &Server,
-    operations: &Operations,
-    succeeded: bool,
-    elapsed: Duration,
-) {
-    let metrics = server.metrics();
-    metrics.read.add(operations);
-    metrics.read_only_txns.record(succeeded, elapsed);
+    /// Records the metrics of a read-only transaction that the caller has executed.
+    pub(crate) fn record_txn(self, server: &Server, operations: &Operations, succeeded: bool) {
+        let metrics = server.metrics();
+        metrics.read.add(operations);
+        metrics.read_only_txns.record(succeeded, self.reading.unwrap_or_default());
+    }
 }
 
 /// Logs a read if it took longer than `--warning-apply-duration`. `prefix` is the kind of read in the log line, such as

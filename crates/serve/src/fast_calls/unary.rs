@@ -6,7 +6,7 @@ use crate::call::resources::BudgetedResponse;
 use crate::grpc::encode::{CallResponse, range_bytes};
 use crate::grpc::range_message::RangeMessage;
 use crate::services::kv;
-use crate::services::range::RangeReply;
+use crate::services::range::{Delivery, RangeReply};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use grpc::Status;
 use http2::Responder;
@@ -36,8 +36,7 @@ pub(super) fn delete_range(
 }
 
 pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<CallResponse>) {
-    // `true`: a large response may be sent in parts.
-    kv::range(call, request, true, move |result| match result {
+    kv::range(call, request, Delivery::PartsIfLarge, move |result| match result {
         Ok(RangeReply::Parts(response)) => {
             let message = RangeMessage::new(response);
             let len = message.len();

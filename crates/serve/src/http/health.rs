@@ -6,7 +6,7 @@
 use super::path::values;
 use super::responses::{PLAIN, error, not_allowed, respond};
 use crate::body::Response;
-use crate::call::slow_requests::{self, ReadTimer};
+use crate::call::slow_requests::ReadTimer;
 use crate::metrics::Metrics;
 use api::etcdserverpb::AlarmType;
 use http::{HeaderValue, StatusCode, header};
@@ -55,21 +55,38 @@ impl Check {
     }
 }
 
-/// Returns `kind` as a static string for metrics, and its checks. `kind` must be `livez` or `readyz`; any other value
-/// is treated as `readyz`.
-fn checks_of(kind: &str) -> (&'static str, &'static [Check]) {
-    if kind == "livez" { ("livez", LIVE) } else { ("readyz", READY) }
+/// A group of checks with its own path.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Probe {
+    Live,
+    Ready,
+}
+
+impl Probe {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Live => "livez",
+            Self::Ready => "readyz",
+        }
+    }
+
+    fn checks(self) -> &'static [Check] {
+        match self {
+            Self::Live => LIVE,
+            Self::Ready => READY,
+        }
+    }
 }
 
 /// Responds to `/livez` and `/readyz`: runs all checks, except for those that the query excludes.
 pub(super) async fn run_all(
     server: &Server,
     metrics: &Metrics,
-    kind: &str,
+    probe: Probe,
     is_get: bool,
     query: &str,
 ) -> Response {
-    let (kind, checks) = checks_of(kind);
+    let (kind, checks) = (probe.name(), probe.checks());
     if !is_get {
         return reject_method(&format!("/{kind}"));
     }
@@ -86,39 +103,40 @@ pub(super) async fn run_all(
             "some health checks cannot be excluded"
         );
     }
-    run(server, metrics, (kind, &format!("/{kind}")), &selected, query).await
+    run(server, metrics, probe, &format!("/{kind}"), &selected, query).await
 }
 
-/// Responds to `/livez/NAME` and `/readyz/NAME`: runs one check. Returns `None` if `kind` has no
+/// Responds to `/livez/NAME` and `/readyz/NAME`: runs one check. Returns `None` if `probe` has no
 /// check with this name.
 pub(super) async fn run_one(
     server: &Server,
     metrics: &Metrics,
-    kind: &str,
+    probe: Probe,
     name: &str,
     is_get: bool,
     query: &str,
 ) -> Option<Response> {
-    let (kind, checks) = checks_of(kind);
+    let (kind, checks) = (probe.name(), probe.checks());
     let check = checks.iter().find(|check| check.name() == name)?;
     let path = format!("/{kind}/{name}");
     if !is_get {
         return Some(reject_method(&path));
     }
-    Some(run(server, metrics, (kind, &path), &[*check], query).await)
+    Some(run(server, metrics, probe, &path, &[*check], query).await)
 }
 
 async fn run(
     server: &Server,
     metrics: &Metrics,
-    (kind, path): (&'static str, &str),
+    probe: Probe,
+    path: &str,
     checks: &[Check],
     query: &str,
 ) -> Response {
     let (mut report, mut is_healthy) = (String::new(), true);
     for check in checks {
         let (name, result) = (check.name(), check.run(server).await);
-        metrics.record_check(kind, name, result.is_ok());
+        metrics.record_check(probe.name(), name, result.is_ok());
         match result {
             Ok(()) => report += &format!("[+]{name} ok\n"),
             Err(error) => {
@@ -208,16 +226,17 @@ async fn read(server: &Server, serializable: bool) -> Result<(), String> {
     let up_to_date = if serializable { Ok(()) } else { server.linearizable().await };
     let outcome = match up_to_date {
         Ok(()) => {
-            // A serializable read needs no read index, so it has not waited.
-            let has_waited = !serializable;
-            timer.read_index_reached(has_waited);
+            if serializable {
+                timer.read_index_skipped()
+            } else {
+                timer.read_index_reached()
+            }
             let result = mvcc::Read::range(&server.view(), &query);
             result.map(drop).map_err(|error| go::error_text(&error))
         }
         Err(error) => Err(go::error_text(&error)),
     };
-    // Records the duration in the metrics of ranges.
-    slow_requests::range(server, timer.elapsed(), outcome.is_ok());
+    timer.elapsed().record_range(server, outcome.is_ok());
     outcome
 }
 
@@ -257,13 +276,13 @@ mod tests {
         let (member, metrics) = (Member::start().await, basic_metrics());
         activate(&member, AlarmType::Corrupt as i32).await;
         let logs = Logs::record("quorate_serve");
-        let response = run_all(&member.server, &metrics, "readyz", GET, "").await;
+        let response = run_all(&member.server, &metrics, Probe::Ready, GET, "").await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         let lines = logs.take(Level::ERROR);
         let reason = " reason=\"[-]data_corruption failed: alarm activated: CORRUPT\\n";
         assert!(lines.len() == 1 && lines[0].contains(reason), "{lines:?}");
         let query = "exclude=data_corruption";
-        let response = run_all(&member.server, &metrics, "readyz", GET, query).await;
+        let response = run_all(&member.server, &metrics, Probe::Ready, GET, query).await;
         assert_eq!(response.status(), StatusCode::OK);
         member.server.stop().await;
     }
@@ -324,7 +343,7 @@ mod tests {
             let body = String::from_utf8_lossy(&body);
             assert!(body.contains(reason.unwrap_or(r#""reason":"""#)), "{query}: {body}");
         }
-        let response = run_all(&member.server, &metrics, "livez", GET, "").await;
+        let response = run_all(&member.server, &metrics, Probe::Live, GET, "").await;
         assert_eq!(response.status(), StatusCode::OK);
         member.server.stop().await;
     }

@@ -15,6 +15,7 @@ mod health;
 pub(crate) mod path;
 #[cfg(feature = "profiles")]
 mod profiles;
+mod remote;
 pub(crate) mod responses;
 mod vars;
 
@@ -25,6 +26,7 @@ use crate::call::caller::Caller;
 use crate::grpc::service::GrpcService;
 use crate::metrics::{KeyPrefixes, Metrics};
 use console_port::ConsolePort;
+use health::Probe;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use net::TlsOptions;
@@ -169,6 +171,7 @@ impl Http {
         let query = uri.query().unwrap_or_default();
         let is_get = request.method == Method::GET;
         let is_client_port = self.is_client_port;
+        let probe = if segments.first() == Some(&"livez") { Probe::Live } else { Probe::Ready };
         match segments[..] {
             // Compat: accepts any method.
             ["metrics"] => {
@@ -177,12 +180,11 @@ impl Http {
             }
             ["health"] => health::health(&self.server, &self.metrics, is_get, query).await,
             ["livez" | "readyz"] => {
-                health::run_all(&self.server, &self.metrics, segments[0], is_get, query).await
+                health::run_all(&self.server, &self.metrics, probe, is_get, query).await
             }
             ["livez" | "readyz", name] => {
-                let (kind, metrics) = (segments[0], &self.metrics);
                 let response =
-                    health::run_one(&self.server, metrics, kind, name, is_get, query).await;
+                    health::run_one(&self.server, &self.metrics, probe, name, is_get, query).await;
                 response.unwrap_or_else(not_found)
             }
             ["version"] if is_client_port => {

@@ -29,11 +29,12 @@ use crate::http::encoding::wants_gzip;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::Mutex;
 use server::Server;
 use server::metrics::{Counter, Gauge};
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use text::Page;
 
 /// Compat: the value of the label for the Go version.
@@ -96,7 +97,7 @@ impl Metrics {
 
     /// Counts the result of the health check `name`. `kind` is its endpoint: `livez` or `readyz`.
     pub(crate) fn record_check(&self, kind: &'static str, name: &'static str, healthy: bool) {
-        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.checks.lock();
         let results = checks.entry((kind, name)).or_default();
         results.last_healthy = healthy;
         if healthy { results.healthy += 1 } else { results.unhealthy += 1 }
@@ -160,7 +161,7 @@ impl Metrics {
             "The total number of failed health checks",
             self.unhealthy.get(),
         );
-        let checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let checks = self.checks.lock().clone();
         let help = "The result of each kind of healthcheck.";
         page.family("etcd_server_healthcheck", "gauge", help, |family| {
             for ((kind, name), results) in &checks {

@@ -13,10 +13,11 @@ use super::text::Page;
 use crate::methods::{Kind, Method};
 use crate::spans::{Span, Tracer};
 use grpc::Code;
+use parking_lot::Mutex;
 use server::metrics::{Counter, Histogram};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use usage::Usage;
 
@@ -156,7 +157,7 @@ impl RequestMetrics {
 
     /// Adds a connection. Returns its number for `remove_connection`, and the counts for its fast calls.
     pub(super) fn add_connection(&self) -> (u64, Arc<ConnectionCounts>) {
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         let (number, counts) = (connections.next, Arc::<ConnectionCounts>::default());
         connections.next += 1;
         connections.open.insert(number, Arc::clone(&counts));
@@ -165,14 +166,9 @@ impl RequestMetrics {
 
     /// Removes a connection, and keeps its counts.
     pub(super) fn remove_connection(&self, number: u64) {
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         let counts = connections.open.remove(&number).expect("a connection is removed once");
         connections.closed.add(&counts);
-    }
-
-    fn connections(&self) -> MutexGuard<'_, AllConnections> {
-        // The guarded data stays consistent when a thread panics.
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a call that starts, and the API version of its client.
@@ -232,7 +228,7 @@ impl RequestMetrics {
 
     /// Returns the counts of the fast calls of all open and closed connections.
     fn totals(&self) -> Totals {
-        let connections = self.connections();
+        let connections = self.connections.lock();
         let mut totals = connections.closed.clone();
         connections.open.values().for_each(|counts| totals.add(counts));
         totals

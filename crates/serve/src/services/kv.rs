@@ -8,7 +8,7 @@ use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
 use crate::call::status::{status, wrong_reply_type};
 use crate::methods::Method;
-use crate::services::range::{PendingRange, RangeReply};
+use crate::services::range::{Delivery, PendingRange, RangeReply};
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
 use api::etcdserverpb::request_op::Request as Op;
@@ -73,12 +73,12 @@ pub(crate) fn txn(
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
 }
 
-/// Reads keys. With `in_parts`, a large response can be returned as `RangeReply::Parts`: it is still one gRPC message,
+/// Reads keys. A large response can be returned as `RangeReply::Parts`: it is still one gRPC message,
 /// but is read from the store and encoded piece by piece while it is sent.
 pub(crate) fn range(
     call: Call<'_>,
     request: RangeRequest,
-    in_parts: bool,
+    delivery: Delivery,
     done: impl FnOnce(Result<RangeReply, Status>) + Send + 'static,
 ) {
     if let Err(error) = check::range(&request) {
@@ -93,7 +93,7 @@ pub(crate) fn range(
         }
         done(result);
     };
-    resources.read(PendingRange::new(request, in_parts, slow_log), serializable, caller, done);
+    resources.read(PendingRange::new(request, delivery, slow_log), serializable, caller, done);
 }
 
 /// The async version of [`put`].
@@ -129,7 +129,7 @@ pub(crate) async fn range_async(
     request: RangeRequest,
 ) -> Result<BudgetedResponse<RangeResponse>, Status> {
     let (done, response) = callback();
-    range(call, request, false, done);
+    range(call, request, Delivery::Whole, done);
     match receive(response).await? {
         RangeReply::Whole(BudgetedResponse { response, share }) => {
             Ok(BudgetedResponse { response: response.into(), share })

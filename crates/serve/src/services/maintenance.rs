@@ -2,9 +2,6 @@
 //!
 //! `call/gate.rs` checks the caller's permission before these functions run, as the table in `methods.rs` specifies. Only
 //! [`alarm`] checks the permission itself, because the permission depends on the action.
-//!
-//! The imported functions `status` and `read_status` convert errors to a gRPC `Status`. They are unrelated to the call
-//! `Maintenance.Status`.
 
 use crate::call::gate::Call;
 use crate::call::status::{read_status, status, wrong_reply_type};

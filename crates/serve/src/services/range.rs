@@ -31,11 +31,17 @@ pub(crate) enum RangeReply {
     Parts(RangeInParts),
 }
 
+/// The kinds of [`RangeReply`] that a caller accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    Whole,
+    PartsIfLarge,
+}
+
 /// A range request in progress.
 pub(super) struct PendingRange {
     request: RangeRequest,
-    /// The caller accepts a [`RangeReply::Parts`].
-    in_parts: bool,
+    delivery: Delivery,
     /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
     /// The memory that a large response needs; `None` before it was computed. `bytes_if_read_in_parts` is `Some`
@@ -56,9 +62,9 @@ pub(super) enum PreparedRange {
 }
 
 impl PendingRange {
-    pub(super) fn new(request: RangeRequest, in_parts: bool, slow_log: SlowRequestLog) -> Self {
+    pub(super) fn new(request: RangeRequest, delivery: Delivery, slow_log: SlowRequestLog) -> Self {
         let (identity, timer) = (Identity::default(), ReadTimer::start());
-        Self { request, in_parts, identity, memory: None, timer, slow_log }
+        Self { request, delivery, identity, memory: None, timer, slow_log }
     }
 }
 
@@ -95,7 +101,8 @@ impl Read for PendingRange {
                 }
             }
         };
-        let bytes_if_read_in_parts = memory.bytes_if_read_in_parts.filter(|_| self.in_parts);
+        let bytes_if_read_in_parts =
+            memory.bytes_if_read_in_parts.filter(|_| self.delivery == Delivery::PartsIfLarge);
         self.memory = Some(RangeMemory { bytes_if_read_in_parts, ..memory });
         let need = match bytes_if_read_in_parts {
             // The "index" of `index_bytes` is the list of the locations of the records.
@@ -145,7 +152,7 @@ impl Read for PendingRange {
             Err(error) => {
                 let measure = |(): &()| unreachable!("a failed range has no size");
                 let result = Err::<&(), _>(&error);
-                self.record_and_log(resources, &caller.connection, (0, 0), result, measure);
+                self.record_and_log(resources, &caller.connection, 0, 0, result, measure);
                 done(Err(error));
             }
         }
@@ -175,7 +182,7 @@ impl PendingRange {
             count: range.result.count,
             bytes: range_len(range),
         };
-        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), measure);
+        self.record_and_log(resources, connection, keys, bytes, result.as_ref(), measure);
         result.map(|range| RangeReply::Whole(BudgetedResponse { response: range, share }))
     }
 
@@ -200,7 +207,7 @@ impl PendingRange {
             count: range.records.count,
             bytes: message_len(range),
         };
-        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), measure);
+        self.record_and_log(resources, connection, keys, bytes, result.as_ref(), measure);
         result.map(RangeReply::Parts)
     }
 
@@ -222,7 +229,8 @@ impl PendingRange {
         self,
         resources: &Resources,
         connection: &Connection,
-        (keys, bytes): (u64, u64),
+        keys: u64,
+        bytes: u64,
         result: Result<&T, &Status>,
         measure: impl Fn(&T) -> RangeResponseSize,
     ) {
@@ -230,12 +238,9 @@ impl PendingRange {
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
-            // `completed` counts only slow requests and deleted keys, so a fast range does not need the call.
-            let (is_slow, deleted_keys) = (true, 0);
-            resources.usage.completed(sender, prefix, is_slow, deleted_keys);
+            resources.usage.slow(sender, prefix);
         }
-        // Record the durations in the metrics, whether or not the request was slow.
-        slow_requests::range(server, elapsed, result.is_ok());
+        elapsed.record_range(server, result.is_ok());
         let error = result.err().map(|status| &*status.message);
         // There are two log lines: this one has the threshold `--warning-apply-duration`, and that of `slow_log` has
         // `--warning-unary-request-duration`.

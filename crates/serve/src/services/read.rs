@@ -55,8 +55,7 @@ impl Resources {
         if !serializable && !self.server.is_single_voter_leader() {
             return self.clone().read_after_index(read, caller.clone(), done);
         }
-        // `false`: the read has not waited for a read index.
-        read.timer().read_index_reached(false);
+        read.timer().read_index_skipped();
         if let Some(prepared) = read.prepare(self, caller).now_or_never() {
             return read.execute(self, caller, prepared, done);
         }
@@ -84,7 +83,7 @@ impl Resources {
             runtime.spawn(boxed(async move {
                 let prepared = match outcome.answer {
                     Ok(_) => {
-                        read.timer().read_index_reached(true);
+                        read.timer().read_index_reached();
                         read.prepare(&self, &caller).await
                     }
                     Err(error) => Err(status(error)),

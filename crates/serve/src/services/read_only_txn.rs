@@ -51,14 +51,12 @@ impl ReadOnlyTxn {
         // `slow_log` and the usage statistics use the total duration.
         let elapsed = self.timer.elapsed();
         let reading = elapsed.reading.unwrap_or_default();
-        // Despite the name of its module, this function records the metrics of every transaction, slow or not.
-        slow_requests::read_only_txn(server, &operations, response.is_ok(), reading);
+        elapsed.record_txn(server, &operations, response.is_ok());
         let (sender, prefix) = (sender(connection, identity), read_prefix(&request));
         let (keys, bytes) = response.as_ref().map_or((0, 0), read_size);
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
-            // Count the request as slow in the usage statistics. The last two arguments are `is_slow` and `deleted`.
-            resources.usage.completed(sender, prefix, true, 0);
+            resources.usage.slow(sender, prefix);
         }
         let error = response.as_ref().err().map(ToString::to_string);
         slow_requests::log_read(server, reading, "read-only txn ", error.as_deref(), || {

@@ -1,9 +1,10 @@
 //! Tracks the key ranges of a stream's watchers, to check periodically that their users may still read them.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use server::{Identity, Server, WatchItem};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The range of a watcher, with the user that created the watcher.
@@ -51,19 +52,19 @@ impl RecheckedRanges {
     /// Each request gets exactly one response, `Created` or `Refused`, in the order of the requests. `record_response`
     /// relies on this to find the range of a new watcher.
     pub(crate) fn record_request(&self, range: Option<WatchedRange>) {
-        self.lock().requested.push_back(range);
+        self.0.lock().requested.push_back(range);
     }
 
     /// Updates the ranges for a response that confirms, rejects or cancels a watcher. Ignores other responses.
     pub(crate) fn record_response(&self, item: &WatchItem) {
         match item {
             WatchItem::Created { watch_id, .. } => {
-                let mut ranges = self.lock();
+                let mut ranges = self.0.lock();
                 let range = ranges.requested.pop_front().flatten();
                 ranges.watched.extend(range.map(|range| (*watch_id, range)));
             }
-            WatchItem::Refused { .. } => drop(self.lock().requested.pop_front()),
-            WatchItem::Canceled { watch_id, .. } => drop(self.lock().watched.remove(watch_id)),
+            WatchItem::Refused { .. } => drop(self.0.lock().requested.pop_front()),
+            WatchItem::Canceled { watch_id, .. } => drop(self.0.lock().watched.remove(watch_id)),
             WatchItem::Events { .. } | WatchItem::Progress { .. } => {}
         }
     }
@@ -75,15 +76,10 @@ impl RecheckedRanges {
             let may_read = |range: &WatchedRange| {
                 server.may_still_read(&range.identity, &range.key, &range.range_end)
             };
-            if !self.lock().all().all(may_read) {
+            if !self.0.lock().all().all(may_read) {
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // The guarded data stays consistent when a thread panics.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -100,7 +96,7 @@ mod tests {
             let (identity, key) = (Identity::default(), Bytes::from_static(b"a"));
             Some(WatchedRange { identity, key, range_end: Bytes::new() })
         };
-        let count = || ranges.lock().all().count();
+        let count = || ranges.0.lock().all().count();
         [range(), None, range()].into_iter().for_each(|range| ranges.record_request(range));
         assert_eq!(count(), 2);
         ranges.record_response(&WatchItem::Created { watch_id: 7, revision: 1 });

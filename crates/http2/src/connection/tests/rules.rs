@@ -73,10 +73,10 @@ fn the_content_length_applies_to_all_frames_of_a_body() {
     }
 }
 
-/// An idle frame has no useful effect, like the frames of the unknown type 0x77 here. A client may send only
+/// A useless frame has no useful effect, like the frames of the unknown type 0x77 here. A client may send only
 /// `idle_frames_max` of them in a row. Each kind of progress of a request or a response must reset the count.
 #[test]
-fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
+fn progress_of_a_request_or_response_resets_the_useless_frame_count() {
     type Progress = fn(&mut TestConnection, &[Key], usize);
     let cases: [(&str, Progress); 5] = [
         ("a new request", |peer, _, round| {
@@ -99,12 +99,13 @@ fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
     for (case, progress) in cases {
         let mut peer = TestConnection::new(Options { idle_frames_max: 2, ..Options::default() });
         let keys = [1, 3, 5, 7].map(|id| peer.request(id));
-        let idle_frame = |peer: &mut TestConnection| peer.receive_frame(0x77, 0, 0, b"?").is_ok();
+        let useless_frame =
+            |peer: &mut TestConnection| peer.receive_frame(0x77, 0, 0, b"?").is_ok();
         for round in 0..3 {
-            assert!(idle_frame(&mut peer) && idle_frame(&mut peer), "{case}, round {round}");
+            assert!(useless_frame(&mut peer) && useless_frame(&mut peer), "{case}, round {round}");
             progress(&mut peer, &keys, round);
         }
-        let accepted = [(); 3].map(|()| idle_frame(&mut peer));
+        let accepted = [(); 3].map(|()| useless_frame(&mut peer));
         assert_eq!(accepted, [true, true, false], "{case}");
     }
 }

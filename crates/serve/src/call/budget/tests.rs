@@ -104,7 +104,7 @@ async fn connections_without_a_share_are_removed_when_the_holder_list_is_full() 
         if number == 1 {
             shares.push(share);
         }
-        assert_eq!(lock(&budget.shared.holders).len(), listed, "connection {number}");
+        assert_eq!(budget.shared.holders.lock().len(), listed, "connection {number}");
     }
     assert_eq!(reading.budget.large_responses.load(Ordering::Relaxed), 1);
 }
@@ -116,7 +116,7 @@ async fn a_connection_is_listed_once() {
         let share = budget.reserve(&connection, MemoryNeed::Whole(1000)).await;
         drop(share.expect("the budget has free memory"));
     }
-    assert_eq!(lock(&budget.shared.holders).len(), 1);
+    assert_eq!(budget.shared.holders.lock().len(), 1);
 }
 
 /// A client does not count as stalled while the server still prepares its response, for example on a slow disk, because
@@ -246,7 +246,7 @@ async fn a_stalled_client_is_detected_after_it_was_removed_from_the_list() {
     let wait_time = STALLED_CLIENT_TIMEOUT.get() * 3 / 2;
     let waiting = tokio::time::timeout(wait_time, budget.reserve(&other, need)).await;
     assert!(waiting.is_err(), "there is no free memory");
-    assert_eq!(lock(&budget.shared.holders).len(), 1, "the client has no share");
+    assert_eq!(budget.shared.holders.lock().len(), 1, "the client has no share");
     drop(in_preparation);
     let share = budget.reserve(&client, need).await.expect("the budget has free memory");
     share.mark_prepared();

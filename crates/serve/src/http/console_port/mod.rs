@@ -6,15 +6,12 @@
 //! - Only the console's own pages can send calls (`console::Rules`).
 //! - Only a token identifies the user. Cookies and client certificates are ignored, because a browser also adds them to
 //!   requests that another site sends to this port.
-//! - A call can name another member of the cluster. This member then forwards the call (`remote.rs`), because the
+//! - A call can name another member of the cluster. This member then forwards the call (`http/remote.rs`), because the
 //!   browser only connects to this port.
 //! - A call cannot use a WebSocket: the header `Upgrade` is ignored.
 
-mod remote;
-
-pub(super) use remote::Remote;
-
 use super::gateway;
+use super::remote::{self, Remote};
 use crate::body::{Body, Response, whole};
 use crate::call::caller::Caller;
 use crate::grpc::service::GrpcService;

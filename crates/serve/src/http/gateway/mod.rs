@@ -16,8 +16,8 @@ mod response;
 pub(crate) mod routes;
 mod web_socket;
 
-use super::console_port::Remote;
 use super::path::unescape;
+use super::remote::Remote;
 use super::responses::{error, respond_with};
 use crate::body::{Body, Response, whole};
 use crate::call::caller::Caller;
@@ -65,8 +65,7 @@ pub(super) async fn handle(
     if web_socket::is_upgrade_request(&request) {
         return web_socket::accept_upgrade(grpc.clone(), caller, path.to_owned(), request);
     }
-    let is_post = request.method() == http::Method::POST;
-    call_method(grpc, &caller, path, is_post, request).await
+    call_method(grpc, &caller, path, request).await
 }
 
 /// Converts a request to a gRPC call, and the replies of the call to an HTTP response.
@@ -74,9 +73,10 @@ async fn call_method(
     grpc: &GrpcService,
     caller: &Caller,
     path: &str,
-    is_post: bool,
+
     request: Request<Body>,
 ) -> Response {
+    let is_post = request.method() == http::Method::POST;
     if path == OPENAPI_PATH && !is_post {
         return json(StatusCode::OK, whole(openapi::description()));
     }

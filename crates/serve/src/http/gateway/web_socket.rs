@@ -137,10 +137,10 @@ async fn serve<S>(
 {
     let (mut out, incoming) = socket.split();
     let (body, read_messages) = message_body(incoming);
-    let request = head.map(|()| body);
+    let mut request = head.map(|()| body);
+    *request.method_mut() = http::Method::POST;
     let respond = async {
-        // `true`: the call counts as a POST, although the upgrade request is a GET.
-        let mut body = call_method(grpc, caller, path, true, request).await.into_body();
+        let mut body = call_method(grpc, caller, path, request).await.into_body();
         let mut lines = LineBuffer::default();
         while let Some(Ok(frame)) = body.frame().await {
             // Trailers are ignored.

@@ -58,10 +58,16 @@ struct ReadResult<T> {
 impl Reader {
     /// Identifies the caller. Unless the request is serializable, waits until this member has all acknowledged changes.
     async fn new(call: Call<'_>, serializable: bool) -> Result<Self, Status> {
+        if serializable { Self::identify(call).await } else { Self::linearizable(call).await }
+    }
+
+    async fn linearizable(call: Call<'_>) -> Result<Self, Status> {
+        call.server().linearizable().await.map_err(status)?;
+        Self::identify(call).await
+    }
+
+    async fn identify(call: Call<'_>) -> Result<Self, Status> {
         let (server, caller) = (call.server(), call.caller());
-        if !serializable {
-            server.linearizable().await.map_err(status)?;
-        }
         let identity = server.identify(&caller.credentials).await.map_err(status)?;
         let (resources, connection) = (call.resources().clone(), Arc::clone(&caller.connection));
         Ok(Self { resources, connection, identity })

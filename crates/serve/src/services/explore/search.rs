@@ -15,7 +15,6 @@ use grpc::{Code, Status};
 use mvcc::{KeyRanges, PageLimits, Read as _, SearchQuery, SearchText};
 use std::sync::Arc;
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
     /// thousands of words would delay other large reads for a long time.

@@ -55,8 +55,7 @@ pub(crate) async fn undo(
         let text = "revision: specify the revision whose values to restore, above 0";
         return Err(Status::new(Code::InvalidArgument, text));
     }
-    // `false`: the read is linearizable, not serializable.
-    let reader = Reader::new(call, false).await?;
+    let reader = Reader::linearizable(call).await?;
     let (server, user) = (call.server(), reader.identity.info());
     server.auth().check_read(user, &request.key, &request.range_end)?;
     if !request.dry_run {

@@ -7,7 +7,7 @@
 //! the next period.
 
 use crate::call::budget::block_in_place;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -61,7 +61,7 @@ impl Periods {
     }
 
     fn try_join(&self, usage: &Usage, duration: Duration) -> Option<CallerGuard<'_>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let length = state.start.map_or(Duration::MAX, |start| start.elapsed());
         if state.durations.is_empty() {
             block_in_place(|| usage.start_period());
@@ -85,16 +85,11 @@ impl Periods {
     async fn ending(&self) {
         loop {
             let changed = self.changed.notified();
-            if self.state().is_ending {
+            if self.state.lock().is_ending {
                 return;
             }
             changed.await;
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // The guarded data stays consistent when a thread panics.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -108,7 +103,7 @@ struct CallerGuard<'a> {
 
 impl Drop for CallerGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.periods.state();
+        let mut state = self.periods.state.lock();
         let position = state.durations.iter().position(|requested| *requested == self.duration);
         state.durations.swap_remove(position.expect("the caller was added"));
         if state.durations.is_empty() {

@@ -38,7 +38,7 @@ const INVALID_TOKEN: &str = "console";
 
 /// The member that shall execute a call. The console passes it to the JSON gateway in `http::Request::extensions`.
 #[derive(Debug, Clone)]
-pub(in crate::http) struct Remote {
+pub(super) struct Remote {
     pub id: u64,
     pub tls: TlsOptions,
 }
@@ -52,7 +52,7 @@ pub(super) fn member_id(headers: &HeaderMap) -> Option<u64> {
 impl Remote {
     /// Calls a method on the member `self.id`. If that is another member, only the methods in the `match` below are
     /// supported.
-    pub(in crate::http) async fn call(
+    pub(super) async fn call(
         &self,
         grpc: &GrpcService,
         method: Method,
