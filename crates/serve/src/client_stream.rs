@@ -32,9 +32,10 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+/// Time limit for receiving the header fields of an HTTP/1 request, from its first byte.
+const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+
 limits::limit! {
-    /// Time limit for receiving the header fields of an HTTP/1 request, from its first byte.
-    const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30), random_min Duration::from_secs(2);
 
     /// Time limit for sending the response to an HTTP/1 client that has closed its side of the connection. Most such
     /// clients have disconnected completely, and their connections must not stay open for long.
@@ -245,7 +246,7 @@ impl HeaderTimeout {
         // A new count means that the header fields were received.
         self.timer.take_if(|(start_count, _)| *start_count != count);
         if has_data && count.is_multiple_of(2) && self.timer.is_none() {
-            self.timer = Some((count, Box::pin(tokio::time::sleep(REQUEST_HEADER_TIMEOUT.get()))));
+            self.timer = Some((count, Box::pin(tokio::time::sleep(REQUEST_HEADER_TIMEOUT))));
         }
         match &mut self.timer {
             Some((_, timer)) if !has_data => timer.as_mut().poll(context),

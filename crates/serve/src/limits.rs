@@ -8,12 +8,14 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-limits::limit! {
-    /// Open files that a member needs itself (etcd `reservedInternalFDNum`).
-    const RESERVED_FILES: u64 = 150, random_min 1;
+/// Open files that a member needs itself (etcd `reservedInternalFDNum`).
+const RESERVED_FILES: u64 = 150;
 
-    /// Minimum number of client connections that are accepted, even if the system allows few open files.
-    const CLIENT_CONNECTIONS_MIN: u64 = 64, random_min 16;
+/// Minimum number of client connections that are accepted, even if the system allows few open files.
+const CLIENT_CONNECTIONS_MIN: u64 = 64;
+
+limits::limit! {
+
 
     /// Maximum number of connections on each port for metrics. They are counted separately from those of clients and of
     /// other ports, so that health checks succeed while no more clients can connect. Otherwise, Kubernetes would
@@ -74,9 +76,9 @@ impl ConnectionPermits {
 /// Returns the maximum number of client connections for a process that can open `files` files.
 fn connections_max(files: u64, metrics_ports: usize) -> u64 {
     let metrics = (METRICS_CONNECTIONS_MAX.get() * metrics_ports.max(1)) as u64;
-    let others = RESERVED_FILES.get() + metrics + peer::connections_max(files) as u64;
+    let others = RESERVED_FILES + metrics + peer::connections_max(files) as u64;
     // Clients get at least half of the descriptors, even if this reduces the reserve.
-    files.saturating_sub(others).max(files / 2).max(CLIENT_CONNECTIONS_MIN.get())
+    files.saturating_sub(others).max(files / 2).max(CLIENT_CONNECTIONS_MIN)
 }
 
 #[cfg(test)]
@@ -94,7 +96,6 @@ mod tests {
 
     #[test]
     fn the_client_connection_limit_excludes_reserved_file_descriptors() {
-        let _limits = [RESERVED_FILES.set(150), CLIENT_CONNECTIONS_MIN.set(64)];
         let _metrics = METRICS_CONNECTIONS_MAX.set(64);
         assert_eq!(connections_max(20_000, 0), 20_000 - 150 - 64 - 5_000);
         assert_eq!(connections_max(20_000, 2), 20_000 - 150 - 128 - 5_000);

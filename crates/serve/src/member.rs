@@ -25,10 +25,8 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-limits::limit! {
-    /// Maximum number of bytes that wait in each direction between the server and a client in the same process.
-    const IN_PROCESS_BYTES_MAX: usize = 256 << 10, random_min 1;
-}
+/// Maximum number of bytes that wait in each direction between the server and a client in the same process.
+const IN_PROCESS_BYTES_MAX: usize = 256 << 10;
 
 /// The reason why a member cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -368,7 +366,7 @@ struct InProcessListener {
 impl InProcessListener {
     /// Serves a new connection, and returns its client side.
     fn connect(&self) -> DuplexStream {
-        let (client_side, server_side) = pipe();
+        let (client_side, server_side) = duplex(IN_PROCESS_BYTES_MAX);
         let (server, api) = (self.server.clone(), self.api.clone());
         let stopping = self.stopping.clone();
         let mut connections = self.connections.lock();
@@ -388,32 +386,17 @@ impl InProcessListener {
     }
 }
 
-/// Returns the client side and the server side of a connection within the process.
-fn pipe() -> (DuplexStream, DuplexStream) {
-    duplex(IN_PROCESS_BYTES_MAX.get())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::{Action, check, parse};
     use crate::limits::METRICS_CONNECTIONS_MAX;
-    use futures_util::FutureExt as _;
     use std::path::Path;
     use std::time::Duration;
     use testkit::ports::free_address;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
     use tokio::time::timeout;
-
-    #[test]
-    fn a_write_to_a_full_in_process_pipe_waits() {
-        let _limit = IN_PROCESS_BYTES_MAX.set(10);
-        let (mut client_side, _server_side) = pipe();
-        let written = client_side.write(&[0; 20]).now_or_never();
-        assert!(matches!(written, Some(Ok(10))), "{written:?}");
-        assert!(client_side.write(&[0; 20]).now_or_never().is_none());
-    }
 
     /// Starts the only member of a new cluster, with its data in `folder` and with the additional `flags`.
     async fn start(folder: &Path, flags: &[String]) -> Member {

@@ -64,7 +64,7 @@ impl<T: StreamData> Connection<T> {
         if !matches!(self.shutdown.stage, Stage::Open) || self.phase == Phase::Failed {
             return;
         }
-        self.shutdown.stage = Stage::Announced(self.now + GOAWAY_TIMEOUT.get());
+        self.shutdown.stage = Stage::Announced(self.now + GOAWAY_TIMEOUT);
         // Append the first GOAWAY to the output. Its stream id is the highest possible one, so it excludes no request
         // yet (RFC 9113, section 6.8).
         self.put_go_away(frame::ID_MAX, Reason::NO_ERROR, b"");
@@ -92,11 +92,9 @@ impl<T: StreamData> Connection<T> {
     }
 }
 
-limits::limit! {
-    /// Time in which a client must acknowledge the ping after the first GOAWAY. Requests that arrive after this time
-    /// are not served.
-    pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
-}
+/// Time in which a client must acknowledge the ping after the first GOAWAY. Requests that arrive after this time
+/// are not served.
+pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The payload of the ping after the first GOAWAY. It distinguishes the acknowledgement of this ping from that of a
 /// keepalive ping.

@@ -353,12 +353,11 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
 /// After its GOAWAY, the server waits for the client to close the connection. This client never does.
 #[tokio::test(start_paused = true)]
 async fn a_failed_connection_is_closed_after_the_hang_up_timeout() {
-    let _limit = HANG_UP_TIMEOUT.set(Duration::from_millis(1500));
     let mut client = Client::open(Options::default()).await;
     let start = Instant::now();
     client.send(&frame(PING, 0, 0, b"too short")).await;
     assert!((&mut client.server_task).await.expect("the server task does not panic").is_err());
-    assert_eq!(start.elapsed(), Duration::from_millis(1500));
+    assert_eq!(start.elapsed(), HANG_UP_TIMEOUT);
     assert_eq!(
         client.goaway().await.0,
         Reason::FRAME_SIZE_ERROR,

@@ -110,9 +110,12 @@ where
             Ok::<(), io::Error>(())
         };
         // Errors are ignored, because the connection is closed in any case.
-        let _: Result<_, _> = tokio::time::timeout(HANG_UP_TIMEOUT.get(), closing).await;
+        let _: Result<_, _> = tokio::time::timeout(HANG_UP_TIMEOUT, closing).await;
     }
 }
+
+/// Time in which a client must read the last output of its connection and close it.
+pub(super) const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 limits::limit! {
     /// Minimum size in bytes of a connection's read buffer. The buffer has this size while the connection is idle. The
@@ -130,6 +133,4 @@ limits::limit! {
     /// Maximum number of slices of the output in one vectored write.
     pub(super) const WRITE_PIECES_MAX: usize = 64, random_min 1;
 
-    /// Time in which a client must read the last output of its connection and close it.
-    pub(super) const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }

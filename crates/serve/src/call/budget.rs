@@ -27,6 +27,9 @@ use tokio::time::Instant;
 
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
 // slice of an HTTP body that is already encoded (`BudgetedBody`).
+/// Time for which a response waits for memory before the call is rejected.
+const BUDGET_TIMEOUT: Duration = Duration::from_secs(60);
+
 limits::limit! {
     /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
     /// so that many large responses cannot exhaust the memory.
@@ -40,8 +43,6 @@ limits::limit! {
     /// memory.
     pub(crate) const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
-    /// Time for which a response waits for memory before the call is rejected.
-    const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(5);
 
     /// The budget lists the connections that have a share. When the list reaches this length, the connections that have
     /// released their shares are removed from it.
@@ -280,7 +281,7 @@ impl Budget {
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         let acquisition = Arc::clone(&self.shared.permits).acquire_many_owned(units);
         tokio::pin!(acquisition);
-        let deadline = Instant::now() + BUDGET_TIMEOUT.get();
+        let deadline = Instant::now() + BUDGET_TIMEOUT;
         let permit = loop {
             let next_check = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);
             match tokio::time::timeout_at(next_check, acquisition.as_mut()).await {

@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
 async fn request_headers_have_a_timeout_and_idle_connections_have_none() {
-    let _limit = REQUEST_HEADER_TIMEOUT.set(Duration::from_millis(1900));
     let (mut client, server) = duplex(100);
     let mut stream = ClientStream::new(server.into(), Arc::default());
     let requests = stream.start_http1(Bytes::from_static(b"GET"));
@@ -34,7 +33,7 @@ async fn request_headers_have_a_timeout_and_idle_connections_have_none() {
     let late = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
     let late = late.expect("the stream has a timeout").expect_err("the head is incomplete");
     assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-    assert_eq!(start.elapsed(), Duration::from_millis(1900));
+    assert_eq!(start.elapsed(), REQUEST_HEADER_TIMEOUT);
 }
 
 /// A slow client must not lose its connection while others wait for memory.
@@ -70,7 +69,6 @@ async fn a_client_that_reads_slowly_does_not_count_as_stalled() {
 /// A client can send messages while it receives a response, and after an upgrade to a WebSocket.
 #[tokio::test(start_paused = true)]
 async fn messages_after_the_start_of_a_response_have_no_timeout() {
-    let _limit = REQUEST_HEADER_TIMEOUT.set(Duration::from_millis(1900));
     for status in [StatusCode::OK, StatusCode::SWITCHING_PROTOCOLS] {
         let (mut client, server) = duplex(100);
         let mut stream = ClientStream::new(server.into(), Arc::default());

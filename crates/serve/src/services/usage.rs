@@ -17,10 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// The longest measurement period that a client may request. Concurrent requests share a period, so a client
+/// that requests a short period can receive the statistics of another client's long one.
+const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600);
+
 limits::limit! {
-    /// The longest measurement period that a client may request. Concurrent requests share a period, so a client
-    /// that requests a short period can receive the statistics of another client's long one.
-    const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600), random_min Duration::from_millis(1);
 
     /// Maximum number of rows in a response. More would need too much memory.
     const USAGE_ROWS_MAX: usize = 10_000, random_min 1;
@@ -124,7 +125,7 @@ fn rows_max(limit: i64) -> Result<usize, Status> {
 /// Converts the `period` of a request to a duration. Rejects a negative one, and one above `ACTIVITY_PERIOD_MAX`.
 fn period_duration(milliseconds: i64) -> Result<Duration, Status> {
     let time = u64::try_from(milliseconds).ok().map(Duration::from_millis);
-    let max = ACTIVITY_PERIOD_MAX.get();
+    let max = ACTIVITY_PERIOD_MAX;
     time.filter(|time| *time <= max)
         .ok_or_else(|| invalid(format!("period: choose 0 to {} milliseconds", max.as_millis())))
 }

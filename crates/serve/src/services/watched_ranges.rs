@@ -37,10 +37,8 @@ impl State {
     }
 }
 
-limits::limit! {
-    /// Time between two checks whether the user of a watch may still read its keys.
-    const WATCH_PERMISSION_INTERVAL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
-}
+/// Time between two checks whether the user of a watch may still read its keys.
+const WATCH_PERMISSION_INTERVAL: Duration = Duration::from_secs(1);
 
 impl RecheckedRanges {
     /// Returns `None` if permissions are checked only once.
@@ -72,7 +70,7 @@ impl RecheckedRanges {
     /// Waits until the permission to read one of the ranges is revoked.
     pub(crate) async fn wait_until_revoked(self, server: Server) {
         loop {
-            tokio::time::sleep(WATCH_PERMISSION_INTERVAL.get()).await;
+            tokio::time::sleep(WATCH_PERMISSION_INTERVAL).await;
             let may_read = |range: &WatchedRange| {
                 server.may_still_read(&range.identity, &range.key, &range.range_end)
             };
@@ -123,7 +121,7 @@ mod tests {
         tokio::time::pause();
         let revoked = ranges.wait_until_revoked(member.server.clone());
         // Long enough for four checks.
-        let duration = WATCH_PERMISSION_INTERVAL.get() * 9 / 2;
+        let duration = WATCH_PERMISSION_INTERVAL * 9 / 2;
         assert!(tokio::time::timeout(duration, revoked).await.is_err());
         tokio::time::resume();
         member.server.stop().await;
@@ -131,8 +129,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_ends_at_the_first_check_after_its_permission_was_revoked() {
-        let interval = Duration::from_millis(70);
-        let _limit = WATCH_PERMISSION_INTERVAL.set(interval);
+        let interval = WATCH_PERMISSION_INTERVAL;
         let member = Member::start().await;
         let ranges = RecheckedRanges::default();
         let (identity, key) = (Identity::default(), Bytes::from_static(b"a"));

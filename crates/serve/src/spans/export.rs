@@ -14,6 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+/// Maximum time for which a member delays its shutdown to send its last spans.
+const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(1);
+
 limits::limit! {
     /// Maximum number of spans that wait for the collector. Further ones are dropped and counted.
     const WAITING_SPANS_MAX: usize = 8192, random_min 1;
@@ -27,8 +30,6 @@ limits::limit! {
     /// Maximum time to wait for a response of the collector.
     const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
 
-    /// Maximum time for which a member delays its shutdown to send its last spans.
-    const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The task that sends spans. [`Exporter::end`] stops it.
@@ -72,7 +73,7 @@ impl Exporter {
         // This fails only if the task has panicked or was cancelled.
         let _ = self.stop.send(());
         let abort = self.task.abort_handle();
-        if timeout(LAST_SPANS_TIMEOUT.get(), self.task).await.is_err() {
+        if timeout(LAST_SPANS_TIMEOUT, self.task).await.is_err() {
             abort.abort();
         }
     }

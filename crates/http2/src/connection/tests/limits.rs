@@ -88,15 +88,14 @@ fn an_idle_half_closed_stream_is_reset_after_a_timeout() {
 
 #[test]
 fn the_final_goaway_is_sent_after_a_timeout_if_the_ping_is_not_acknowledged() {
-    let _limit = GOAWAY_TIMEOUT.set(Duration::from_millis(700));
     let mut peer = TestConnection::new(Options::default());
     peer.request(1);
     peer.connection.start_shutdown();
     let kinds = |sent: Vec<Sent>| sent.into_iter().map(|(kind, ..)| kind).collect::<Vec<_>>();
     assert_eq!(kinds(peer.sent()), [frame::GOAWAY, frame::PING]);
-    peer.advance_to(Duration::from_millis(699));
+    peer.advance_to(Duration::from_millis(999));
     assert_eq!(peer.sent(), []);
-    peer.advance_to(Duration::from_millis(700));
+    peer.advance_to(GOAWAY_TIMEOUT);
     // The payload of GOAWAY: the last stream is 1, and the error code is `NO_ERROR`.
     let payload = [0, 0, 0, 1, 0, 0, 0, 0].to_vec();
     assert_eq!(peer.sent(), [(frame::GOAWAY, 0, payload)]);

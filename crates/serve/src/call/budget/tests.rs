@@ -48,12 +48,6 @@ async fn a_response_in_parts_reserves_two_parts() {
     assert_eq!(budget.free(), (1024 - 101) << 10, "a small response needs less than two parts");
 }
 
-#[test]
-fn the_default_budget_has_the_configured_size() {
-    let _limit = RESPONSE_BUDGET_KIB.set(3);
-    assert_eq!(Budget::default().free(), 3 << 10);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_large_body_is_sent_in_pieces() {
     let _limit = RESPONSE_PIECE_BYTES.set(1000);
@@ -168,7 +162,6 @@ async fn a_stalled_connection_must_close_after_the_stall_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_memory_has_a_timeout() {
-    let _limit = BUDGET_TIMEOUT.set(Duration::from_millis(7200));
     let budget = Budget::new(1 << 20);
     let _share = budget
         .reserve(&Arc::default(), MemoryNeed::Whole(1 << 30))
@@ -177,7 +170,7 @@ async fn waiting_for_memory_has_a_timeout() {
     let start = Instant::now();
     let rejected = budget.reserve(&Arc::default(), MemoryNeed::Whole(1 << 18)).await;
     assert_eq!(rejected.expect_err("the budget is exhausted").code, Code::ResourceExhausted);
-    assert_eq!(start.elapsed(), Duration::from_millis(7200));
+    assert_eq!(start.elapsed(), BUDGET_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,17 +15,15 @@ use grpc::{Code, Status};
 use mvcc::{KeyRanges, PageLimits, Read as _, SearchQuery, SearchText};
 use std::sync::Arc;
 
-limits::limit! {
-    /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
-    /// thousands of words would delay other large reads for a long time.
-    pub(super) const SEARCH_TEXT_BYTES_MAX: usize = 1 << 10, random_min 256;
-}
+/// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
+/// thousands of words would delay other large reads for a long time.
+pub(super) const SEARCH_TEXT_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) async fn search(
     call: Call<'_>,
     request: SearchRequest,
 ) -> Result<BoxStream<'static, Result<SearchResponse, Status>>, Status> {
-    let (len, max) = (request.text.len(), SEARCH_TEXT_BYTES_MAX.get());
+    let (len, max) = (request.text.len(), SEARCH_TEXT_BYTES_MAX);
     if len > max {
         let text = format!("text: {len} bytes is too long, shorten it to {max}");
         return Err(Status::new(Code::InvalidArgument, text));

@@ -283,9 +283,8 @@ async fn a_search_sends_results_up_to_its_limit() {
 
 #[tokio::test]
 async fn the_text_of_a_search_has_a_maximum_length() {
-    let _limit = search::SEARCH_TEXT_BYTES_MAX.set(300);
     let test = Test::start().await;
-    for (len, expected) in [(300, Ok(())), (301, Err(Code::InvalidArgument))] {
+    for (len, expected) in [(1024, Ok(())), (1025, Err(Code::InvalidArgument))] {
         let request = SearchRequest { text: "a".repeat(len), ..SearchRequest::default() };
         let result = search(test.call().await, request).await.map(drop);
         assert_eq!(result.map_err(|status| status.code), expected, "{len} bytes");

@@ -24,12 +24,10 @@ use mvcc::{KeyRange, Read as _, Restoration, RestoredKey, View};
 use prost::Message as _;
 use std::collections::HashSet;
 
-limits::limit! {
-    /// Estimated bytes of memory that an undo needs for the file positions of all old values, and for the values that
-    /// are being written. The estimate assumes a million changed keys, but an undo may have more. An undo reserves
-    /// memory as for a response of this size (`budget.rs`), which also limits how many undos run at the same time.
-    const UNDO_BYTES: u64 = 16 << 20, random_min 1;
-}
+/// Estimated bytes of memory that an undo needs for the file positions of all old values, and for the values that
+/// are being written. The estimate assumes a million changed keys, but an undo may have more. An undo reserves
+/// memory as for a response of this size (`budget.rs`), which also limits how many undos run at the same time.
+const UNDO_BYTES: u64 = 16 << 20;
 
 /// Bytes of the maximum request size that are left for the header of a transaction. The changes may use the rest.
 const TXN_HEADER_BYTES: usize = 4 << 10;
@@ -61,7 +59,7 @@ pub(crate) async fn undo(
     if !request.dry_run {
         server.auth().check_write(user, &request.key, &request.range_end)?;
     }
-    let share = reader.resources.reserve_if_large(UNDO_BYTES.get(), &reader.connection).await?;
+    let share = reader.resources.reserve_if_large(UNDO_BYTES, &reader.connection).await?;
     let (response, dry_run) = (UndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();
@@ -512,15 +510,11 @@ mod tests {
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 1).await;
         let budget = member.resources().budget();
-        // The budget reserves twice the size, in units of 1 KiB.
-        for (bytes, reserved_kib) in [(100 << 10, 200), ((100 << 10) - 1, 199)] {
-            let _limit = UNDO_BYTES.set(bytes);
-            let (free, key) = (budget.free(), "a".into());
-            let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
-            let call = member.call(&caller, Method::ExploreUndo).await;
-            let _response = undo(call, request).await.expect("the dry run succeeds");
-            assert_eq!((free - budget.free()) >> 10, reserved_kib, "{bytes} bytes");
-        }
+        let (free, key) = (budget.free(), "a".into());
+        let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
+        let call = member.call(&caller, Method::ExploreUndo).await;
+        let _response = undo(call, request).await.expect("the dry run succeeds");
+        assert_eq!(free - budget.free(), 2 * UNDO_BYTES, "records and their encoding");
         member.server.stop().await;
     }
 }

@@ -193,9 +193,8 @@ fn a_response_has_a_maximum_number_of_rows() {
 
 #[test]
 fn a_period_has_a_maximum_length() {
-    let _limit = ACTIVITY_PERIOD_MAX.set(Duration::from_millis(700));
-    assert_eq!(period_duration(700), Ok(Duration::from_millis(700)));
-    assert_eq!(period_duration(701), Err(invalid("period: choose 0 to 700 milliseconds")));
+    assert_eq!(period_duration(600_000), Ok(ACTIVITY_PERIOD_MAX));
+    assert_eq!(period_duration(600_001), Err(invalid("period: choose 0 to 600000 milliseconds")));
 }
 
 #[tokio::test]

@@ -172,23 +172,19 @@ async fn dropped_spans_are_logged_while_the_collector_is_unresponsive() {
 
 #[tokio::test(start_paused = true)]
 async fn exports_to_an_unresponsive_collector_time_out() {
-    let _limits = [
-        SPAN_INTERVAL.set(millis(700)),
-        COLLECTOR_TIMEOUT.set(millis(1300)),
-        LAST_SPANS_TIMEOUT.set(millis(400)),
-    ];
+    let _limits = [SPAN_INTERVAL.set(millis(700)), COLLECTOR_TIMEOUT.set(millis(1300))];
     let (config, received) = client_config(/* responds */ false);
     let (tracer, exporter) = start(config);
     queue_spans(&tracer, 1);
     sleep(millis(1000)).await;
     queue_spans(&tracer, 2);
-    sleep(millis(2000)).await;
+    sleep(millis(1800)).await;
     // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
     assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 1), (2700, 2)]);
     // The second request is still open, so the exporter stops only after `LAST_SPANS_TIMEOUT`.
     let start = Instant::now();
     exporter.end().await;
-    assert_eq!(start.elapsed(), millis(400));
+    assert_eq!(start.elapsed(), LAST_SPANS_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
