@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod figures;
+pub mod http2;
 pub mod installed;
 mod logs;
 pub mod ports;

@@ -7,32 +7,25 @@ use quorate_serve::{Api, Client};
 use server::{Config, Server};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::http2::{ACK, Frame, PING, frame, opening};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The preface of HTTP/2, empty SETTINGS, and an acknowledgement of the server's SETTINGS.
-const OPENING: &[u8] =
-    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\0\x04\x01\0\0\0\0";
-const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0anybody?";
-const PONG: &[u8] = b"\0\0\x08\x06\x01\0\0\0\0anybody?";
-
 /// Sends pings until the server closes the connection, at most `pings_max`. Returns the number of
 /// replies.
 async fn count_pings(mut stream: DuplexStream, pings_max: usize) -> usize {
-    stream.write_all(OPENING).await.expect("it is taken");
-    let (mut received, mut part) = (Vec::new(), [0; 1024]);
-    let count = |received: &[u8]| received.windows(PONG.len()).filter(|part| *part == PONG).count();
+    stream.write_all(&opening()).await.expect("it is taken");
     for before in 0..pings_max {
-        if stream.write_all(PING).await.is_err() {
+        if stream.write_all(&frame(PING, 0, 0, b"anybody?")).await.is_err() {
             return before;
         }
-        while count(&received) == before {
-            let bytes = stream.read(&mut part).await.unwrap_or(0);
-            if bytes == 0 {
-                return before;
+        loop {
+            match Frame::read(&mut stream).await {
+                Some(Frame { kind: PING, flags: ACK, .. }) => break,
+                Some(_) => {}
+                None => return before,
             }
-            received.extend_from_slice(&part[..bytes]);
         }
     }
     pings_max

@@ -3,23 +3,12 @@
 
 use quorate_process::{Options, Program, Server, subject};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use testkit::http2::*;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The start of an HTTP/2 connection: the preface, an empty SETTINGS frame, and the acknowledgement of the server's
-/// SETTINGS frame.
-const OPENING: &[u8] =
-    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\0\x04\x01\0\0\0\0";
-
-/// A PING frame.
-const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0anybody?";
-
-/// Frame types, the ACK flag, and the setting SETTINGS_MAX_CONCURRENT_STREAMS (RFC 9113).
-const SETTINGS: u8 = 4;
-const PING_TYPE: u8 = 6;
-const GOAWAY: u8 = 7;
-const ACK: u8 = 1;
+/// The setting SETTINGS_MAX_CONCURRENT_STREAMS (RFC 9113).
 const MAX_CONCURRENT_STREAMS: u16 = 3;
 
 /// The error code for too many pings.
@@ -28,53 +17,22 @@ const ENHANCE_YOUR_CALM: u32 = 11;
 /// The deadline for a frame or the end of the connection.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An HTTP/2 frame.
-#[derive(Debug)]
-struct Frame {
-    kind: u8,
-    flags: u8,
-    payload: Vec<u8>,
-}
-
 async fn connect(server: &Server) -> TcpStream {
     let mut stream = TcpStream::connect(server.client_address())
         .await
         .expect("the server accepts the connection");
-    stream.write_all(OPENING).await.expect("the connection is open");
+    stream.write_all(&opening()).await.expect("the connection is open");
     stream
 }
 
 /// Returns the next frame, or `None` at the end of the connection.
 async fn next_frame(stream: &mut TcpStream) -> Option<Frame> {
-    let read = async {
-        let mut head = [0; 9];
-        stream.read_exact(&mut head).await.ok()?;
-        let len = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-        let mut payload = vec![0; len as usize];
-        stream.read_exact(&mut payload).await.ok()?;
-        Some(Frame { kind: head[3], flags: head[4], payload })
-    };
-    timeout(TIMEOUT, read).await.expect("a frame arrives, or the connection ends")
+    timeout(TIMEOUT, Frame::read(stream)).await.expect("a frame arrives, or the connection ends")
 }
 
 /// Starts a watch call, which stays open without a response.
 async fn start_call(stream: &mut TcpStream) {
-    // These bytes are indexes of HPACK's static table (RFC 7541, appendix A): the fields `:method: POST` and
-    // `:scheme: http`, and then the names `:path`, `:authority` and `content-type`. The table does not contain `te`.
-    let mut fields = vec![0x83, 0x86];
-    for (name, value) in [
-        (&b"\x04"[..], "/etcdserverpb.Watch/Watch"),
-        (b"\x01", "localhost"),
-        (b"\x0f\x10", "application/grpc"),
-        (b"\0\x02te", "trailers"),
-    ] {
-        fields.extend_from_slice(name);
-        fields.push(u8::try_from(value.len()).expect("the value is short"));
-        fields.extend_from_slice(value.as_bytes());
-    }
-    let len = u8::try_from(fields.len()).expect("the fields are short");
-    let mut frame = vec![0, 0, len, 1, 4, 0, 0, 0, 1];
-    frame.append(&mut fields);
+    let frame = frame(HEADERS, END_HEADERS, 1, &call("/etcdserverpb.Watch/Watch"));
     stream.write_all(&frame).await.expect("the connection is open");
 }
 
@@ -82,7 +40,7 @@ async fn start_call(stream: &mut TcpStream) {
 /// the code and debug data of the GOAWAY frame.
 async fn ping(stream: &mut TcpStream, pings_max: usize) -> (usize, Option<(u32, Vec<u8>)>) {
     for count in 0..pings_max {
-        stream.write_all(PING).await.expect("the connection is open");
+        stream.write_all(&frame(PING, 0, 0, b"anybody?")).await.expect("the connection is open");
         loop {
             match next_frame(stream).await {
                 None => return (count, None),
@@ -90,7 +48,7 @@ async fn ping(stream: &mut TcpStream, pings_max: usize) -> (usize, Option<(u32, 
                     let code = frame.payload[4..8].try_into().expect("the value has four bytes");
                     return (count, Some((u32::from_be_bytes(code), frame.payload[8..].into())));
                 }
-                Some(frame) if (frame.kind, frame.flags) == (PING_TYPE, ACK) => break,
+                Some(frame) if (frame.kind, frame.flags) == (PING, ACK) => break,
                 Some(_) => {}
             }
         }
@@ -152,7 +110,7 @@ fn unresponsive_clients_are_disconnected_after_a_ping() {
         let mut stream = connect(&server).await;
         let mut received_ping = false;
         while let Some(frame) = next_frame(&mut stream).await {
-            received_ping |= (frame.kind, frame.flags) == (PING_TYPE, 0);
+            received_ping |= (frame.kind, frame.flags) == (PING, 0);
         }
         assert!(received_ping, "{} closed the connection without a ping", server.program().name);
     });

@@ -2,17 +2,11 @@
 //! stays usable.
 
 use prost::Message as _;
-use quorate_process::{Options, Server, TIMEOUT, raw_client, subject};
+use quorate_process::{Options, Server, TIMEOUT, subject};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-
-const END_STREAM: u8 = 1;
-const END_HEADERS: u8 = 4;
+use testkit::http2::*;
+use tokio::io::AsyncWriteExt as _;
 
 fn connect(server: &Server) -> TcpStream {
     let stream =
@@ -76,52 +70,29 @@ fn an_http_1_connection_stays_usable_after_an_unread_body() {
     );
 }
 
-/// Reads an HTTP/2 frame. Returns its type, flags, stream ID and payload.
-fn next_frame(stream: &mut TcpStream) -> (u8, u8, u32, Vec<u8>) {
-    let mut head = [0; 9];
-    stream.read_exact(&mut head).expect("the server sends a frame");
-    let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-    let id = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
-    let mut payload = vec![0; length as usize];
-    stream.read_exact(&mut payload).expect("the frame is complete");
-    (head[3], head[4], id, payload)
+async fn next_frame(stream: &mut tokio::net::TcpStream) -> Frame {
+    tokio::time::timeout(TIMEOUT, Frame::read(stream))
+        .await
+        .ok()
+        .flatten()
+        .expect("the server sends a frame")
 }
 
-fn send_frame(stream: &mut TcpStream, kind: u8, flags: u8, id: u32, payload: &[u8]) {
-    let length = u32::try_from(payload.len()).expect("frames are small").to_be_bytes();
-    let head = [&length[1..], &[kind, flags], &id.to_be_bytes()].concat();
-    stream.write_all(&[&head, payload].concat()).expect("the connection is open");
-}
-
-/// Returns the header block of a gRPC call, as HPACK literals without compression.
-fn head(path: &str) -> Vec<u8> {
-    let fields = [
-        (":method", "POST"),
-        (":scheme", "http"),
-        (":path", path),
-        (":authority", "a"),
-        ("content-type", "application/grpc"),
-        ("te", "trailers"),
-    ];
-    let text = |text: &str| {
-        [&[u8::try_from(text.len()).expect("the text is short")], text.as_bytes()].concat()
-    };
-    fields.iter().flat_map(|(name, value)| [vec![0], text(name), text(value)].concat()).collect()
-}
-
-#[test]
-fn a_rejected_call_is_not_reset_before_its_message_arrives() {
-    const DATA: u8 = 0;
+#[tokio::test]
+async fn a_rejected_call_is_not_reset_before_its_message_arrives() {
     let server = Server::start(&subject(), Options::without_sync());
-    let mut stream = connect(&server);
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("the connection is open");
-    send_frame(&mut stream, SETTINGS, 0, 0, &[]);
+    let mut stream =
+        tokio::net::TcpStream::connect(server.client_address()).await.expect("an open port");
+    stream.write_all(&opening()).await.expect("the connection is open");
     let paths = ["/etcdserverpb.KV/Nope", "/etcdserverpb.Nope/Put", "/nope"];
     let ids = || (0..).map(|number| 2 * number + 1).zip(paths);
     for (id, path) in ids() {
-        send_frame(&mut stream, HEADERS, END_HEADERS, id, &head(path));
+        stream
+            .write_all(&frame(HEADERS, END_HEADERS, id, &call(path)))
+            .await
+            .expect("the connection is open");
         loop {
-            let (kind, flags, stream_id, _) = next_frame(&mut stream);
+            let Frame { kind, flags, id: stream_id, .. } = next_frame(&mut stream).await;
             assert_ne!(kind, RST_STREAM, "{path}");
             if kind == HEADERS && stream_id == id && flags & END_STREAM != 0 {
                 break;
@@ -129,13 +100,22 @@ fn a_rejected_call_is_not_reset_before_its_message_arrives() {
         }
     }
     for (id, path) in ids() {
-        send_frame(&mut stream, DATA, END_STREAM, id, &raw_client::frame(path.as_bytes()));
+        stream
+            .write_all(&frame(DATA, END_STREAM, id, &message(path.as_bytes())))
+            .await
+            .expect("the connection is open");
     }
     let range = api::etcdserverpb::RangeRequest { key: "a".into(), ..Default::default() };
-    send_frame(&mut stream, HEADERS, END_HEADERS, 99, &head("/etcdserverpb.KV/Range"));
-    send_frame(&mut stream, DATA, END_STREAM, 99, &raw_client::frame(&range.encode_to_vec()));
+    stream
+        .write_all(&frame(HEADERS, END_HEADERS, 99, &call("/etcdserverpb.KV/Range")))
+        .await
+        .expect("the connection is open");
+    stream
+        .write_all(&frame(DATA, END_STREAM, 99, &message(&range.encode_to_vec())))
+        .await
+        .expect("the connection is open");
     loop {
-        let (kind, flags, id, payload) = next_frame(&mut stream);
+        let Frame { kind, flags, id, payload } = next_frame(&mut stream).await;
         assert!(kind != RST_STREAM, "stream {id} is reset: {payload:?}");
         if id == 99 && kind == HEADERS && flags & END_STREAM != 0 {
             break;

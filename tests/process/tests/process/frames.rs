@@ -6,14 +6,13 @@ use quorate_process::{LatencyProbe, Options, Program, Rng, Server, TIMEOUT, subj
 use raftpb::{Message, MessageType};
 use std::net::SocketAddr;
 use testkit::figures;
+use testkit::http2::{Frame, GOAWAY, PING, PREFACE, RST_STREAM, call, frame};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The maximum memory of the server, in MiB.
 const MEMORY_MAX_MIB: u64 = 256;
-
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The data that a server has sent on a connection.
 #[derive(Debug)]
@@ -56,16 +55,6 @@ async fn send(
     timeout(TIMEOUT, exchange).await.expect("the server responds or closes the connection")
 }
 
-/// Returns an HTTP/2 frame.
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).expect("frames are small").to_be_bytes();
-    let mut bytes = length[1..].to_vec();
-    bytes.extend([kind, flags]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(payload);
-    bytes
-}
-
 /// The payload of the PING at the end of each HTTP/2 connection.
 const LAST_PING: &[u8; 8] = b"the last";
 
@@ -77,22 +66,7 @@ fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
 
 /// Returns the header block of a gRPC call, as HPACK literals without compression.
 fn head() -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for (name, value) in [
-        (":method", "POST"),
-        (":scheme", "http"),
-        (":path", "/etcdserverpb.KV/Range"),
-        (":authority", "a"),
-        ("content-type", "application/grpc"),
-        ("te", "trailers"),
-    ] {
-        bytes.push(0);
-        for text in [name, value] {
-            bytes.push(u8::try_from(text.len()).expect("the text is short"));
-            bytes.extend(text.bytes());
-        }
-    }
-    bytes
+    call("/etcdserverpb.KV/Range")
 }
 
 /// Returns invalid HTTP/2 connections with their names.
@@ -201,9 +175,6 @@ enum Reaction {
 
 /// Returns the reaction, or `None` if more data is needed.
 fn reaction(received: &Received) -> Option<Reaction> {
-    const RESET: u8 = 3;
-    const PING: u8 = 6;
-    const GOAWAY: u8 = 7;
     if received.is_closed {
         return Some(Reaction::Rejected);
     }
@@ -211,14 +182,12 @@ fn reaction(received: &Received) -> Option<Reaction> {
         let is_error = matches!(received.bytes.get(9)?, b'4' | b'5');
         return Some(if is_error { Reaction::Rejected } else { Reaction::Accepted });
     }
-    let mut rest = &received.bytes[..];
-    while let [a, b, c, kind, _, _, _, _, _, payload @ ..] = rest {
-        let length = u32::from_be_bytes([0, *a, *b, *c]) as usize;
-        let payload_bytes = payload.get(..length)?;
-        match *kind {
-            RESET | GOAWAY => return Some(Reaction::Rejected),
-            PING if payload_bytes == LAST_PING => return Some(Reaction::Accepted),
-            _ => rest = &payload[length..],
+    let mut rest = received.bytes[..].into();
+    while let Some(frame) = Frame::take(&mut rest) {
+        match frame.kind {
+            RST_STREAM | GOAWAY => return Some(Reaction::Rejected),
+            PING if frame.payload == LAST_PING[..] => return Some(Reaction::Accepted),
+            _ => {}
         }
     }
     None
