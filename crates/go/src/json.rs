@@ -2,30 +2,38 @@
 //!
 //! The output must equal Go's byte for byte, so that the log and the store contain the same JSON as with etcd.
 
-use std::fmt::Write as _;
+use std::io::Write as _;
 
 /// Returns the text as a JSON string, with quotes. Characters that are unsafe in HTML are escaped.
 #[must_use]
 pub fn quote_json(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
+    let mut quoted = Vec::with_capacity(text.len() + 2);
+    push_json_string(&mut quoted, text, |character| {
+        matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}')
+    });
+    String::from_utf8(quoted).expect("only whole characters are replaced")
+}
+
+/// Appends the text as a JSON string, with quotes. `is_escaped` selects characters below U+10000 that are escaped
+/// although JSON does not require it.
+pub fn push_json_string(out: &mut Vec<u8>, text: &str, is_escaped: impl Fn(char) -> bool) {
+    out.push(b'"');
     for character in text.chars() {
         match character {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            '\x08' => quoted.push_str("\\b"),
-            '\x0c' => quoted.push_str("\\f"),
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => {
-                write!(quoted, "\\u{:04x}", u32::from(character)).expect("a string takes any text");
+            '"' => out.extend(b"\\\""),
+            '\\' => out.extend(b"\\\\"),
+            '\n' => out.extend(b"\\n"),
+            '\r' => out.extend(b"\\r"),
+            '\t' => out.extend(b"\\t"),
+            '\x08' => out.extend(b"\\b"),
+            '\x0c' => out.extend(b"\\f"),
+            _ if character < ' ' || is_escaped(character) => {
+                write!(out, "\\u{:04x}", u32::from(character)).expect("the output is in memory");
             }
-            _ => quoted.push(character),
+            _ => out.extend(character.encode_utf8(&mut [0; 4]).bytes()),
         }
     }
-    quoted.push('"');
-    quoted
+    out.push(b'"');
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub use duration::{format_duration, format_nanos, parse_duration};
 pub use error::{ParseError, error_text, io_error_text, path_error_text};
 #[cfg(feature = "http")]
 pub use http::{http_error, http_invalid_host, http_method_not_allowed, http_not_found};
-pub use json::quote_json;
+pub use json::{push_json_string, quote_json};
 pub use number::{parse_bool, parse_int, parse_uint};
 pub use quote::{quote, quote_char, unquote};
 pub use sort::sort;

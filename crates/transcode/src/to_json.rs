@@ -145,20 +145,7 @@ fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends `text` as a JSON string.
 pub(crate) fn quote(text: &str, out: &mut Vec<u8>) {
-    out.push(b'"');
-    for byte in text.bytes() {
-        match byte {
-            b'"' | b'\\' => out.extend([b'\\', byte]),
-            b'\n' => out.extend(b"\\n"),
-            b'\r' => out.extend(b"\\r"),
-            b'\t' => out.extend(b"\\t"),
-            0x08 => out.extend(b"\\b"),
-            0x0c => out.extend(b"\\f"),
-            0..0x20 => write!(out, "\\u{byte:04x}").expect("the output is in memory"),
-            _ => out.push(byte),
-        }
-    }
-    out.push(b'"');
+    go::push_json_string(out, text, |_| false);
 }
 
 #[cfg(test)]

@@ -162,27 +162,9 @@ pub(super) fn push_string(out: &mut Vec<u8>, text: &str) {
     if is_plain(text.as_bytes()) {
         return push_plain(out, text.as_bytes());
     }
-    out.push(b'"');
-    let mut rest = text;
-    let is_escaped = |character: char| {
-        matches!(character, '"' | '\\' | '\u{2028}' | '\u{2029}') || character.is_control()
-    };
-    while let Some(index) = rest.find(is_escaped) {
-        let (before, escaped) = rest.split_at(index);
-        out.extend_from_slice(before.as_bytes());
-        let mut characters = escaped.chars();
-        match characters.next() {
-            Some('"') => out.extend_from_slice(b"\\\""),
-            Some('\\') => out.extend_from_slice(b"\\\\"),
-            Some('\n') => out.extend_from_slice(b"\\n"),
-            Some('\r') => out.extend_from_slice(b"\\r"),
-            Some('\t') => out.extend_from_slice(b"\\t"),
-            other => push_escape(out, other.unwrap_or_default()),
-        }
-        rest = characters.as_str();
-    }
-    out.extend_from_slice(rest.as_bytes());
-    out.push(b'"');
+    go::push_json_string(out, text, |character| {
+        matches!(character, '\u{2028}' | '\u{2029}') || character.is_control()
+    });
 }
 
 /// Adds the name of a user as a JSON string. `name` has the raw bytes, as in entries of the raft log, and need not be
@@ -194,13 +176,6 @@ pub(super) fn push_user(out: &mut Vec<u8>, name: &[u8]) {
     } else {
         push_string(out, &auth::name_from_bytes(name))
     }
-}
-
-/// Adds a character of up to 16 bits as `\u` and four hexadecimal digits.
-fn push_escape(out: &mut Vec<u8>, character: char) {
-    let number = u32::from(character);
-    let digit = |shift: u32| b"0123456789abcdef"[(number >> shift & 15) as usize];
-    out.extend_from_slice(&[b'\\', b'u', digit(12), digit(8), digit(4), digit(0)]);
 }
 
 /// Adds bytes in base64.
