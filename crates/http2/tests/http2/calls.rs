@@ -414,7 +414,7 @@ async fn an_idle_connection_is_closed_gracefully() {
     // The client does not acknowledge the ping that follows the first GOAWAY, so the second GOAWAY
     // follows after a timeout.
     client.wait_for(|frame| frame.kind == GOAWAY).await;
-    assert_eq!(started.elapsed().as_secs(), 14);
+    assert_eq!(started.elapsed().as_secs(), 10);
     assert_eq!(client.next().await, None);
     client.close().await.expect("a graceful end");
 }
