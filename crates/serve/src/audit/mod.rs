@@ -225,7 +225,7 @@ pub fn audited_put(settings: AuditSettings) -> Result<impl Fn(&Bytes, &PutRespon
 mod tests {
     use super::testing::{TestLog, settings};
     use super::*;
-    use crate::grpc::service::CallReplies;
+    use crate::grpc::handler::CallReplies;
     use crate::testing::Member;
     use api::etcdserverpb::compare::CompareResult;
     use api::etcdserverpb::request_op::Request;

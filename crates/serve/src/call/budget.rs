@@ -17,12 +17,12 @@ use hyper::body::Frame;
 
 use parking_lot::Mutex;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
@@ -110,37 +110,6 @@ struct Shared {
     /// The connections that have a share of the budget. A connection that has released its shares stays in the list
     /// until the next call of `retain_holders`.
     holders: Mutex<Vec<Weak<Connection>>>,
-}
-
-/// The use of the budget by one connection.
-#[derive(Debug)]
-pub(super) struct BudgetAccount {
-    /// The number of responses that have a share of the budget.
-    large_responses: AtomicU64,
-    /// The number of `large_responses` that the server still prepares. The client cannot read them
-    /// yet.
-    in_preparation: AtomicU64,
-    opened_at: Instant,
-    /// The time at which the client last read bytes of a response, or at which a large response became ready to be
-    /// sent, in milliseconds since `opened_at`. Only updated while the connection has a share of the budget.
-    last_progress: AtomicU64,
-    /// The connection is in the list [`Shared::holders`].
-    is_listed: AtomicBool,
-    /// Notified when the budget closes the connection, see the method `must_close`.
-    must_close: Notify,
-}
-
-impl Default for BudgetAccount {
-    fn default() -> Self {
-        Self {
-            large_responses: AtomicU64::new(0),
-            in_preparation: AtomicU64::new(0),
-            opened_at: Instant::now(),
-            last_progress: AtomicU64::new(0),
-            is_listed: AtomicBool::new(false),
-            must_close: Notify::new(),
-        }
-    }
 }
 
 impl Connection {

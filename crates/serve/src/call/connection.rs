@@ -1,10 +1,11 @@
 //! The state of a client connection, which all its calls share.
 
 use crate::audit::AuditedClient;
-use crate::call::budget::BudgetAccount;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::time::Instant;
 
 /// The state of a client connection that all its calls share, such as its use of the budget and its addresses.
 #[derive(Debug, Default)]
@@ -96,5 +97,36 @@ impl Connection {
     #[must_use]
     pub fn origin(&self) -> Origin {
         self.origin
+    }
+}
+
+/// The use of the budget by one connection.
+#[derive(Debug)]
+pub(super) struct BudgetAccount {
+    /// The number of responses that have a share of the budget.
+    pub large_responses: AtomicU64,
+    /// The number of `large_responses` that the server still prepares. The client cannot read them
+    /// yet.
+    pub in_preparation: AtomicU64,
+    pub opened_at: Instant,
+    /// The time at which the client last read bytes of a response, or at which a large response became ready to be
+    /// sent, in milliseconds since `opened_at`. Only updated while the connection has a share of the budget.
+    pub last_progress: AtomicU64,
+    /// The connection is in the budget's list of holders.
+    pub is_listed: AtomicBool,
+    /// Notified when the budget closes the connection, see the method `must_close`.
+    pub must_close: Notify,
+}
+
+impl Default for BudgetAccount {
+    fn default() -> Self {
+        Self {
+            large_responses: AtomicU64::new(0),
+            in_preparation: AtomicU64::new(0),
+            opened_at: Instant::now(),
+            last_progress: AtomicU64::new(0),
+            is_listed: AtomicBool::new(false),
+            must_close: Notify::new(),
+        }
     }
 }

@@ -9,7 +9,7 @@ use crate::grpc::encode::CallResponse;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use grpc::{Code, Status};
 use http2::{Buffer, ResponseMessage};
 use prost::Message;
@@ -28,6 +28,65 @@ pub(crate) enum Handler {
     Unary(fn(&mut OpenCall, Bytes) -> ResponseFuture<'_, Reply>),
     /// A stream of responses.
     Stream(fn(&mut OpenCall, Messages) -> ResponseFuture<'_, Box<dyn Responses>>),
+}
+
+/// Runs the method of a call, and reports its messages and its end to the gate.
+pub(crate) async fn execute(
+    mut call: OpenCall,
+    handler: Handler,
+    requests: Messages,
+) -> Result<CallReplies, Status> {
+    match handler {
+        Handler::Unary(handler) => {
+            let reply = match single(&mut call, requests).await {
+                Ok(request) => handler(&mut call, request).await,
+                Err(error) => Err(error),
+            };
+            call.executed(&reply, Reply::to_vec);
+            let reply = reply?;
+            call.sent(reply.encoded_len());
+            call.close(Code::Ok);
+            Ok(CallReplies::One(reply))
+        }
+        Handler::Stream(handler) => {
+            let responses = handler(&mut call, requests).await;
+            call.executed(&responses, |_| Vec::new());
+            let mut open = Some((call, responses?));
+            let replies = stream::poll_fn(move |context| {
+                let Some((call, responses)) = &mut open else { return Poll::Ready(None) };
+                let reply = std::task::ready!(responses.poll_response(call, context));
+                match &reply {
+                    Some(Ok(reply)) => call.sent(reply.encoded_len()),
+                    Some(Err(status)) => call.close(status.code),
+                    None => call.close(Code::Ok),
+                }
+                if !matches!(reply, Some(Ok(_))) {
+                    open = None;
+                }
+                Poll::Ready(reply)
+            });
+            Ok(CallReplies::Stream(replies.boxed()))
+        }
+    }
+}
+
+/// The response to a call.
+pub(crate) enum CallReplies {
+    One(Reply),
+    Stream(Replies),
+}
+
+impl CallReplies {
+    /// Returns the responses for a caller in this process.
+    pub(crate) fn decoded<T: Message + Default + 'static>(
+        self,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let replies = match self {
+            Self::One(reply) => stream::iter([Ok(reply)]).boxed(),
+            Self::Stream(replies) => replies,
+        };
+        replies.map(|reply| decode(reply?.to_vec().into())).boxed()
+    }
 }
 
 /// The future that a [`Handler`] returns.

@@ -7,17 +7,14 @@ use crate::call::budget::Budget;
 use crate::call::caller::Caller;
 use crate::call::gate::{Gate, OpenCall};
 use crate::call::resources::Resources;
-use crate::grpc::handler::{Handler, Messages, Replies, Reply, decode, single};
+use crate::grpc::handler::{CallReplies, Messages, execute};
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
 use crate::metrics::call_counter::CallCounter;
 use crate::services::dispatch;
-use futures_util::stream::{self, BoxStream, StreamExt as _};
-use grpc::{Code, Status};
+use grpc::Status;
 use http::HeaderMap;
-use prost::Message;
 use std::sync::Arc;
-use std::task::Poll;
 
 /// All gRPC calls of a member as a `tower` service, for any server with HTTP/2. Clones are cheap.
 ///
@@ -27,25 +24,6 @@ use std::task::Poll;
 pub struct GrpcService {
     pub(crate) resources: Resources,
     pub(crate) metrics: Arc<RequestMetrics>,
-}
-
-/// The response to a call.
-pub(crate) enum CallReplies {
-    One(Reply),
-    Stream(Replies),
-}
-
-impl CallReplies {
-    /// Returns the responses for a caller in this process.
-    pub(crate) fn decoded<T: Message + Default + 'static>(
-        self,
-    ) -> BoxStream<'static, Result<T, Status>> {
-        let replies = match self {
-            Self::One(reply) => stream::iter([Ok(reply)]).boxed(),
-            Self::Stream(replies) => replies,
-        };
-        replies.map(|reply| decode(reply?.to_vec().into())).boxed()
-    }
 }
 
 impl std::fmt::Debug for GrpcService {
@@ -80,43 +58,7 @@ impl GrpcService {
     ) -> Result<CallReplies, Status> {
         let counter = CallCounter::shared(Arc::clone(&self.metrics));
         let gate = Gate::new(self.resources.clone(), client.clone(), Some(counter));
-        execute(OpenCall::new(gate, method, headers), requests).await
-    }
-}
-
-/// Runs the method of a call, and reports its messages and its end to the gate.
-pub(crate) async fn execute(mut call: OpenCall, requests: Messages) -> Result<CallReplies, Status> {
-    match dispatch::handler(call.method()) {
-        Handler::Unary(handler) => {
-            let reply = match single(&mut call, requests).await {
-                Ok(request) => handler(&mut call, request).await,
-                Err(error) => Err(error),
-            };
-            call.executed(&reply, Reply::to_vec);
-            let reply = reply?;
-            call.sent(reply.encoded_len());
-            call.close(Code::Ok);
-            Ok(CallReplies::One(reply))
-        }
-        Handler::Stream(handler) => {
-            let responses = handler(&mut call, requests).await;
-            call.executed(&responses, |_| Vec::new());
-            let mut open = Some((call, responses?));
-            let replies = stream::poll_fn(move |context| {
-                let Some((call, responses)) = &mut open else { return Poll::Ready(None) };
-                let reply = std::task::ready!(responses.poll_response(call, context));
-                match &reply {
-                    Some(Ok(reply)) => call.sent(reply.encoded_len()),
-                    Some(Err(status)) => call.close(status.code),
-                    None => call.close(Code::Ok),
-                }
-                if !matches!(reply, Some(Ok(_))) {
-                    open = None;
-                }
-                Poll::Ready(reply)
-            });
-            Ok(CallReplies::Stream(replies.boxed()))
-        }
+        execute(OpenCall::new(gate, method, headers), dispatch::handler(method), requests).await
     }
 }
 
@@ -127,6 +69,8 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::testing::Member;
     use bytes::Bytes;
+    use futures_util::stream::{self, StreamExt as _};
+    use grpc::Code;
     use http::HeaderValue;
     use http_body_util::BodyExt as _;
     use server::Config;

@@ -6,8 +6,8 @@
 
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
-use crate::grpc::handler::{Messages, Reply, malformed};
-use crate::grpc::service::{CallReplies, GrpcService};
+use crate::grpc::handler::{CallReplies, Messages, Reply, malformed};
+use crate::grpc::service::GrpcService;
 use crate::methods::Method;
 use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,

@@ -5,8 +5,9 @@ use crate::call::caller::Caller;
 use crate::call::gate::{Call, Gate, OpenCall};
 use crate::call::resources::Resources;
 use crate::concurrency::{LeaseStore, events_or_error};
-use crate::grpc::service::execute;
+use crate::grpc::handler::{Handler, execute};
 use crate::methods::Method;
+use crate::services::handlers;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, RangeRequest,
@@ -36,21 +37,27 @@ impl InProcessStore {
     async fn call<T: Message + Default + 'static>(
         &self,
         method: Method,
+        handler: Handler,
         request: impl Message,
     ) -> Result<BoxStream<'static, Result<T>>> {
         let gate = Gate::new(self.resources.clone(), self.caller.clone(), None);
         let call = OpenCall::new(gate, method, &HeaderMap::new());
         let requests = stream::iter([Ok(request.encode_to_vec().into())]).boxed();
-        let replies = execute(call, requests).await.map_err(client_error)?;
+        let replies = execute(call, handler, requests).await.map_err(client_error)?;
         Ok(replies.decoded::<T>().map(|reply| reply.map_err(client_error)).boxed())
     }
 
     async fn unary<T: Message + Default + 'static>(
         &self,
         method: Method,
+        handler: Handler,
         request: impl Message,
     ) -> Result<T> {
-        self.call::<T>(method, request).await?.next().await.expect("a unary call has a response")
+        self.call::<T>(method, handler, request)
+            .await?
+            .next()
+            .await
+            .expect("a unary call has a response")
     }
 
     /// Returns the error `Stopped` if the member is stopping, and `None` otherwise.
@@ -65,15 +72,15 @@ impl Store for InProcessStore {
     type Events = InProcessWatch;
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
-        self.unary(Method::Txn, request).await
+        self.unary(Method::Txn, handlers::TXN, request).await
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        self.unary(Method::Range, request).await
+        self.unary(Method::Range, handlers::RANGE, request).await
     }
 
     async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
-        self.unary(Method::DeleteRange, request).await
+        self.unary(Method::DeleteRange, handlers::DELETE_RANGE, request).await
     }
 
     async fn watch(
@@ -85,13 +92,13 @@ impl Store for InProcessStore {
         let create =
             WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        self.call(Method::Watch, create).await.map(InProcessWatch)
+        self.call(Method::Watch, handlers::WATCH, create).await.map(InProcessWatch)
     }
 }
 
 impl LeaseStore for InProcessStore {
     async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse> {
-        self.unary(Method::LeaseGrant, request).await
+        self.unary(Method::LeaseGrant, handlers::LEASE_GRANT, request).await
     }
 }
 

@@ -1,44 +1,12 @@
 //! Maps each method to the function that implements it.
 
-use crate::call::gate::{OpenCall, Request};
-use crate::call::response_queue::PolledSession;
-use crate::call::session::StreamMethod;
-use crate::grpc::handler::{
-    Handler, Messages, Reply, ResponseFuture, Responses, decode, decode_on_stream, single,
-};
+use crate::call::gate::Request;
+use crate::grpc::handler::{Handler, Reply, Responses, decode, decode_on_stream, single};
 use crate::methods::Method;
+use crate::services::handlers::{self, unary};
 use crate::services::{
-    auth, cluster, explore, health, kv, lease, lock, maintenance, range_stream, usage, watch,
+    auth, cluster, explore, health, kv, lease, lock, maintenance, range_stream, usage,
 };
-
-/// Wraps a function with one request and one response. `$reply` is `Reply::from` for a `BudgetedResponse`.
-macro_rules! unary {
-    ($function:path) => {
-        unary!($function, Reply::new)
-    };
-    ($function:path, $reply:path) => {
-        Handler::Unary(|call, message| {
-            Box::pin(async move {
-                let request = decode(message.clone())?;
-                let call = call.enter(Request::Other(&message)).await?.authorize().await?;
-                $function(call, request).await.map($reply)
-            })
-        })
-    };
-}
-
-/// Like `unary!`, for a request that has its own variant of [`Request`].
-macro_rules! keys {
-    ($variant:ident, $function:path, $reply:path) => {
-        Handler::Unary(|call, message| {
-            Box::pin(async move {
-                let request = decode(message)?;
-                let call = call.enter(Request::$variant(&request)).await?.authorize_by_keys();
-                $function(call, request).await.map($reply)
-            })
-        })
-    };
-}
 
 /// Wraps a function with one request and a stream of responses.
 macro_rules! server_stream {
@@ -57,17 +25,6 @@ macro_rules! server_stream {
     };
 }
 
-/// Starts a method with a stream of requests.
-fn session<M: StreamMethod>(
-    call: &mut OpenCall,
-    requests: Messages,
-) -> ResponseFuture<'_, Box<dyn Responses>> {
-    Box::pin(async move {
-        let call = call.enter(Request::Stream).await?.authorize_by_keys();
-        Ok(Box::new(PolledSession::<M>::open(call, requests)) as Box<dyn Responses>)
-    })
-}
-
 /// MemberAdd. Compat: invalid URLs are reported before the caller's permissions are checked.
 const MEMBER_ADD: Handler = Handler::Unary(|call, message| {
     Box::pin(async move {
@@ -81,15 +38,15 @@ const MEMBER_ADD: Handler = Handler::Unary(|call, message| {
 /// Returns the function that implements a method.
 pub(crate) fn handler(method: Method) -> Handler {
     match method {
-        Method::Put => keys!(Put, kv::put_async, Reply::new),
-        Method::Range => keys!(Range, kv::range_async, Reply::from),
-        Method::Txn => keys!(Txn, kv::txn_async, Reply::from),
-        Method::DeleteRange => keys!(DeleteRange, kv::delete_range_async, Reply::from),
-        Method::Watch => Handler::Stream(session::<watch::Watch>),
-        Method::LeaseKeepAlive => Handler::Stream(session::<lease::KeepAlive>),
+        Method::Put => handlers::PUT,
+        Method::Range => handlers::RANGE,
+        Method::Txn => handlers::TXN,
+        Method::DeleteRange => handlers::DELETE_RANGE,
+        Method::Watch => handlers::WATCH,
+        Method::LeaseKeepAlive => handlers::KEEP_ALIVE,
         Method::Compact => unary!(kv::compact),
         Method::RangeStream => server_stream!(range_stream::range_stream),
-        Method::LeaseGrant => unary!(lease::grant),
+        Method::LeaseGrant => handlers::LEASE_GRANT,
         Method::LeaseRevoke => unary!(lease::revoke),
         Method::LeaseTimeToLive => unary!(lease::time_to_live),
         Method::LeaseLeases => unary!(lease::leases),

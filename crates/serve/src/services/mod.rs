@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 mod direct;
 pub(crate) mod dispatch;
 pub(crate) mod explore;
+mod handlers;
 pub(crate) mod health;
 pub(crate) mod kv;
 pub(crate) mod lease;

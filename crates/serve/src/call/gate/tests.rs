@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::call::connection::Connection;
-use crate::grpc::service::CallReplies;
+use crate::grpc::handler::CallReplies;
 use crate::testing::Member;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
