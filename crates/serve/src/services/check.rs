@@ -19,8 +19,11 @@ pub(crate) fn range(request: &RangeRequest) -> Result<(), Error> {
 
 pub(crate) fn range_stream(request: &RangeRequest) -> Result<(), Status> {
     range(request)?;
-    // A target without an order means ascending. etcd accepts that, and then omits and repeats keys.
-    if request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend {
+    // A target without an order means ascending. etcd accepts that, and then omits and repeats keys of a range.
+    let is_sorted = request.sort_order() != SortOrder::None || !request.range_end.is_empty();
+    if (is_sorted && request.sort_target() != SortTarget::Key)
+        || request.sort_order() == SortOrder::Descend
+    {
         return Err(Status::new(
             Code::Unimplemented,
             "RangeStream does not support custom sort orders",
@@ -162,6 +165,7 @@ mod tests {
         {
             let request = RangeRequest {
                 key: "a".into(),
+                range_end: "z".into(),
                 sort_target,
                 sort_order,
                 ..RangeRequest::default()
