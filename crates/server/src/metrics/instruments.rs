@@ -1,5 +1,7 @@
 //! Counters, gauges and histograms. They are atomic numbers, which the measured code updates directly.
 //!
+//! They have no names and no text format: the crate `serve` adds both when it exports them.
+//!
 //! Invariant: an update takes no lock and allocates no memory. So reading a histogram is not atomic: a concurrent
 //! observation can be included in its counts but not in its sum, or the reverse.
 

@@ -1,13 +1,12 @@
 //! The metrics of a member.
 //!
 //! Each member has its own [`Metrics`], because a process can contain several members. The measured code updates them
-//! directly. The crate `serve` exports them under their declared names. It computes other metrics from the
+//! directly. The crate `serve` reads and exports them, and defines their names. It computes other metrics from the
 //! state of the member, such as the number of members.
 //!
 //! For disk metrics, `measured` returns a file system that records the writes and syncs of one `Part` of a member, such
 //! as its log or its store.
 
-mod declare;
 mod disk;
 mod failpoint_fs;
 mod instruments;
@@ -16,8 +15,6 @@ mod peers;
 mod stages;
 mod watches;
 
-#[doc(hidden)]
-pub use declare::{Exported, Instrument};
 pub use disk::Disk;
 #[cfg(test)]
 pub(crate) use disk::measured_disk;
@@ -32,119 +29,84 @@ pub use watches::{StreamEvents, WatchMetrics};
 
 use api::etcdserverpb::AlarmMember;
 use apply::{Op, Operations};
-use declare::declare;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-declare! {
-    /// All metrics of a member. They can be updated on any thread.
-    #[derive(Debug)]
-    pub struct Metrics {
-        /// Alarms that are active, or were active at any time since the start: member id and `AlarmType`. The set never
-        /// shrinks, because an alarm that has ended is still exported, with the value 0.
-        alarms: Mutex<BTreeSet<(u64, i32)>>;
-        /// Number of times that this member found a new leader.
-        pub leader_changes: Counter
-            => "etcd_server_leader_changes_seen_total",
-            "The number of leader changes seen.";
-        /// Heartbeats that were sent too late.
-        pub late_heartbeats: Counter
-            => "etcd_server_heartbeat_send_failures_total",
-            "The total number of leader heartbeat send failures (likely overloaded from slow disk).";
-        /// Requests that did not enter the log, or timed out.
-        pub proposals_failed: Counter
-            => "etcd_server_proposals_failed_total",
-            "The total number of failed proposals seen.";
-        /// Learners that this member has promoted as the leader.
-        pub promotions: Counter
-            => "etcd_server_learner_promote_successes",
-            "The total number of successful learner promotions while this member is leader.";
-        /// Number of failed promotions by this member as the leader, by the text of their error.
-        promotions_failed: Mutex<BTreeMap<String, u64>>;
-        /// Timeouts of read index requests, which etcd calls "slow read indexes". At most one is counted in each period
-        /// of the request timeout.
-        pub reads_slow: Counter
-            => "etcd_server_slow_read_indexes_total",
-            "The total number of pending read indexes not in sync with leader's or timed out read index requests.";
-        /// Read index requests that failed.
-        pub reads_failed: Counter
-            => "etcd_server_read_indexes_failed_total",
-            "The total number of failed read indexes seen.";
-        /// 1 while a snapshot from another member replaces the state.
-        pub snapshot_applying: Gauge
-            => "etcd_server_snapshot_apply_in_progress_total",
-            "1 if the server is applying the incoming snapshot. 0 if none.";
-        /// Histograms of the time from the arrival of a request to its response.
-        pub requests: OutcomesByRequest = OutcomesByRequest::new(|| from_millis(1));
-        /// Time from the arrival of a read-only transaction to its response. These transactions do not enter the log.
-        pub read_only_txns: OutcomeHistograms = OutcomeHistograms::new(|| from_millis(1));
-        /// Histograms of the time to apply one entry.
-        pub applies: OutcomesByRequest = OutcomesByRequest::new(apply_histogram);
-        /// Histograms of the time to execute one range request, without the wait for a read index.
-        pub ranges: OutcomeHistograms = OutcomeHistograms::new(apply_histogram);
-        /// Entries and reads that took longer than `warning_apply`.
-        pub slow_applies: Counter
-            => "etcd_server_slow_apply_total",
-            "The total number of slow apply requests (likely overloaded from slow disk).";
-        /// Timestamps and durations of the last batches in each stage, to log where a slow write has spent its time.
-        pub(crate) stages: StageClock;
-        /// Disk writes and syncs of the raft log.
-        pub log: Disk;
-        /// Disk writes and syncs of the files of raft's snapshots.
-        pub snapshots: Disk;
-        /// Disk writes and syncs of the databases in snapshots that this member receives.
-        pub databases: Disk;
-        /// Disk writes and syncs of the store.
-        pub store: Disk;
-        /// The last I/O error from opening for writing, writing, syncing or renaming a file of the store. Never
-        /// cleared.
-        store_error: Mutex<Option<vfs::Error>>;
-        /// Time to encode a snapshot of raft.
-        pub snapshot_encodes: Histogram = from_millis(1)
-            => "etcd_debugging_snap_save_marshalling_duration_seconds",
-            "The marshalling cost distributions of save called by snapshot.";
-        /// Time to encode and save a snapshot of raft.
-        pub snapshot_saves: Histogram = from_millis(1)
-            => "etcd_debugging_snap_save_total_duration_seconds",
-            "The total latency distributions of save called by snapshot.";
-        /// Time to receive and save the database of a snapshot.
-        pub database_saves: Histogram = Histogram::seconds(Duration::from_millis(100), 10)
-            => "etcd_snap_db_save_total_duration_seconds",
-            "The total latency distributions of v3 snapshot save";
-        /// Time to write an image of the store (its content in the format of etcd's database), for a backup or a
-        /// follower.
-        pub images: Histogram = Histogram::seconds(Duration::from_millis(10), 17)
-            => "etcd_disk_backend_snapshot_duration_seconds",
-            "The latency distribution of backend snapshots.";
-        /// Number of images that are being written.
-        pub images_open: Gauge
-            => "etcd_mvcc_db_open_read_transactions",
-            "The number of currently open read transactions";
-        /// Time to hash all keys at a revision.
-        pub hashes: Histogram = Histogram::seconds(Duration::from_millis(10), 15)
-            => "etcd_mvcc_hash_rev_duration_seconds",
-            "The latency distribution of storage hash by revision operation.";
-        /// Time to hash the whole store: the keys, and the other buckets, such as those of leases and users.
-        pub whole_hashes: Histogram = Histogram::seconds(Duration::from_millis(10), 15)
-            => "etcd_mvcc_hash_duration_seconds",
-            "The latency distribution of storage hash operation.";
-        /// Number of times that this member, as the leader, found that another member's hash of the recent changes
-        /// differs from its own (`corruption/history.rs`).
-        pub histories_differ: Counter;
-        /// Numbers of operations on keys in applied entries.
-        pub applied: KeyOperations;
-        /// Numbers of operations on keys in reads, which do not enter the log.
-        pub read: KeyOperations;
-        /// Metrics of compactions.
-        pub compactions: Compactions;
-        /// Metrics of leases.
-        pub leases: Leases;
-        /// Metrics of watches.
-        pub watches: WatchMetrics;
-        /// Metrics of the other members.
-        pub peers: Peers;
-    }
+/// All metrics of a member. They can be updated on any thread.
+#[derive(Debug)]
+pub struct Metrics {
+    /// Alarms that are active, or were active at any time since the start: member id and `AlarmType`. The set never
+    /// shrinks, because an alarm that has ended is still exported, with the value 0.
+    alarms: Mutex<BTreeSet<(u64, i32)>>,
+    /// Number of times that this member found a new leader.
+    pub leader_changes: Counter,
+    /// Heartbeats that were sent too late.
+    pub late_heartbeats: Counter,
+    /// Requests that did not enter the log, or timed out.
+    pub proposals_failed: Counter,
+    /// Learners that this member has promoted as the leader.
+    pub promotions: Counter,
+    /// Number of failed promotions by this member as the leader, by the text of their error.
+    promotions_failed: Mutex<BTreeMap<String, u64>>,
+    /// Timeouts of read index requests, which etcd calls "slow read indexes". At most one is counted in each period of
+    /// the request timeout.
+    pub reads_slow: Counter,
+    /// Read index requests that failed.
+    pub reads_failed: Counter,
+    /// 1 while a snapshot from another member replaces the state.
+    pub snapshot_applying: Gauge,
+    /// Histograms of the time from the arrival of a request to its response.
+    pub requests: OutcomesByRequest,
+    /// Time from the arrival of a read-only transaction to its response. These transactions do not enter the log.
+    pub read_only_txns: OutcomeHistograms,
+    /// Histograms of the time to apply one entry.
+    pub applies: OutcomesByRequest,
+    /// Histograms of the time to execute one range request, without the wait for a read index.
+    pub ranges: OutcomeHistograms,
+    /// Entries and reads that took longer than `warning_apply`.
+    pub slow_applies: Counter,
+    /// Timestamps and durations of the last batches in each stage, to log where a slow write has spent its time.
+    pub(crate) stages: StageClock,
+    /// Disk writes and syncs of the raft log.
+    pub log: Disk,
+    /// Disk writes and syncs of the files of raft's snapshots.
+    pub snapshots: Disk,
+    /// Disk writes and syncs of the databases in snapshots that this member receives.
+    pub databases: Disk,
+    /// Disk writes and syncs of the store.
+    pub store: Disk,
+    /// The last I/O error from opening for writing, writing, syncing or renaming a file of the store. Never cleared.
+    store_error: Mutex<Option<vfs::Error>>,
+    /// Time to encode a snapshot of raft.
+    pub snapshot_encodes: Histogram,
+    /// Time to encode and save a snapshot of raft.
+    pub snapshot_saves: Histogram,
+    /// Time to receive and save the database of a snapshot.
+    pub database_saves: Histogram,
+    /// Time to write an image of the store (its content in the format of etcd's database), for a backup or a follower.
+    pub images: Histogram,
+    /// Number of images that are being written.
+    pub images_open: Gauge,
+    /// Time to hash all keys at a revision.
+    pub hashes: Histogram,
+    /// Time to hash the whole store: the keys, and the other buckets, such as those of leases and users.
+    pub whole_hashes: Histogram,
+    /// Number of times that this member, as the leader, found that another member's hash of the recent changes differs
+    /// from its own (`corruption/history.rs`).
+    pub histories_differ: Counter,
+    /// Numbers of operations on keys in applied entries.
+    pub applied: KeyOperations,
+    /// Numbers of operations on keys in reads, which do not enter the log.
+    pub read: KeyOperations,
+    /// Metrics of compactions.
+    pub compactions: Compactions,
+    /// Metrics of leases.
+    pub leases: Leases,
+    /// Metrics of watches.
+    pub watches: WatchMetrics,
+    /// Metrics of the other members.
+    pub peers: Peers,
 }
 
 /// Histograms for successful and failed operations.
@@ -214,61 +176,37 @@ impl KeyOperations {
     }
 }
 
-declare! {
-    /// Metrics of compactions.
-    #[derive(Debug)]
-    pub struct Compactions {
-        /// The longest of the `pauses` of a compaction. Each compaction adds one sample.
-        pub pauses_max: Histogram = Histogram::milliseconds(Duration::from_micros(500), 14)
-            => "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-            "Bucketed histogram of index compaction pause duration.";
-        /// Durations for which the apply stage paused its other work, such as applying entries, to run a few steps of a
-        /// compaction. A long compaction adds many samples.
-        pub pauses: Histogram = Histogram::milliseconds(Duration::from_millis(1), 13)
-            => "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-            "Bucketed histogram of db compaction pause duration.";
-        /// Duration of each compaction from its start to its end, including the time between its steps.
-        pub totals: Histogram = Histogram::milliseconds(Duration::from_millis(100), 14)
-            => "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-            "Bucketed histogram of db compaction total duration.";
-        /// Number of removed revisions.
-        pub revisions: Counter
-            => "etcd_debugging_mvcc_db_compaction_keys_total",
-            "Total number of db keys compacted.";
-        /// The time at which the last compaction ended, in seconds since 1970; 0 before the first one.
-        pub last: Gauge
-            => "etcd_debugging_mvcc_db_compaction_last",
-            "The unix time of the last db compaction. Resets to 0 on start.";
-    }
+/// Metrics of compactions.
+#[derive(Debug)]
+pub struct Compactions {
+    /// The longest of the `pauses` of a compaction. Each compaction adds one sample.
+    pub pauses_max: Histogram,
+    /// Durations for which the apply stage paused its other work, such as applying entries, to run a few steps of a
+    /// compaction. A long compaction adds many samples.
+    pub pauses: Histogram,
+    /// Duration of each compaction from its start to its end, including the time between its steps.
+    pub totals: Histogram,
+    /// Number of removed revisions.
+    pub revisions: Counter,
+    /// The time at which the last compaction ended, in seconds since 1970; 0 before the first one.
+    pub last: Gauge,
 }
 
-declare! {
-    /// Metrics of leases.
-    #[derive(Debug)]
-    pub struct Leases {
-        /// Granted leases.
-        pub granted: Counter
-            => "etcd_debugging_lease_granted_total",
-            "The total number of granted leases.";
-        /// Leases that clients revoked, or that expired.
-        pub revoked: Counter
-            => "etcd_debugging_lease_revoked_total",
-            "The total number of revoked leases.";
-        /// Renewals of leases.
-        pub renewed: Counter
-            => "etcd_debugging_lease_renewed_total",
-            "The number of renewed leases seen by the leader.";
-        /// Leases that were revoked because they expired.
-        pub expired: Counter
-            => "etcd_debugging_server_lease_expired_total",
-            "The total number of expired leases.";
-        /// Granted times to live, in seconds.
-        pub ttls: Histogram = Histogram::integers(1, 24)
-            => "etcd_debugging_lease_ttl_total",
-            "Bucketed histogram of lease TTLs.";
-        /// Streams of renewals that ended because a request could not be read.
-        pub receive_failures: Counter;
-    }
+/// Metrics of leases.
+#[derive(Debug)]
+pub struct Leases {
+    /// Granted leases.
+    pub granted: Counter,
+    /// Leases that clients revoked, or that expired.
+    pub revoked: Counter,
+    /// Renewals of leases.
+    pub renewed: Counter,
+    /// Leases that were revoked because they expired.
+    pub expired: Counter,
+    /// Granted times to live, in seconds.
+    pub ttls: Histogram,
+    /// Streams of renewals that ended because a request could not be read.
+    pub receive_failures: Counter,
 }
 
 /// Number of buckets in most of etcd's histograms. Their upper bounds double, from 1 ms to 8 s.
@@ -285,6 +223,61 @@ fn from_millis(millis: u64) -> Histogram {
 /// Returns a histogram for the time to apply an entry, or to read.
 fn apply_histogram() -> Histogram {
     Histogram::seconds(Duration::from_micros(100), APPLY_BUCKETS)
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let millis = Duration::from_millis;
+        Self {
+            alarms: Mutex::default(),
+            leader_changes: Counter::default(),
+            late_heartbeats: Counter::default(),
+            proposals_failed: Counter::default(),
+            promotions: Counter::default(),
+            promotions_failed: Mutex::default(),
+            stages: StageClock::default(),
+            reads_slow: Counter::default(),
+            reads_failed: Counter::default(),
+            snapshot_applying: Gauge::default(),
+            requests: OutcomesByRequest::new(|| from_millis(1)),
+            read_only_txns: OutcomeHistograms::new(|| from_millis(1)),
+            applies: OutcomesByRequest::new(apply_histogram),
+            ranges: OutcomeHistograms::new(apply_histogram),
+            slow_applies: Counter::default(),
+            log: Disk::default(),
+            snapshots: Disk::default(),
+            databases: Disk::default(),
+            store: Disk::default(),
+            store_error: Mutex::default(),
+            snapshot_encodes: from_millis(1),
+            snapshot_saves: from_millis(1),
+            database_saves: Histogram::seconds(millis(100), 10),
+            images: Histogram::seconds(millis(10), 17),
+            images_open: Gauge::default(),
+            hashes: Histogram::seconds(millis(10), 15),
+            whole_hashes: Histogram::seconds(millis(10), 15),
+            histories_differ: Counter::default(),
+            applied: KeyOperations::default(),
+            read: KeyOperations::default(),
+            compactions: Compactions {
+                pauses_max: Histogram::milliseconds(Duration::from_micros(500), 14),
+                pauses: Histogram::milliseconds(millis(1), 13),
+                totals: Histogram::milliseconds(millis(100), 14),
+                revisions: Counter::default(),
+                last: Gauge::default(),
+            },
+            leases: Leases {
+                granted: Counter::default(),
+                revoked: Counter::default(),
+                renewed: Counter::default(),
+                expired: Counter::default(),
+                ttls: Histogram::integers(1, 24),
+                receive_failures: Counter::default(),
+            },
+            watches: WatchMetrics::default(),
+            peers: Peers::default(),
+        }
+    }
 }
 
 impl Metrics {

@@ -3,7 +3,6 @@
 //! Invariant: at most [`PEER_METRICS_MAX`] members have metrics, so that requests with invented ids cannot fill the
 //! memory.
 
-use super::declare::declare;
 use super::{Counter, Gauge, Histogram, lock};
 use peer::Traffic;
 use std::collections::BTreeMap;
@@ -20,54 +19,53 @@ limits::limit! {
 #[derive(Debug, Default)]
 pub struct Peers(Mutex<BTreeMap<u64, Arc<PeerMetrics>>>);
 
-declare! {
-    /// The metrics of one other member.
-    #[derive(Debug)]
-    #[allow(missing_docs, reason = "each is named as what it counts")]
-    pub struct PeerMetrics {
-        pub sent_bytes: Counter
-            => "etcd_network_peer_sent_bytes_total" by "To",
-            "The total number of bytes sent to peers.";
-        pub received_bytes: Counter
-            => "etcd_network_peer_received_bytes_total" by "From",
-            "The total number of bytes received from peers.";
-        pub send_failures: Counter
-            => "etcd_network_peer_sent_failures_total" by "To",
-            "The total number of send failures from peers.";
-        pub receive_failures: Counter
-            => "etcd_network_peer_received_failures_total" by "From",
-            "The total number of receive failures from peers.";
-        /// Number of disconnections from the member: a stream from it failed, or sending it a message or a snapshot
-        /// failed. Further failures count only after the contact was restored.
-        pub lost: Counter;
-        /// Round-trip times to the member.
-        pub round_trips: Histogram = Histogram::seconds(Duration::from_micros(100), 16)
-            => "etcd_network_peer_round_trip_time_seconds" by "To",
-            "Round-Trip-Time histogram between peers";
-        /// Number of snapshots that were sent successfully.
-        pub snapshots_sent: Counter
-            => "etcd_network_snapshot_send_success" by "To",
-            "Total number of successful snapshot sends";
-        pub snapshot_send_failures: Counter
-            => "etcd_network_snapshot_send_failures" by "To",
-            "Total number of snapshot send failures";
-        pub snapshots_being_sent: Gauge;
-        /// Durations of the successful transfers of snapshots to the member.
-        pub snapshot_sends: Histogram = Histogram::seconds(Duration::from_millis(100), 10)
-            => "etcd_network_snapshot_send_total_duration_seconds" by "To",
-            "Total latency distributions of v3 snapshot sends";
-        /// Number of snapshots that were received successfully.
-        pub snapshots_received: Counter
-            => "etcd_network_snapshot_receive_success" by "From",
-            "Total number of successful snapshot receives";
-        pub snapshot_receive_failures: Counter
-            => "etcd_network_snapshot_receive_failures" by "From",
-            "Total number of snapshot receive failures";
-        pub snapshots_being_received: Gauge;
-        /// Durations of the successful transfers of snapshots from the member.
-        pub snapshot_receives: Histogram = Histogram::seconds(Duration::from_millis(100), 10)
-            => "etcd_network_snapshot_receive_total_duration_seconds" by "From",
-            "Total latency distributions of v3 snapshot receives";
+/// The metrics of one other member.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "each is named as what it counts")]
+pub struct PeerMetrics {
+    pub sent_bytes: Counter,
+    pub received_bytes: Counter,
+    pub send_failures: Counter,
+    pub receive_failures: Counter,
+    /// Number of disconnections from the member: a stream from it failed, or sending it a message or a snapshot
+    /// failed. Further failures count only after the contact was restored.
+    pub lost: Counter,
+    /// Round-trip times to the member.
+    pub round_trips: Histogram,
+    /// Number of snapshots that were sent successfully.
+    pub snapshots_sent: Counter,
+    pub snapshot_send_failures: Counter,
+    pub snapshots_being_sent: Gauge,
+    /// Durations of the successful transfers of snapshots to the member.
+    pub snapshot_sends: Histogram,
+    /// Number of snapshots that were received successfully.
+    pub snapshots_received: Counter,
+    pub snapshot_receive_failures: Counter,
+    pub snapshots_being_received: Gauge,
+    /// Durations of the successful transfers of snapshots from the member.
+    pub snapshot_receives: Histogram,
+}
+
+impl Default for PeerMetrics {
+    fn default() -> Self {
+        // The arguments are the upper bound of the first bucket, and the number of buckets. The bounds double.
+        let snapshots = || Histogram::seconds(Duration::from_millis(100), 10);
+        Self {
+            sent_bytes: Counter::default(),
+            received_bytes: Counter::default(),
+            send_failures: Counter::default(),
+            receive_failures: Counter::default(),
+            lost: Counter::default(),
+            round_trips: Histogram::seconds(Duration::from_micros(100), 16),
+            snapshots_sent: Counter::default(),
+            snapshot_send_failures: Counter::default(),
+            snapshots_being_sent: Gauge::default(),
+            snapshot_sends: snapshots(),
+            snapshots_received: Counter::default(),
+            snapshot_receive_failures: Counter::default(),
+            snapshots_being_received: Gauge::default(),
+            snapshot_receives: snapshots(),
+        }
     }
 }
 

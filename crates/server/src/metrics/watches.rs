@@ -3,54 +3,53 @@
 //! The number of pending events is computed from three counters: queued, sent and discarded events. With a single
 //! gauge, the thread that queues events and the thread that sends them would contend for the same memory.
 
-use super::declare::declare;
 use super::{Counter, Gauge, Histogram, Metrics, from_millis};
 use std::sync::Arc;
 use std::time::Duration;
 
-declare! {
-    /// Metrics of watches.
-    #[derive(Debug)]
-    pub struct WatchMetrics {
-        /// Number of streams.
-        pub streams: Gauge
-            => "etcd_debugging_mvcc_watch_stream_total",
-            "Total number of watch streams.";
-        /// Number of watchers.
-        pub watchers: Gauge
-            => "etcd_debugging_mvcc_watcher_total",
-            "Total number of watchers.";
-        /// Number of watchers that lag: not all of their events are queued for the client yet.
-        pub behind: Gauge
-            => "etcd_debugging_mvcc_slow_watcher_total",
-            "Total number of unsynced slow watchers.";
-        /// Events that were queued for their client.
-        queued: Counter;
-        /// Number of events that were sent to their client: the sum of `StreamEvents::sent` over all streams.
-        pub events: Counter
-            => "etcd_debugging_mvcc_events_total",
-            "Total number of events sent by this member.";
-        /// Events that were discarded because their client disconnected.
-        discarded: Counter;
-        /// Time to create and queue a response with events. This and the next three histograms are etcd's durations of
-        /// the "send loop", but exclude the write to the connection. The first bucket of each ends at 1 ms.
-        pub event_sends: Histogram = from_millis(1)
-            => "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
-            "The total duration in seconds of running through the send loop watch stream response all events.";
-        /// Time to create and queue a response with events, divided by the number of events.
-        pub event_sends_each: Histogram = from_millis(1)
-            => "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-            "The average duration in seconds of running through the send loop watch stream response, per event.";
-        /// Time to create and queue a response about a created or cancelled watcher.
-        pub control_sends: Histogram = from_millis(1)
-            => "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
-            "The total duration in seconds of running through the send loop control stream response.";
-        /// Time to create and queue a progress notification.
-        pub progress_sends: Histogram = from_millis(1)
-            => "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
-            "The total duration in seconds of running through the progress loop control stream response.";
-        /// Streams that ended because a request could not be read.
-        pub receive_failures: Counter;
+/// Metrics of watches.
+#[derive(Debug)]
+pub struct WatchMetrics {
+    /// Number of streams.
+    pub streams: Gauge,
+    /// Number of watchers.
+    pub watchers: Gauge,
+    /// Number of watchers that lag: not all of their events are queued for the client yet.
+    pub behind: Gauge,
+    /// Events that were queued for their client.
+    queued: Counter,
+    /// Number of events that were sent to their client: the sum of `StreamEvents::sent` over all streams.
+    pub events: Counter,
+    /// Events that were discarded because their client disconnected.
+    discarded: Counter,
+    /// Time to create and queue a response with events. This and the next three histograms are etcd's durations of the
+    /// "send loop", but exclude the write to the connection. The first bucket of each ends at 1 ms.
+    pub event_sends: Histogram,
+    /// Time to create and queue a response with events, divided by the number of events.
+    pub event_sends_each: Histogram,
+    /// Time to create and queue a response about a created or cancelled watcher.
+    pub control_sends: Histogram,
+    /// Time to create and queue a progress notification.
+    pub progress_sends: Histogram,
+    /// Streams that ended because a request could not be read.
+    pub receive_failures: Counter,
+}
+
+impl Default for WatchMetrics {
+    fn default() -> Self {
+        Self {
+            streams: Gauge::default(),
+            watchers: Gauge::default(),
+            behind: Gauge::default(),
+            queued: Counter::default(),
+            events: Counter::default(),
+            discarded: Counter::default(),
+            event_sends: from_millis(1),
+            event_sends_each: from_millis(1),
+            control_sends: from_millis(1),
+            progress_sends: from_millis(1),
+            receive_failures: Counter::default(),
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Writes the metrics of a member. A metric with an instrument of its own is declared with it, in `server::metrics`.
-//! This module declares those that are computed from the member's state, or from several instruments.
+//! Writes the metrics of a member, with etcd's names. This file has the metrics of the member's identity, of raft and
+//! of requests. The submodules have the other groups.
 //!
 //! Compat: the types, labels and help texts are also etcd's, even where they look like mistakes: for example the label
 //! `Reason`, gauges whose names end in `_total`, and "v2 apply".
@@ -15,7 +15,7 @@ use super::text::{Family, Page};
 use api::etcdserverpb::AlarmType;
 use api::version::VERSION;
 use apply::Op;
-use server::metrics::{Histogram, Instrument, Metrics, OutcomeHistograms, OutcomesByRequest};
+use server::metrics::{Counter, Histogram, Metrics, OutcomeHistograms, OutcomesByRequest};
 use server::{Config, Server};
 
 /// Returns each of etcd's feature gates with its name, its maturity (the label `stage`), and whether it is enabled.
@@ -38,36 +38,19 @@ fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
 
 pub(super) fn render(page: &mut Page, server: &Server) {
     let metrics = server.metrics();
-    let groups = [
-        metrics.exported(),
-        metrics.compactions.exported(),
-        metrics.leases.exported(),
-        metrics.watches.exported(),
-    ];
-    for metric in groups.iter().flatten() {
-        page.family(metric.name, metric.instrument.kind(), metric.help, |family| {
-            sample(family, &[], metric.instrument)
-        });
-    }
     identity(page, server);
     learners_auth_and_alarms(page, server, metrics);
-    raft(page, server);
+    raft(page, server, metrics);
     requests(page, metrics);
     store::disk(page, metrics);
     store::snapshots(page, metrics);
     store::operations(page, metrics);
     store::sizes(page, server, metrics);
+    store::compactions(page, metrics);
     clients::watches(page, metrics);
+    clients::leases(page, metrics);
     peers::peers(page, server, metrics);
     constant::constant_metrics(page);
-}
-
-fn sample(family: &mut Family, labels: &[(&str, &str)], instrument: Instrument<'_>) {
-    match instrument {
-        Instrument::Counter(counter) => family.sample(labels, float(counter.get())),
-        Instrument::Gauge(gauge) => family.sample(labels, signed(gauge.get())),
-        Instrument::Histogram(histogram) => family.histogram(labels, histogram),
-    }
 }
 
 /// Writes the versions, the id and the features of the member.
@@ -130,6 +113,11 @@ fn learners_auth_and_alarms(page: &mut Page, server: &Server, metrics: &Metrics)
         "Whether or not this member is a learner. 1 if is, 0 otherwise.",
         bool_value(status.is_learner),
     );
+    page.counter(
+        "etcd_server_learner_promote_successes",
+        "The total number of successful learner promotions while this member is leader.",
+        metrics.promotions.get(),
+    );
     page.family(
         "etcd_server_learner_promote_failures",
         "counter",
@@ -164,7 +152,7 @@ fn learners_auth_and_alarms(page: &mut Page, server: &Server, metrics: &Metrics)
     );
 }
 
-fn raft(page: &mut Page, server: &Server) {
+fn raft(page: &mut Page, server: &Server, metrics: &Metrics) {
     let status = server.status();
     page.gauge(
         "etcd_server_has_leader",
@@ -176,6 +164,41 @@ fn raft(page: &mut Page, server: &Server) {
         "Whether or not this member is a leader. 1 if is, 0 otherwise.",
         bool_value(server.leads()),
     );
+    let counters: [(_, _, &Counter); 6] = [
+        (
+            "etcd_server_leader_changes_seen_total",
+            "The number of leader changes seen.",
+            &metrics.leader_changes,
+        ),
+        (
+            "etcd_server_heartbeat_send_failures_total",
+            "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
+            &metrics.late_heartbeats,
+        ),
+        (
+            "etcd_server_proposals_failed_total",
+            "The total number of failed proposals seen.",
+            &metrics.proposals_failed,
+        ),
+        (
+            "etcd_server_slow_apply_total",
+            "The total number of slow apply requests (likely overloaded from slow disk).",
+            &metrics.slow_applies,
+        ),
+        (
+            "etcd_server_slow_read_indexes_total",
+            "The total number of pending read indexes not in sync with leader's or timed out read index requests.",
+            &metrics.reads_slow,
+        ),
+        (
+            "etcd_server_read_indexes_failed_total",
+            "The total number of failed read indexes seen.",
+            &metrics.reads_failed,
+        ),
+    ];
+    for (name, help, counter) in counters {
+        page.counter(name, help, counter.get());
+    }
     page.gauge(
         "etcd_server_proposals_committed_total",
         "The total number of consensus proposals committed.",
@@ -190,6 +213,11 @@ fn raft(page: &mut Page, server: &Server) {
         "etcd_server_proposals_pending",
         "The current number of pending proposals to commit.",
         float(server.pending() as u64),
+    );
+    page.gauge(
+        "etcd_server_snapshot_apply_in_progress_total",
+        "1 if the server is applying the incoming snapshot. 0 if none.",
+        signed(metrics.snapshot_applying.get()),
     );
 }
 

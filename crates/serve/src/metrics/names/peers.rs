@@ -1,9 +1,9 @@
 //! Metrics of the communication between members.
 
-use super::{bool_value, float, sample, signed};
-use crate::metrics::text::Page;
+use super::{bool_value, float, signed};
+use crate::metrics::text::{Family, Page};
 use server::Server;
-use server::metrics::{Metrics, PeerMetrics};
+use server::metrics::{Counter, Histogram, Metrics, PeerMetrics};
 use std::sync::Arc;
 
 pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
@@ -58,22 +58,78 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
             }
         },
     );
-    declared(page, &all);
+    peer_counters(page, &all);
     peer_snapshots(page, &all);
+    page.family(
+        "etcd_network_peer_round_trip_time_seconds",
+        "histogram",
+        "Round-Trip-Time histogram between peers",
+        |family| peer_histogram(family, "To", &all, |peer_metrics| &peer_metrics.round_trips),
+    );
 }
 
 /// The id and the metrics of each peer.
 type Peers = [(u64, Arc<PeerMetrics>)];
 
-/// Writes the declared metrics. Compat: a peer has no sample before its first event.
-fn declared(page: &mut Page, all: &Peers) {
-    let all: Vec<_> =
-        all.iter().map(|(id, peer)| (member::format_id(*id), peer.exported())).collect();
-    let Some((_, first)) = all.first() else { return };
-    for (index, metric) in first.iter().enumerate() {
-        page.family(metric.name, metric.instrument.kind(), metric.help, |family| {
-            for (id, peer) in all.iter().filter(|(_, peer)| !peer[index].instrument.is_zero()) {
-                sample(family, &[(metric.label, id)], peer[index].instrument);
+fn peer_counters(page: &mut Page, all: &Peers) {
+    type Count = fn(&PeerMetrics) -> &Counter;
+    let counters: [(_, _, _, Count); 8] = [
+        (
+            "etcd_network_peer_sent_bytes_total",
+            "The total number of bytes sent to peers.",
+            "To",
+            |peer_metrics| &peer_metrics.sent_bytes,
+        ),
+        (
+            "etcd_network_peer_received_bytes_total",
+            "The total number of bytes received from peers.",
+            "From",
+            |peer_metrics| &peer_metrics.received_bytes,
+        ),
+        (
+            "etcd_network_peer_sent_failures_total",
+            "The total number of send failures from peers.",
+            "To",
+            |peer_metrics| &peer_metrics.send_failures,
+        ),
+        (
+            "etcd_network_peer_received_failures_total",
+            "The total number of receive failures from peers.",
+            "From",
+            |peer_metrics| &peer_metrics.receive_failures,
+        ),
+        (
+            "etcd_network_snapshot_send_success",
+            "Total number of successful snapshot sends",
+            "To",
+            |peer_metrics| &peer_metrics.snapshots_sent,
+        ),
+        (
+            "etcd_network_snapshot_send_failures",
+            "Total number of snapshot send failures",
+            "To",
+            |peer_metrics| &peer_metrics.snapshot_send_failures,
+        ),
+        (
+            "etcd_network_snapshot_receive_success",
+            "Total number of successful snapshot receives",
+            "From",
+            |peer_metrics| &peer_metrics.snapshots_received,
+        ),
+        (
+            "etcd_network_snapshot_receive_failures",
+            "Total number of snapshot receive failures",
+            "From",
+            |peer_metrics| &peer_metrics.snapshot_receive_failures,
+        ),
+    ];
+    for (name, help, label, count) in counters {
+        page.family(name, "counter", help, |family| {
+            for (id, peer_metrics) in all {
+                let count = count(peer_metrics).get();
+                if count > 0 {
+                    family.sample(&[(label, &member::format_id(*id))], float(count));
+                }
             }
         });
     }
@@ -113,6 +169,37 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
             }
         },
     );
+    // `snapshot_sends` and `snapshot_receives` are histograms of the durations of successful transfers.
+    // `snapshots_sent` and `snapshots_received` only count these transfers.
+    page.family(
+        "etcd_network_snapshot_send_total_duration_seconds",
+        "histogram",
+        "Total latency distributions of v3 snapshot sends",
+        |family| peer_histogram(family, "To", all, |peer_metrics| &peer_metrics.snapshot_sends),
+    );
+    page.family(
+        "etcd_network_snapshot_receive_total_duration_seconds",
+        "histogram",
+        "Total latency distributions of v3 snapshot receives",
+        |family| {
+            peer_histogram(family, "From", all, |peer_metrics| &peer_metrics.snapshot_receives)
+        },
+    );
+}
+
+/// Adds a histogram for each peer with at least one observation. `label` is the name of the label with the peer's id.
+fn peer_histogram(
+    family: &mut Family,
+    label: &str,
+    all: &Peers,
+    histogram: impl Fn(&PeerMetrics) -> &Histogram,
+) {
+    for (id, peer_metrics) in all {
+        let histogram = histogram(peer_metrics);
+        if histogram.read().count > 0 {
+            family.histogram(&[(label, &member::format_id(*id))], histogram);
+        }
+    }
 }
 
 #[cfg(test)]

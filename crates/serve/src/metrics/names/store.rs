@@ -11,7 +11,7 @@ use server::Server;
 use server::metrics::{Counter, Histogram, Metrics};
 
 pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
-    let histograms: [(_, _, &Histogram); 4] = [
+    let histograms: [(_, _, &Histogram); 7] = [
         (
             "etcd_disk_wal_fsync_duration_seconds",
             "The latency distributions of fsync called by WAL.",
@@ -32,6 +32,23 @@ pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
             "The latency distributions of commit.write called by bboltdb backend.",
             &metrics.store.writes,
         ),
+        (
+            "etcd_disk_backend_snapshot_duration_seconds",
+            "The latency distribution of backend snapshots.",
+            &metrics.images,
+        ),
+        // Hashes of the keys at a revision.
+        (
+            "etcd_mvcc_hash_rev_duration_seconds",
+            "The latency distribution of storage hash by revision operation.",
+            &metrics.hashes,
+        ),
+        // Hashes of the whole store, which also cover leases, users and the other buckets.
+        (
+            "etcd_mvcc_hash_duration_seconds",
+            "The latency distribution of storage hash operation.",
+            &metrics.whole_hashes,
+        ),
     ];
     for (name, help, histogram) in histograms {
         page.histogram(name, help, histogram);
@@ -46,7 +63,7 @@ pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
 
 /// Writes the metrics of raft's snapshot files, and of the databases in the snapshots that this member receives.
 pub(super) fn snapshots(page: &mut Page, metrics: &Metrics) {
-    let histograms: [(_, _, &Histogram); 2] = [
+    let histograms: [(_, _, &Histogram); 5] = [
         (
             "etcd_snap_fsync_duration_seconds",
             "The latency distributions of fsync called by snap.",
@@ -56,6 +73,21 @@ pub(super) fn snapshots(page: &mut Page, metrics: &Metrics) {
             "etcd_snap_db_fsync_duration_seconds",
             "The latency distributions of fsyncing .snap.db file",
             &metrics.databases.syncs,
+        ),
+        (
+            "etcd_snap_db_save_total_duration_seconds",
+            "The total latency distributions of v3 snapshot save",
+            &metrics.database_saves,
+        ),
+        (
+            "etcd_debugging_snap_save_total_duration_seconds",
+            "The total latency distributions of save called by snapshot.",
+            &metrics.snapshot_saves,
+        ),
+        (
+            "etcd_debugging_snap_save_marshalling_duration_seconds",
+            "The marshalling cost distributions of save called by snapshot.",
+            &metrics.snapshot_encodes,
         ),
     ];
     for (name, help, histogram) in histograms {
@@ -97,6 +129,7 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
     let (view, status) = (server.view(), server.status());
     // The gauge is -1 if there is no quota.
     let quota = server.config().quota_bytes.map_or(-1.0, float);
+    // `float` converts a `u64` to an `f64`, and `signed` converts an `i64` to an `f64`.
     let gauges = [
         (
             "etcd_mvcc_db_total_size_in_bytes",
@@ -107,6 +140,12 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
             "etcd_mvcc_db_total_size_in_use_in_bytes",
             "Total size of the underlying database logically in use in bytes.",
             float(status.in_use_bytes),
+        ),
+        // Counts only the images that are being written. etcd would keep a read transaction open for each of them.
+        (
+            "etcd_mvcc_db_open_read_transactions",
+            "The number of currently open read transactions",
+            signed(metrics.images_open.get()),
         ),
         ("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.", quota),
         (
@@ -133,4 +172,34 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
     for (name, help, number) in gauges {
         page.gauge(name, help, number);
     }
+}
+
+pub(super) fn compactions(page: &mut Page, metrics: &Metrics) {
+    page.counter(
+        "etcd_debugging_mvcc_db_compaction_keys_total",
+        "Total number of db keys compacted.",
+        metrics.compactions.revisions.get(),
+    );
+    page.gauge(
+        "etcd_debugging_mvcc_db_compaction_last",
+        "The unix time of the last db compaction. Resets to 0 on start.",
+        signed(metrics.compactions.last.get()),
+    );
+    // A pause is a period in which the member runs steps of a compaction instead of applying entries. This histogram
+    // has the longest pause of each compaction, and the next one has all pauses.
+    page.histogram(
+        "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
+        "Bucketed histogram of index compaction pause duration.",
+        &metrics.compactions.pauses_max,
+    );
+    page.histogram(
+        "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
+        "Bucketed histogram of db compaction pause duration.",
+        &metrics.compactions.pauses,
+    );
+    page.histogram(
+        "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+        "Bucketed histogram of db compaction total duration.",
+        &metrics.compactions.totals,
+    );
 }
