@@ -30,7 +30,7 @@ fn run_within(command: &mut Command, limit: Duration) -> Result<ExitStatus> {
     let name = command.get_program().display().to_string();
     let mut child = command.spawn().with_context(|| format!("starting {name}"))?;
     let pid = Pid::from_child(&child);
-    let (sender, exited) = mpsc::channel();
+    let (sender, exited) = mpsc::sync_channel(1);
     std::thread::spawn(move || sender.send(child.wait()));
     let status = exited.recv_timeout(limit).inspect_err(|_| kill_with_descendants(pid)).ok();
     let hangs = || {
