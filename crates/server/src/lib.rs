@@ -24,7 +24,7 @@ mod headers;
 mod inline_task;
 // A small replacement for `join_all`, which waits for a few futures.
 mod join_all_small;
-mod lease_audit;
+mod leases;
 pub mod metrics;
 mod no_space;
 pub mod offline;
@@ -62,17 +62,17 @@ pub use go::format_duration as go_duration;
 pub use headers::Headers;
 #[doc(hidden)]
 pub use inline_task::InlineTask;
-pub use lease_audit::{ExpiredLease, Revocation};
+pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
 #[doc(hidden)]
 pub use requests::change_observer::AutomaticChange;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
+pub use leases::batches::{RenewBatchRequest, RenewBatchResponse};
+pub use leases::requests::LeaseTimes;
 pub use requests::image::ImageStream;
-pub use requests::leases::LeaseTimes;
 pub use requests::members::NOT_A_LEARNER;
-pub use requests::renewals::{RenewBatchRequest, RenewBatchResponse};
 pub use requests::status::Status;
 pub use requests::waiters::{Outcome, RequestResult, Waiter};
 pub use server::Server;

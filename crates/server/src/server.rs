@@ -2,7 +2,7 @@
 //! it.
 
 use crate::Fatal;
-use crate::requests::renewal_queue::RenewalQueue;
+use crate::leases::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;
 use crate::stages::stage::lock;

@@ -3,7 +3,7 @@
 
 use crate::Config;
 use crate::boot::dirs::Dirs;
-use crate::lease_audit::LeaseAudit;
+use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;

@@ -11,11 +11,11 @@ use crate::boot::dirs::Dirs;
 use crate::boot::join::{self, JoinedCluster};
 use crate::boot::quorum_check;
 use crate::corruption::{self, InitialCheck};
+use crate::leases::batches;
+use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
-use crate::requests::renewal_queue::RenewalQueue;
-use crate::requests::renewals;
 use crate::server::Running;
 use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
@@ -179,7 +179,7 @@ impl Server {
             root_password,
         )));
         tasks.spawn(boxed(snapshots.run()));
-        tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
+        tasks.spawn(boxed(batches::forward_batches(server.clone_for_task(), renewal_queue)));
         let (guarding, guard_reporter) =
             (guard::task::run(server.clone_for_task()), reporter.clone());
         tasks.spawn(boxed(async move { guard_reporter.report("history", Err(guarding.await)) }));

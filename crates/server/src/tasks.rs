@@ -16,7 +16,7 @@ mod timeouts;
 pub(crate) use timeouts::expire_waiters;
 
 use crate::compactor::{AutoCompaction, Compactor};
-use crate::lease_audit::ExpiryRequest;
+use crate::leases::audit::ExpiryRequest;
 use crate::requests::propose::{result_of, waiter};
 use crate::requests::waiters::Waiter;
 use crate::shared::Shared;

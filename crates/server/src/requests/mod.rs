@@ -1,4 +1,4 @@
-//! The requests that clients and other members can make to a member: proposals, reads, leases, membership changes and
+//! The requests that clients and other members can make to a member: proposals, reads, membership changes and
 //! status. Most of them are methods of [`crate::Server`].
 //!
 //! `image.rs` sends a copy of the store as a database file of etcd, for backups and snapshots. `older_members.rs`
@@ -11,15 +11,12 @@ pub(crate) mod downgrade;
 pub(crate) mod forward;
 pub(crate) mod ids;
 pub(crate) mod image;
-pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod older_members;
 pub(crate) mod permitted_promotions;
 pub(crate) mod propose;
 pub(crate) mod raft_status;
 pub(crate) mod read;
-pub(crate) mod renewal_queue;
-pub(crate) mod renewals;
 pub(crate) mod status;
 pub(crate) mod versions;
 pub(crate) mod waiters;

@@ -15,7 +15,7 @@
 //! A checkpoint is a log entry that records the remaining time of a lease. A new leader gives such a lease only the
 //! recorded time, so a renewal must remove the checkpoint first.
 
-use crate::lease_audit::{ExpiredLease, Revocation};
+use crate::leases::audit::{ExpiredLease, Revocation};
 use crate::planted::{self, Bug};
 use crate::requests::propose::{result_of, waiter};
 use crate::requests::waiters::{Outcome, Waiter};

@@ -1,4 +1,4 @@
-//! The queue of lease renewals that a member forwards to its leader in batches (`renewals.rs`).
+//! The queue of lease renewals that a member forwards to its leader in batches (`leases/batches.rs`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
