@@ -23,6 +23,8 @@
 //! Expired leases are not removed here: [`Expiry::due`] returns them, and the caller revokes them through the log.
 //! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
 
+mod pauses;
+
 use crate::Lease;
 use crate::term_checkpoint::TermCheckpoint;
 use std::cmp::Reverse;
@@ -44,6 +46,7 @@ pub struct Expiry {
     timers: Timers,
     /// The timers for the next checkpoint of each lease.
     checkpoint_timers: Timers,
+    next_check: Option<pauses::NextCheck>,
 }
 
 /// Options for checkpoints.
@@ -163,6 +166,7 @@ impl Expiry {
             leases: HashMap::new(),
             timers: Timers::new(),
             checkpoint_timers: Timers::new(),
+            next_check: None,
         }
     }
 
@@ -323,7 +327,7 @@ impl Expiry {
 
     /// Stops measuring time, because this member is no longer the leader.
     pub fn demote(&mut self) {
-        self.primary = false;
+        (self.primary, self.next_check) = (false, None);
         self.timers.clear();
         self.checkpoint_timers.clear();
         for state in self.leases.values_mut() {

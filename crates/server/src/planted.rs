@@ -23,7 +23,6 @@ failpoint::planted_bugs! {
         /// As [`Bug::RenewsWithoutConfirmation`], but only by a leader that was removed from the cluster.
         RemovedLeaderRenews,
         /// A renewal removes the lease's checkpoint only on this member, instead of through the log.
-        #[cfg_attr(not(feature = "stages"), allow(dead_code, reason = "used only by the simulator"))]
         CheckpointRemovedLocally,
         /// A removed member accepts requests until it stops.
         RemovedMemberServes,

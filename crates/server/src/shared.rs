@@ -222,6 +222,31 @@ impl Shared {
         self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Locks the times of the leases, and returns them with the present time. Pauses of the process are skipped.
+    pub(crate) fn expiry_now(&self) -> (MutexGuard<'_, Expiry>, Duration) {
+        let (mut expiry, now) = (self.expiry(), self.now());
+        if let Some(pause) = expiry.skip_pause(now).filter(|_| expiry.count() > 0) {
+            let pause = go::format_duration(pause);
+            tracing::info!(
+                pause,
+                "the process was paused; this time does not count against leases"
+            );
+        }
+        (expiry, now)
+    }
+
+    /// Waits until the member's clock shows `time`. A simulated clock wakes nobody: whoever advances it polls again.
+    pub(crate) async fn sleep_until(&self, time: Duration) {
+        match &self.clock {
+            Clock::Since(_) => tokio::time::sleep(time.saturating_sub(self.now())).await,
+            #[cfg(any(test, feature = "stages"))]
+            Clock::Simulated(_) => {
+                use std::task::Poll::{Pending, Ready};
+                std::future::poll_fn(|_| if self.now() < time { Pending } else { Ready(()) }).await;
+            }
+        }
+    }
+
     /// Returns the time on the member's clock.
     pub(crate) fn now(&self) -> Duration {
         match &self.clock {

@@ -5,10 +5,8 @@
 
 use crate::assemble::Parts;
 use crate::boot::install;
-use crate::planted::{self, Bug};
+use crate::leases::expiry::expire_leases;
 use crate::requests::image;
-use crate::requests::propose::waiter;
-use crate::requests::waiters::Outcome;
 use crate::shared::Shared;
 use crate::stages::apply::ApplyStage;
 use crate::stages::driver::Input;
@@ -19,22 +17,22 @@ use crate::stages::snapshot::{self, SavedSnapshot};
 use crate::stages::stage::{Stage as _, lock};
 use crate::stages::store::{OpenNext, StoreHandle, StoreStage};
 use crate::sync::{Mutex, MutexGuard};
-use crate::{
-    Credentials, Error, Fatal, Identity, RequestResult, Waiter, WatchHandle, WatchOutbox, tasks,
-};
+use crate::{Credentials, Error, Fatal, Identity, Waiter, WatchHandle, WatchOutbox};
 use api::etcdserverpb::InternalRaftRequest;
-use apply::{Image, Reply, StateMachine};
+use apply::{Image, StateMachine};
 use backend::Step;
-use lease::{ExpiryError, Renewal};
 use mvcc::View;
 use raftpb::{Entry, Message, MessageType, Snapshot};
 use std::io;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use std::sync::mpsc::{Receiver, sync_channel};
+use task_set::TaskSet;
+use tokio::sync::{mpsc, oneshot};
 
 mod history;
 mod members;
 mod starts;
+mod task_set;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -62,19 +60,19 @@ pub enum Stage {
     CatchUp,
     /// A step of a local snapshot, which allows the compaction of the log.
     Snapshot,
-    /// The start of a leader's term: a new leader starts the timers of the leases.
-    Term,
+    /// The task that starts the timers of leases, revokes expired leases and proposes checkpoints.
+    Leases,
+    /// The renewals of leases that are in progress.
+    Renewals,
     /// Writes the store's files and rewrites its segments; runs at intervals.
     Store,
-    /// Expired leases; runs at intervals.
-    Leases,
     /// Requests that have timed out; runs at intervals.
     Waiters,
 }
 
 impl Stage {
     /// The event-driven stages, which run only if they have work. The remaining stages run at intervals.
-    pub const WOKEN: [Stage; 9] = [
+    pub const WOKEN: [Stage; 10] = [
         Stage::Driver,
         Stage::Log,
         Stage::Apply,
@@ -83,7 +81,8 @@ impl Stage {
         Stage::Watch,
         Stage::CatchUp,
         Stage::Snapshot,
-        Stage::Term,
+        Stage::Leases,
+        Stage::Renewals,
     ];
 }
 
@@ -100,10 +99,6 @@ pub struct StepEffects {
     pub snapshot_installed: bool,
     /// Whether the rewrite of a segment of the store was completed.
     pub rewrote_segment: bool,
-    /// The lease id and the request id of each revocation that was proposed.
-    pub revocations: Vec<(i64, u64)>,
-    /// Number of leases for which a checkpoint (a log entry with the remaining time) was proposed.
-    pub checkpoints: usize,
 }
 
 /// The state of raft. `lead` is the leader's id, or 0 if there is none. `leads` is true if this member is the leader.
@@ -132,8 +127,8 @@ pub struct Member {
     driver_must_run: bool,
     /// Whether a snapshot from the leader is in the log and not installed yet.
     installing: bool,
-    /// The leases in the last proposal of checkpoints, and the receiver of its result.
-    pending_checkpoints: Option<(Vec<i64>, oneshot::Receiver<RequestResult>)>,
+    expiry: TaskSet,
+    renewals: TaskSet,
     /// Index of the last entry that was applied before this start.
     start_index: u64,
 }
@@ -183,6 +178,9 @@ impl Member {
         apply.store = Box::new(store.clone());
         let start_index = apply.machine.consistent_index();
         drop(apply);
+        let terms = std::mem::replace(&mut parts.task_channels.terms, mpsc::channel(1).1);
+        let mut expiry = TaskSet::default();
+        expiry.spawn(expire_leases(Arc::clone(&parts.shared), terms));
         Self {
             parts,
             store,
@@ -191,7 +189,8 @@ impl Member {
             ready_images: Vec::new(),
             driver_must_run: true,
             installing: false,
-            pending_checkpoints: None,
+            expiry,
+            renewals: TaskSet::default(),
             start_index,
         }
     }
@@ -235,8 +234,9 @@ impl Member {
                 SnapshotProgress::Idle => snapshot::is_due(self.shared(), self.applied()),
                 _ => true,
             },
-            Stage::Term => !self.parts.task_channels.terms.is_empty(),
-            Stage::Store | Stage::Leases | Stage::Waiters => true,
+            Stage::Leases => self.expiry.has_work(),
+            Stage::Renewals => self.renewals.has_work(),
+            Stage::Store | Stage::Waiters => true,
         }
     }
 
@@ -274,47 +274,19 @@ impl Member {
                 self.parts.hub.catch_up();
             }
             Stage::Snapshot => effects.snapshot_made = self.make_snapshot()?,
-            Stage::Term => {
-                if self.parts.task_channels.terms.try_recv().is_ok() {
-                    tasks::start_term(self.shared());
-                }
-            }
+            Stage::Leases => self.expiry.poll(),
+            Stage::Renewals => self.renewals.poll(),
             Stage::Store => {
                 if let Some(store) = &mut *lock(&self.store.0) {
                     store.write()?;
                     effects.rewrote_segment = matches!(store.rewrite()?, Step::Done { .. });
                 }
             }
-            Stage::Leases => {
-                for id in tasks::due_leases(self.shared()) {
-                    let request =
-                        self.shared().submit_as_leader(tasks::revoke_request(id), Box::new(drop));
-                    effects.revocations.push((id, request)); // The waiter `drop` ignores the result.
-                }
-                self.propose_checkpoints(&mut effects);
-            }
             Stage::Waiters => {
                 self.shared().waiters.expire(self.shared().now());
             }
         }
         Ok(effects)
-    }
-
-    /// Proposes to record the remaining times of leases, once the result of the last such proposal is known.
-    fn propose_checkpoints(&mut self, effects: &mut StepEffects) {
-        if let Some((leases, result)) = &mut self.pending_checkpoints {
-            match result.try_recv() {
-                Err(oneshot::error::TryRecvError::Empty) => return,
-                Ok(Err(error)) => {
-                    tasks::checkpoints_failed(self.parts.shared.as_ref(), leases.clone(), &error);
-                }
-                Ok(Ok(_)) | Err(oneshot::error::TryRecvError::Closed) => {}
-            }
-        }
-        let (waiter, result) = waiter();
-        let leases = tasks::submit_checkpoints(self.shared(), waiter);
-        effects.checkpoints = leases.len();
-        self.pending_checkpoints = (!leases.is_empty()).then_some((leases, result));
     }
 
     fn run_log(&mut self, effects: &mut StepEffects) -> Result<(), Fatal> {
@@ -393,9 +365,11 @@ impl Member {
         Ok(false)
     }
 
-    /// Advances raft's clock by one tick.
+    /// Advances raft's clock by one tick, and wakes the tasks that may wait for the member's clock.
     pub fn tick(&mut self) {
         self.parts.driver_loop.batch.push(Input::Tick);
+        self.expiry.wake();
+        self.renewals.wake();
         self.driver_must_run = true;
     }
 
@@ -460,26 +434,38 @@ impl Member {
         self.parts.watches.open(outbox)
     }
 
-    /// Calls the waiter once a quorum has confirmed, after this call, that this member leads.
-    pub fn confirm_lead(&self, waiter: Waiter) {
-        self.shared().confirm_lead(waiter);
+    /// Renews a lease for a client. The result is the time to live in seconds, or `None` if the renewal has failed or
+    /// would be forwarded.
+    pub fn renew(&mut self, id: i64) -> Receiver<Option<i64>> {
+        let shared = Arc::clone(self.shared());
+        self.start_renewal(async move {
+            match shared.try_renew(id) {
+                Some(ttl) => Some(ttl),
+                None => shared.renew_as_leader(id).await.ok()?,
+            }
+        })
     }
 
-    /// Renews a lease. The leadership must have been confirmed before.
-    ///
-    /// # Errors
-    /// [`ExpiryError`].
-    pub fn renew(&self, id: i64) -> Result<Renewal, ExpiryError> {
-        self.shared().renew(id)
+    /// Like [`Member::renew`], for a batch that a follower has forwarded.
+    pub fn renew_in_batch(&mut self, id: i64) -> Receiver<Option<i64>> {
+        let shared = Arc::clone(self.shared());
+        self.start_renewal(async move {
+            let ttls = shared.renew_batch(&[id.cast_unsigned()]).await.ok()?;
+            ttls.into_iter().find(|ttl| *ttl > 0).map(i64::from)
+        })
     }
 
-    /// Proposes a remaining time of 0, which removes a lease's checkpoint, so that no later leader undoes a renewal.
-    pub fn remove_checkpoint(&self, id: i64, waiter: Waiter) {
-        if planted::is(Bug::CheckpointRemovedLocally) {
-            self.shared().expiry().checkpoint_applied(id, 0, self.shared().now());
-            return waiter(Outcome::at_once(Ok(Reply::Done)));
-        }
-        self.shared().submit(tasks::checkpoints([(id, 0)]), waiter);
+    fn start_renewal(
+        &mut self,
+        renewal: impl Future<Output = Option<i64>> + Send + 'static,
+    ) -> Receiver<Option<i64>> {
+        let (sender, result) = sync_channel(1);
+        self.renewals.spawn(async move {
+            // The client may have given up.
+            let _ = sender.send(renewal.await);
+        });
+        self.renewals.poll();
+        result
     }
 
     /// Returns the state of raft.

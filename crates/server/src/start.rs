@@ -12,6 +12,7 @@ use crate::boot::join::{self, JoinedCluster};
 use crate::boot::quorum_check;
 use crate::corruption::{self, InitialCheck};
 use crate::leases::batches;
+use crate::leases::expiry::expire_leases;
 use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
@@ -226,7 +227,7 @@ impl Server {
         tasks.spawn(boxed(corruption::compare_history(server())));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
         tasks.spawn(boxed(crate::own_removal::exit_after_removal(server())));
-        tasks.spawn(boxed(tasks::expire_leases(server(), term_starts)));
+        tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
         tasks.spawn(boxed(no_space::raise_alarm(server())));
         tasks
     }

@@ -19,6 +19,9 @@ pub(crate) trait Simulated {
     type Coverage: Counters;
     /// The name of the test that repeats a seed.
     const TEST: &'static str;
+    /// Whether the seed determines the limits. Otherwise, they are those of a release.
+    #[cfg_attr(not(debug_assertions), allow(dead_code, reason = "all limits are constants"))]
+    const DRAWS_LIMITS: bool = true;
 
     /// Creates the world for a seed. `traced` enables the trace.
     fn new(seed: u64, traced: bool) -> Self;
@@ -90,7 +93,7 @@ pub(crate) fn run_in<W: Simulated>(seed: u64, traced: bool) -> Outcome<W::Covera
     catch_panics_quietly();
     // A release build without debug assertions has constant limits.
     #[cfg(debug_assertions)]
-    let _limits = limits::draw(seed);
+    let _limits = W::DRAWS_LIMITS.then(|| limits::draw(seed));
     let mut world = W::new(seed, traced);
     PANIC.with_borrow_mut(|panic| panic.is_caught = true);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));

@@ -4,7 +4,6 @@
 //! network and disk failures.
 
 use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
-use lease::Renewal;
 use server::simulated::{Disk, Member, Stage};
 use server::{Config, RequestResult, Waiter};
 use std::collections::BTreeMap;
@@ -16,8 +15,6 @@ use vfs::MemFs;
 
 /// A tick of raft, in milliseconds.
 const TICK: u64 = 100;
-/// The interval at which the server checks leases, in milliseconds.
-const LEASES_PERIOD: u64 = 500;
 /// The time between the exit and the start of a restarted member, in milliseconds.
 const DOWNTIME: u64 = 300;
 /// The maximum number of ticks for an election.
@@ -95,9 +92,6 @@ impl Cluster {
             if let Some(member) = &mut node.member {
                 member.tick();
                 member.run(Stage::Store).expect("the disk has no faults");
-                if now % LEASES_PERIOD < TICK {
-                    member.run(Stage::Leases).expect("the disk has no faults");
-                }
             }
         }
         self.settle();
@@ -161,26 +155,9 @@ impl Cluster {
     /// Renews the lease as a server does. Returns false if no leader can renew it.
     fn renew(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
-        let (waiter_of_confirmation, receiver) = waiter();
-        self.member(leader).confirm_lead(waiter_of_confirmation);
+        let renewed = self.member(leader).renew(ID);
         self.settle();
-        if !matches!(receiver.try_recv(), Ok(Ok(_))) {
-            return false;
-        }
-        loop {
-            match self.member(leader).renew(ID) {
-                Ok(Renewal::Renewed(_)) => return true,
-                Ok(Renewal::RemoveCheckpointFirst) => {
-                    let (waiter_of_removal, receiver) = waiter();
-                    self.member(leader).remove_checkpoint(ID, waiter_of_removal);
-                    self.settle();
-                    if !matches!(receiver.try_recv(), Ok(Ok(_))) {
-                        return false;
-                    }
-                }
-                Err(_) => return false,
-            }
-        }
+        matches!(renewed.try_recv(), Ok(Some(_)))
     }
 
     fn lease_exists(&self) -> bool {

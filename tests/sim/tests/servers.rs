@@ -2,7 +2,7 @@
 //!
 //! `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` a single seed.
 
-use quorate_sim::servers::{run, run_all};
+use quorate_sim::servers::{run, run_all, run_all_with_calm_end};
 use std::time::Instant;
 
 /// The default number of seeds.
@@ -37,6 +37,18 @@ fn histories_are_linearizable_and_watches_complete() {
     if seeds >= SEEDS {
         assert_eq!(summary.coverage.missing(), [""; 0], "events that never happened");
     }
+}
+
+#[test]
+fn no_request_fails_without_faults() {
+    let seeds = testkit::seeds_from_environment().unwrap_or(0..SEEDS);
+    // A tenth of the seeds, because these runs have many more requests.
+    let seeds = match std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok()) {
+        Some(seed) => seed..seed + 1,
+        None => seeds.start / 10..seeds.end / 10,
+    };
+    let failure = run_all_with_calm_end(seeds).failure;
+    assert!(failure.is_none(), "{}", failure.unwrap());
 }
 
 #[test]

@@ -559,3 +559,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_pause_extends_only_the_leases_that_it_endangers() {
+    let mut expiry = leader(false);
+    for (id, ttl) in [(1, 2), (2, 5), (3, 100)] {
+        expiry.grant(lease(id, ttl), s(0));
+    }
+    expiry.expect_check(s(2), s(3));
+    assert_eq!(expiry.skip_pause(s(3)), None);
+    assert_eq!(expiry.skip_pause(s(13)), Some(s(10)));
+    assert_eq!(expiry.skip_pause(s(14)), None, "a pause counts once");
+    let due = [14, 15].map(|now| expiry.due(s(now), 9));
+    assert_eq!(due, [[1], [2]]);
+    assert_eq!(expiry.remaining(3, s(15)).map(|time| time.remaining), Ok(85));
+}

@@ -309,9 +309,8 @@ fn decode(data: &[u8]) -> LeaseEntry {
 mod tests {
     use super::*;
     use crate::Config;
-    use crate::simulated::Stage;
+    use crate::leases::expiry::revoke_request;
     use crate::simulated::testing::{SingleMember, put};
-    use crate::tasks::revoke_request;
     use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
     use std::time::Duration;
 
@@ -493,6 +492,6 @@ mod tests {
         assert!(shared.lease_audit.lock().creators.is_empty());
         assert!(shared.lease_audit.expiring(7).is_none());
         single.advance_clock(Duration::from_secs(100));
-        assert_eq!(single.run(Stage::Leases).revocations.len(), 1);
+        assert_eq!(single.expire_leases(), [0; 0]);
     }
 }

@@ -5,13 +5,12 @@
 //! renewals that arrive while a request is in flight, and sends them together in the next request.
 //!
 //! The leader cannot renew a lease at once if the lease is unknown or has expired, or if the leadership is uncertain.
-//! The follower then forwards that renewal again in a request of its own, as etcd does (`forward.rs`). So such a lease
+//! The follower then forwards that renewal again in a request of its own, as etcd does (`requests/forward.rs`). So such a lease
 //! does not delay the other renewals of its batch.
 
 use crate::leases::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::peer_api::Path;
 use crate::{Error, Server};
-use lease::{ExpiryError, Renewal};
 use peer::PeerRequest;
 use prost::Message;
 use tokio::sync::mpsc;
@@ -52,32 +51,7 @@ impl Server {
     /// # Errors
     /// Returns an error if this member cannot confirm that it is the leader.
     pub async fn lease_renew_many_for_peer(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
-        self.confirm_leadership().await?;
-        let results: Vec<_> = ids.iter().map(|id| self.shared.renew(id.cast_signed())).collect();
-        let id_with_checkpoint = |(id, result): (&u64, &Result<Renewal, ExpiryError>)| {
-            (*result == Ok(Renewal::RemoveCheckpointFirst)).then_some(id.cast_signed())
-        };
-        let with_checkpoint: Vec<i64> =
-            ids.iter().zip(&results).filter_map(id_with_checkpoint).collect();
-        // A checkpoint is the remaining time of a lease, recorded in the log. It would shorten the renewed lease after
-        // a change of leader. So `renew` has not completed the renewal of these leases (`RemoveCheckpointFirst`), and
-        // is called again after the checkpoints are removed. If the removal fails, these leases get a TTL of 0, and the
-        // other member renews each of them individually.
-        let checkpoints_removed =
-            !with_checkpoint.is_empty() && self.remove_checkpoints(with_checkpoint).await.is_ok();
-        let ttls = ids.iter().zip(results).map(|(id, result)| {
-            let renew_again = checkpoints_removed && result == Ok(Renewal::RemoveCheckpointFirst);
-            match if renew_again { self.shared.renew(id.cast_signed()) } else { result } {
-                Ok(Renewal::Renewed(ttl)) => {
-                    self.shared.metrics.leases.renewed.inc();
-                    // A TTL that does not fit is sent as 0, so that the lease is renewed
-                    // individually.
-                    u32::try_from(ttl).unwrap_or_default()
-                }
-                _ => 0,
-            }
-        });
-        Ok(ttls.collect())
+        self.shared.renew_batch(ids).await
     }
 }
 
@@ -120,12 +94,14 @@ async fn send_batch(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leases::expiry;
     use crate::peer_api::mock::MockMember;
-    use crate::{Config, RENEWALS_PATH, tasks};
+    use crate::{Config, RENEWALS_PATH};
     use api::etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     };
     use futures_util::future::join_all;
+    use lease::Renewal;
     use std::sync::{Arc, Mutex};
 
     /// Renews five leases at once. The leader omits the last `omitted` leases of a batch from its reply. Returns the
@@ -213,9 +189,9 @@ mod tests {
     #[tokio::test]
     async fn a_batch_renewal_removes_lease_checkpoints() {
         let (_dir, server) = start_with_leases(&[60, 70, 80]).await;
-        let recorded = server.propose(tasks::checkpoints([(2, 30)])).await;
+        let recorded = server.propose(expiry::checkpoints([(2, 30)])).await;
         recorded.expect("the lease exists");
-        let renew = || server.shared.renew(2);
+        let renew = || server.shared.renew_timer(2);
         assert_eq!(renew(), Ok(Renewal::RemoveCheckpointFirst));
         assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 70, 80]));
         // The batch has removed the checkpoint, so a new leader would give the lease its full time to live.

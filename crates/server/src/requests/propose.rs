@@ -34,17 +34,6 @@ impl Server {
         result_of(result).await
     }
 
-    /// Like [`Server::propose`], for requests that only a leader may propose. If this member is not the leader, it
-    /// rejects the request instead of forwarding it. Returns the id of the request and its result.
-    pub(crate) async fn propose_as_leader(
-        &self,
-        request: InternalRaftRequest,
-    ) -> (u64, RequestResult) {
-        let (waiter, result) = waiter();
-        let id = self.shared.submit_as_leader(request, waiter);
-        (id, result_of(result).await)
-    }
-
     /// Like [`Server::propose`], but does not wait. The waiter is called with the result, possibly before this function
     /// returns.
     pub fn submit(&self, request: InternalRaftRequest, waiter: Waiter) {
@@ -80,8 +69,8 @@ impl Shared {
         self.submit_with(request, waiter, |id, data| Input::Propose { id, data })
     }
 
-    /// Like [`Server::propose_as_leader`], but does not wait: `waiter` receives the result. Returns the id of the
-    /// request, or 0 as `submit` does. If authentication is enabled, the request has the permissions of root.
+    /// Like `submit`, for requests that only a leader may propose. If this member is not the leader, it rejects the
+    /// request instead of forwarding it. If authentication is enabled, the request has the permissions of root.
     pub(crate) fn submit_as_leader(&self, mut request: InternalRaftRequest, waiter: Waiter) -> u64 {
         let auth = self.auth();
         if auth.is_enabled() {

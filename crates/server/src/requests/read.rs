@@ -120,7 +120,7 @@ impl Shared {
         }
     }
 
-    fn is_single_voter_leader(&self) -> bool {
+    pub(crate) fn is_single_voter_leader(&self) -> bool {
         // Compat: etcd's tests expect that reads wait while a failpoint delays raft.
         self.raft.has_local_reads.load(Ordering::Acquire) && !failpoint::is_raft_delayed()
     }

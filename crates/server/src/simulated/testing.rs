@@ -156,7 +156,22 @@ impl SingleMember {
         !peers.take().is_empty()
     }
 
+    /// Checks the leases, and returns the ids of those that remain.
+    pub(crate) fn expire_leases(&mut self) -> Vec<i64> {
+        self.run(Stage::Leases);
+        self.settle();
+        self.member.shared().expiry().ids_by_deadline()
+    }
+
+    /// Lets time pass as if the process ran.
     pub(crate) fn advance_clock(&self, time: Duration) {
+        self.pause(time);
+        let shared = self.member.shared();
+        shared.expiry().expect_check(shared.now(), Duration::MAX);
+    }
+
+    /// Lets time pass as if the process were stopped.
+    pub(crate) fn pause(&self, time: Duration) {
         let millis = u64::try_from(time.as_millis()).expect("a short time");
         self.millis.fetch_add(millis, Ordering::Relaxed);
     }

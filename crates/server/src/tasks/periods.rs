@@ -41,62 +41,6 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
 }
 
 #[tokio::test]
-async fn leases_are_checked_when_one_may_have_expired() {
-    let millis = Duration::from_millis;
-    let _limit = LEASE_EXPIRY_PERIOD.set(millis(70));
-    let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_real_follower().await;
-    let single = SingleMember::start(Config::default());
-    let server = single.handle(&running);
-    tokio::time::pause();
-    let (_terms_tx, terms) = mpsc::channel(1);
-    assert_waits(millis(70), expire_leases(server.clone(), terms)).await;
-    // Even without leases, the next check is in one second, because a client could create a lease during the sleep.
-    // The minimum TTL is two seconds, and the first checkpoint of a lease is due after half of its TTL.
-    assert_eq!(time_to_next_lease(&server.shared), millis(1000));
-    let lease = |id, ttl| lease::Lease { id, ttl, remaining_ttl: 0 };
-    let now = server.shared.now();
-    server.shared.expiry().promote(Duration::ZERO, now);
-    // `next` is the time to the next check in milliseconds: one second, or half of `ttl` (in seconds) if that is less.
-    // The test starts the timers directly, so the minimum TTL does not apply.
-    for (id, ttl, next) in [(1, 60, 1000), (2, 1, 500)] {
-        server.shared.expiry().grant(lease(id, ttl), now);
-        assert_eq!(time_to_next_lease(&server.shared), millis(next));
-    }
-    tokio::time::resume();
-    running.stop().await;
-}
-
-#[tokio::test]
-async fn lease_checks_pause_without_leadership_and_resume_when_a_term_starts() {
-    let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_real_follower().await;
-    let single = SingleMember::start(Config::default());
-    let server = single.handle(&running);
-    server.shared.expiry().demote();
-    tokio::time::pause();
-    let (terms_tx, terms) = mpsc::channel(1);
-    let mut task = pin!(expire_leases(server.clone(), terms));
-    let mut count_polls = async || {
-        let mut polls = 0;
-        let counted = std::future::poll_fn(|context| {
-            polls += 1;
-            task.as_mut().poll(context)
-        });
-        assert!(timeout(Duration::from_secs(60), counted).await.is_err(), "the task does not end");
-        polls
-    };
-    // The task is polled three times: at its start, for its only check, and when the timeout expires.
-    assert_eq!(count_polls().await, 3);
-    // `demote` above has only stopped the timers of leases: in raft, `single` still leads. So the start of a term
-    // starts them again, and the periodic checks resume.
-    terms_tx.send(()).await.unwrap();
-    assert!(count_polls().await > 50, "the leader checks each second");
-    tokio::time::resume();
-    running.stop().await;
-}
-
-#[tokio::test]
 async fn a_member_waits_for_its_first_peers_until_the_limit() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = other.start_real_follower().await;

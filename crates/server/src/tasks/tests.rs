@@ -2,9 +2,6 @@
 
 use super::*;
 use crate::peer_api::mock::MockMember;
-use crate::simulated::Stage;
-use crate::simulated::testing::{SingleMember, enable_auth, put};
-use api::etcdserverpb::LeaseGrantRequest;
 use member::InitialCluster;
 use std::sync::{Arc, Mutex};
 use testkit::Logs;
@@ -94,26 +91,6 @@ async fn a_member_that_joins_a_cluster_does_not_count_as_alone() {
     server.stop().await;
 }
 
-#[test]
-fn leases_expire_while_authentication_is_enabled() {
-    let mut single = with_leases([10], Config::default());
-    let mut leased = put("key", "value");
-    leased.put.get_or_insert_default().lease = 1;
-    single.propose(leased).expect("the lease exists");
-    for request in enable_auth() {
-        single.propose(request).expect("authentication is disabled");
-    }
-    let keys = |single: &SingleMember| {
-        let query = mvcc::RangeQuery { key: "key".into(), ..<_>::default() };
-        mvcc::Read::range(&single.member.view(), &query).expect("the current revision exists").count
-    };
-    assert_eq!(keys(&single), 1);
-    single.advance_clock(Duration::from_secs(100));
-    assert_eq!(single.run(Stage::Leases).revocations.len(), 1);
-    single.settle();
-    assert_eq!(keys(&single), 0);
-}
-
 #[tokio::test]
 async fn a_failed_automatic_compaction_is_repeated() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -136,90 +113,4 @@ async fn a_failed_automatic_compaction_is_repeated() {
         failures += lines.iter().filter(is_failure).count();
     }
     server.stop().await;
-}
-
-/// Starts a leader with leases of these times to live.
-fn with_leases<const N: usize>(ttls: [i64; N], config: Config) -> SingleMember {
-    let mut single = SingleMember::start(config);
-    for (id, ttl) in (1..).zip(ttls) {
-        let lease_grant = Some(LeaseGrantRequest { id, ttl });
-        let request = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };
-        single.propose(request).expect("the lease is new");
-    }
-    single
-}
-
-#[test]
-fn expired_leases_are_revoked_in_batches() {
-    let _limit = LEASE_REVOKE_BATCH.set(2);
-    let mut single = with_leases([10, 30, 10, 20, 500, 10], Config::default());
-    single.advance_clock(Duration::from_secs(100));
-    let revoked = [(); 4].map(|()| {
-        let leases: Vec<i64> =
-            single.run(Stage::Leases).revocations.into_iter().map(|(id, _)| id).collect();
-        single.settle();
-        leases
-    });
-    assert_eq!(revoked, [vec![1, 3], vec![6, 4], vec![2], vec![]]);
-    // After a full batch, the next one follows soon.
-    let pauses = [0, 1, 2].map(|due| expiry_pause(due).as_millis());
-    assert_eq!(pauses, [500, 500, 31]);
-}
-
-/// Lets the checkpoint interval (300 s) pass. Returns the number of checkpoints in each of the next three checks.
-fn record_remaining_times(single: &mut SingleMember) -> [usize; 3] {
-    single.advance_clock(Duration::from_secs(301));
-    [(); 3].map(|()| {
-        let recorded = single.run(Stage::Leases).checkpoints;
-        single.settle();
-        recorded
-    })
-}
-
-#[test]
-fn remaining_times_of_leases_are_recorded_in_batches() {
-    let _limit = LEASE_CHECKPOINT_BATCH.set(2);
-    let config = Config { lease_checkpoints: true, ..Config::default() };
-    let mut single = with_leases([1000, 2000, 60, 3000], config);
-    assert_eq!(record_remaining_times(&mut single), [2, 1, 0]);
-}
-
-#[test]
-fn remaining_times_of_leases_fit_into_a_request() {
-    let config = Config { lease_checkpoints: true, max_request_bytes: 120, ..Config::default() };
-    let mut single = with_leases([1000, 2000, 3000], config);
-    // 120 bytes have space for the header (64) and two checkpoints (24 each).
-    assert_eq!(record_remaining_times(&mut single), [2, 1, 0]);
-}
-
-#[tokio::test]
-async fn remaining_times_that_cannot_be_recorded_are_logged() {
-    let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, running) = other.start_real_follower().await;
-    let single = with_leases([1000], Config { lease_checkpoints: true, ..Config::default() });
-    single.advance_clock(Duration::from_secs(301));
-    single.reject_requests();
-    let logs = Logs::record("quorate_server");
-    checkpoint(&single.handle(&running)).await;
-    let error = api::Error::TooManyRequests.text();
-    let line = format!("failed to checkpoint the remaining TTL of leases error=\"{error}\"");
-    assert_eq!(logs.take(Level::WARN), [line]);
-    running.stop().await;
-}
-
-#[test]
-fn remaining_times_that_did_not_enter_the_log_are_recorded_later() {
-    use api::Error::{NotLeader, RequestTooLarge, Timeout, TooManyRequests};
-    let repeated = [NotLeader, RequestTooLarge, TooManyRequests, Timeout].map(|error| {
-        let config = Config { lease_checkpoints: true, ..Config::default() };
-        let mut single = with_leases([1000], config);
-        single.advance_clock(Duration::from_secs(301));
-        let leases = submit_checkpoints(single.member.shared(), Box::new(drop));
-        assert_eq!(leases, [1]);
-        checkpoints_failed(single.member.shared(), leases, &error.into());
-        single.advance_clock(Duration::from_secs(301));
-        single.run(Stage::Leases).checkpoints
-    });
-    // After a timeout, they may be in the log.
-    assert_eq!(repeated, [1, 1, 1, 0]);
 }

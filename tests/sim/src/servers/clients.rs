@@ -3,11 +3,12 @@
 
 use super::coverage::Point;
 use super::history::Proposal;
-use super::world::{Event, World};
+use super::world::{Event, Phase, World};
 use crate::plan::Millis;
 use api::etcdserverpb::{InternalRaftRequest, RangeRequest};
 use server::simulated::Change;
 use std::collections::BTreeMap;
+use std::sync::mpsc::Receiver;
 
 /// An operation of a client.
 #[derive(Debug, Clone)]
@@ -45,6 +46,8 @@ pub(crate) struct Client {
     pub(crate) member: (u64, u64),
     /// Whether this member knew of its own removal when the request arrived.
     pub(crate) is_member_removed: bool,
+    /// The result of the pending operation, if it is a renewal.
+    renewal: Option<Receiver<Option<i64>>>,
     /// The ids of writes that timed out.
     pub(crate) unknown: Vec<u64>,
     /// The ids of the requests that were added to the log, by the number of the operation.
@@ -54,7 +57,8 @@ pub(crate) struct Client {
 impl World {
     /// Sends the next operation of the client with this index, if it has no pending one.
     pub(crate) fn client_acts(&mut self, index: usize) {
-        if self.recovering || self.clients[index].pending.is_some() {
+        let is_active = self.has_faults() || self.phase == Phase::Calm && index != self.operator();
+        if !is_active || self.clients[index].pending.is_some() {
             return;
         }
         let running = self.running();
@@ -80,7 +84,7 @@ impl World {
     pub(crate) fn renew_at_former_leader(&mut self, n: u64) {
         for index in 0..self.plan.clients {
             if self.clients[index].pending.is_none()
-                && !self.recovering
+                && self.has_faults()
                 && let Some(id) = self.random_renewal(true)
             {
                 self.send_request(index, Op::Renew(id), n);
@@ -92,6 +96,7 @@ impl World {
         let (now, acknowledged) = (self.now, self.history.acknowledged);
         let client = &mut self.clients[index];
         client.seq += 1;
+        client.renewal = None;
         (client.requested_at, client.acknowledged) = (now, acknowledged);
         let seq = client.seq;
         if self.trace.is_enabled() {
@@ -131,7 +136,12 @@ impl World {
                 }
                 return self.schedule(delay, Event::Read(index, seq, n, incarnation, Some(view)));
             }
-            Op::Renew(_) => member.confirm_lead(waiter),
+            Op::Renew(id) => {
+                let is_forwarded = seq.is_multiple_of(3);
+                let result =
+                    if is_forwarded { member.renew_in_batch(id) } else { member.renew(id) };
+                self.clients[index].renewal = Some(result);
+            }
             Op::Change(change) => self.change_members(index, seq, n, &change),
         }
         self.clients[index].is_member_removed = is_removed;
@@ -150,33 +160,36 @@ impl World {
         })
     }
 
-    /// Renews a lease after the member has confirmed its leadership.
-    pub(crate) fn renew(&mut self, index: usize, seq: u64, id: i64) {
-        let (n, _) = self.clients[index].member;
-        let Some(member) = self.process(n) else { return };
-        let (renewal, term) = (member.renew(id), member.raft().term);
-        self.trace.note(self.now, format_args!("client {index}.{seq}: {id:x} {renewal:?}"));
-        match renewal {
-            Ok(lease::Renewal::Renewed(ttl)) => {
-                let request = (self.clients[index].requested_at, self.clients[index].acknowledged);
-                let result = self.leases.renewed(id, ttl, request);
-                self.check("only existing leases are renewed", result);
-                let result = self.check_leadership(n, term, request.0);
-                self.check("only the leader renews leases", result);
-                self.coverage.hit(Point::LeasesRenewed);
+    /// Checks the result of a client's renewal, if it has arrived.
+    pub(crate) fn take_renewal(&mut self, index: usize) {
+        let client = &self.clients[index];
+        let (Some(Op::Renew(id)), Some(result)) = (&client.pending, &client.renewal) else {
+            return;
+        };
+        let Ok(ttl) = result.try_recv() else { return };
+        let (id, n) = (*id, client.member.0);
+        let Client { seq, requested_at, acknowledged, is_member_removed, .. } = *client;
+        self.trace.note(self.now, format_args!("client {index}.{seq}: {id:x} has the TTL {ttl:?}"));
+        if let Some(ttl) = ttl {
+            if is_member_removed {
+                self.check(
+                    "removed members do not serve clients",
+                    Err(format!("{n} renews {id:x}")),
+                );
             }
-            // The lease can be renewed once the removal of its checkpoint is in the log.
-            Ok(lease::Renewal::RemoveCheckpointFirst) => {
-                self.coverage.hit(Point::CheckpointsRemoved);
-                let waiter = self.waiter(index, seq);
-                if let Some(member) = self.process(n) {
-                    member.remove_checkpoint(id, waiter);
-                }
-                self.take_results();
-                return self.wake(n);
-            }
-            Err(_) => self.coverage.hit(Point::RenewalsRejected),
+            let result = self.leases.renewed(id, ttl, (requested_at, acknowledged));
+            self.check("only existing leases are renewed", result);
+            let term = self.process(n).map_or(0, |member| member.raft().term);
+            self.check(
+                "only the leader renews leases",
+                self.check_leadership(n, term, requested_at),
+            );
         }
+        self.coverage.hit(if ttl.is_some() {
+            Point::LeasesRenewed
+        } else {
+            Point::RenewalsRejected
+        });
         self.client_done(index, seq);
     }
 
@@ -187,8 +200,21 @@ impl World {
                 let id = self.clients[index].requests.get(&seq).copied();
                 self.clients[index].unknown.extend(id);
             }
-            self.client_done(index, seq);
+            self.request_failed(index, seq);
         }
+    }
+
+    /// Completes an operation that has no definite result. Only a fault may cause this.
+    pub(crate) fn request_failed(&mut self, index: usize, seq: u64) {
+        // A client with a serializable read waits on purpose.
+        let op = self.current_op(index, seq).filter(|op| !matches!(op, Op::Serializable(..)));
+        if let Some(op) = op.filter(|_| self.phase >= Phase::Calm).map(Op::describe) {
+            self.check(
+                "no request fails without faults",
+                Err(format!("client {index}.{seq}: {op}")),
+            );
+        }
+        self.client_done(index, seq);
     }
 
     /// Completes an operation, with or without a response. The client pauses before the next one.

@@ -21,7 +21,7 @@ pub(crate) enum CrashKind {
 impl World {
     /// Starts a member from its disk.
     pub(crate) fn start(&mut self, n: u64) {
-        let is_interrupted = !self.recovering && self.now > 0 && self.rng.per_mille(100);
+        let is_interrupted = self.has_faults() && self.now > 0 && self.rng.per_mille(100);
         let (completed_operations, seed) = (self.rng.below(12), self.rng.next());
         if self.hosts.get(&n).is_none_or(|host| host.process.is_some()) || !self.can_start(n) {
             return;
@@ -44,7 +44,7 @@ impl World {
             Err(error @ Fatal::Config { .. }) if joins && !is_interrupted => {
                 self.trace.note(self.now, format_args!("{n} cannot join: {error}"));
                 self.coverage.hit(Point::JoinsRejected);
-                if !self.recovering {
+                if self.has_faults() {
                     self.schedule(100, Event::Start(n));
                 }
             }
@@ -84,7 +84,7 @@ impl World {
         let phase = self.rng.below(super::plan::TICK);
         self.schedule(phase, Event::Tick(n, incarnation));
         self.schedule(phase, Event::Publish(n, incarnation));
-        for stage in [Stage::Store, Stage::Leases, Stage::Waiters] {
+        for stage in [Stage::Store, Stage::Waiters] {
             let phase = self.rng.below(100);
             self.schedule(phase, Event::Step(n, incarnation, stage));
         }
@@ -92,7 +92,7 @@ impl World {
     }
 
     pub(crate) fn inject(&mut self, fault: Fault) {
-        if self.recovering {
+        if !self.has_faults() {
             return;
         }
         self.trace.note(self.now, format_args!("fault: {fault:?}"));

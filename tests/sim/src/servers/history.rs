@@ -90,6 +90,11 @@ impl History {
         self.submitted.insert(id, (proposal, self.acknowledged));
     }
 
+    /// Returns true if a client has sent the request, and not a member itself.
+    pub(crate) fn is_from_client(&self, id: u64) -> bool {
+        self.submitted.contains_key(&id)
+    }
+
     /// Records an entry that a member considers committed. Returns its content if it is new.
     pub(crate) fn committed(&mut self, entry: &Entry) -> Result<Option<CommittedEntry>, String> {
         let (index, hash) = (entry.index(), hash_entry(entry));

@@ -11,8 +11,6 @@ pub(crate) struct LeaseBook {
     pub(crate) granted: BTreeMap<i64, i64>,
     /// The time of the last request by which each lease was successfully granted or renewed.
     renewed_at: BTreeMap<i64, Millis>,
-    /// The leases that members revoke because they have expired, by the id of the request.
-    revocations: BTreeMap<u64, i64>,
     /// The revoked leases, with the index of the log entry.
     revoked: BTreeMap<i64, u64>,
     /// The number of lease ids used so far.
@@ -56,31 +54,22 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// Records that a member requests the revocation of an expired lease.
-    pub(crate) fn revocation_requested(&mut self, request: u64, id: i64) {
-        self.revocations.insert(request, id);
+    /// Records the revocation of a lease by the log entry `index`.
+    pub(crate) fn revoked(&mut self, id: i64, index: u64) -> Result<(), String> {
+        self.revoked
+            .insert(id, index)
+            .map_or(Ok(()), |_| Err(format!("lease {id:x} is revoked twice")))
     }
 
-    /// Records the revocation of a lease by a log entry. Returns true if the lease had expired.
-    pub(crate) fn revoked(
-        &mut self,
-        (index, request): (u64, u64),
-        id: i64,
-        now: Millis,
-    ) -> Result<bool, String> {
-        if self.revoked.insert(id, index).is_some() {
-            return Err(format!("lease {id:x} is revoked twice"));
-        }
-        if !self.revocations.contains_key(&request) {
-            return Ok(false);
-        }
+    /// Checks that the time of a lease is over.
+    pub(crate) fn check_expired(&self, id: i64, now: Millis) -> Result<(), String> {
         let seconds = self.granted.get(&id).copied().unwrap_or_default();
         let ttl = Millis::try_from(seconds).unwrap_or_default() * 1000;
         match self.renewed_at.get(&id) {
             Some(renewed_at) if renewed_at + ttl > now => Err(format!(
                 "lease {id:x} of {seconds} s expired at {now}, and was renewed at {renewed_at}"
             )),
-            _ => Ok(true),
+            _ => Ok(()),
         }
     }
 }

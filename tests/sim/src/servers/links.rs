@@ -73,7 +73,7 @@ impl World {
         let to = self.numbers.get(&message.to()).copied().unwrap_or_default();
         let is_lost =
             self.network.delays((n, to), &self.plan.network_faults, &mut self.rng).is_empty();
-        let is_interrupted = is_lost || (!self.recovering && self.rng.per_mille(150));
+        let is_interrupted = is_lost || (self.has_faults() && self.rng.per_mille(150));
         let delay = self.rng.between(2, 150);
         self.schedule(
             delay,

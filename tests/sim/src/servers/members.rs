@@ -179,7 +179,7 @@ impl World {
         // The simulated operator also sends requests to learners, which a server rejects.
         let responder = self.clients[self.operator()].member.0;
         let is_voter = self.process(responder).is_some_and(|member| !member.is_learner());
-        if self.recovering || !is_voter || self.rng.coin() {
+        if !self.has_faults() || !is_voter || self.rng.coin() {
             return;
         }
         if let Some(host) = self.hosts.get_mut(&n) {
@@ -202,7 +202,7 @@ impl World {
         }
         // A member that is not retired restarts after a crash like any other.
         let has_crashed = self.hosts.get(&n).is_some_and(|host| !host.is_retired);
-        let is_mistake = !self.recovering && self.rng.per_mille(300);
+        let is_mistake = self.has_faults() && self.rng.per_mille(300);
         let restarts = self.incarnation(n) > 0 && (has_crashed || is_mistake);
         self.coverage.add(Point::RemovedMembersRestarted, u64::from(restarts));
         restarts

@@ -9,6 +9,7 @@
 //! Not covered are races inside a stage, and the layer above the members: connections, and the checks of requests
 //! there.
 
+mod calm;
 mod clients;
 mod coverage;
 mod faults;
@@ -41,4 +42,10 @@ pub fn run(seed: u64, traced: bool) -> Outcome<Coverage> {
 #[must_use]
 pub fn run_all(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<world::World>(seeds)
+}
+
+/// Like [`run_all`] with the limits of a release. Each run ends with a phase in which no request may fail.
+#[must_use]
+pub fn run_all_with_calm_end(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<calm::EndsCalm>(seeds)
 }

@@ -5,7 +5,7 @@
 use super::clients::Op;
 use super::coverage::Point;
 use super::plan::RECOVERY_MAX;
-use super::world::{Event, World};
+use super::world::{Event, Phase, World};
 use crate::plan::Millis;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ impl World {
     /// Stops all faults, and runs until the cluster has recovered or the time is over.
     pub(crate) fn recover(&mut self) {
         self.trace.note(self.now, format_args!("no more faults"));
-        self.recovering = true;
+        self.phase = Phase::Recovery;
         self.network.stop_faults();
         for host in self.hosts.values_mut() {
             host.stalled_until = 0;

@@ -30,6 +30,14 @@ impl World {
                 return self.members_changed(change, outcome.as_ref().err());
             }
         };
+        for checkpoint in request.lease_checkpoint.iter().flat_map(|request| &request.checkpoints) {
+            let is_removal = checkpoint.remaining_ttl == 0;
+            self.coverage.hit(if is_removal {
+                Point::CheckpointsRemoved
+            } else {
+                Point::CheckpointsWritten
+            });
+        }
         let point = match outcome {
             Err(_) => Point::WritesRejected,
             Ok(Reply::Put(_)) => Point::Puts,
@@ -43,7 +51,7 @@ impl World {
             }
             Ok(Reply::LeaseRevoke(_)) => {
                 self.coverage.add(Point::KeysDeletedWithLease, *events as u64);
-                self.lease_revoked((*index, *id), request)
+                self.lease_revoked(committed, request)
             }
             Ok(_) if request.auth_user_add.is_some() => Point::UsersAdded,
             Ok(_) => return,
@@ -51,16 +59,15 @@ impl World {
         self.coverage.hit(point);
     }
 
-    fn lease_revoked(&mut self, entry: (u64, u64), request: &InternalRaftRequest) -> Point {
+    fn lease_revoked(&mut self, entry: &CommittedEntry, request: &InternalRaftRequest) -> Point {
         let lease = request.lease_revoke.as_ref().map_or(0, |revoke| revoke.id);
-        match self.leases.revoked(entry, lease, self.now) {
-            Ok(true) => Point::LeasesExpired,
-            Ok(false) => Point::LeasesRevoked,
-            Err(text) => {
-                self.check("renewed leases do not expire", Err(text));
-                Point::LeasesExpired
-            }
+        let result = self.leases.revoked(lease, entry.index);
+        self.check("a lease is revoked once", result);
+        if self.history.is_from_client(entry.id) {
+            return Point::LeasesRevoked;
         }
+        self.check("renewed leases do not expire", self.leases.check_expired(lease, self.now));
+        Point::LeasesExpired
     }
 
     /// Checks a member's response to a client. The client may have given up the request already.
@@ -108,10 +115,12 @@ impl World {
         self.history.record_acknowledged(index);
         if index == 0 {
             self.coverage.hit(Point::UnknownWrites);
-        } else if let Some(Op::Write(request)) = current_op {
+            return self.request_failed(client, seq);
+        }
+        if let Some(Op::Write(request)) = current_op {
             let requested_at = self.clients[client].requested_at;
             self.leases.acknowledged(&request, requested_at);
-            if self.recovering {
+            if !self.has_faults() {
                 self.written_members.insert(self.clients[client].member.0);
             }
         }
@@ -127,17 +136,13 @@ impl World {
         result: &RequestResult,
     ) {
         match (current_op, result) {
-            (Some(Op::Read(_) | Op::Renew(_)), Ok(_)) => {
+            (Some(Op::Read(_)), Ok(_)) => {
                 // Another thread reads, at a later time.
                 let (n, incarnation) = self.clients[client].member;
                 let delay = self.rng.below(4);
                 self.schedule(delay, Event::Read(client, seq, n, incarnation, None));
             }
-            (Some(op), _) => {
-                let is_renewal = matches!(op, Op::Renew(_));
-                self.coverage.add(Point::RenewalsRejected, u64::from(is_renewal));
-                self.client_done(client, seq);
-            }
+            (Some(_), _) => self.request_failed(client, seq),
             (None, _) => {}
         }
     }
@@ -153,9 +158,6 @@ impl World {
         let Some(op) = self.current_op(client, seq).cloned() else { return };
         if !self.is_current(n, incarnation) {
             return self.client_done(client, seq);
-        }
-        if let Op::Renew(id) = op {
-            return self.renew(client, seq, id);
         }
         let Some(member) = self.process(n) else { return };
         let view = view.map_or_else(|| member.view(), |view| *view);

@@ -80,14 +80,14 @@ impl Watcher {
 impl World {
     /// Receives items at a watcher, or opens a new stream for it.
     pub(crate) fn watcher_acts(&mut self, index: usize) {
-        let is_slow = self.watchers[index].is_slow && !self.recovering;
+        let is_slow = self.watchers[index].is_slow && self.has_faults();
         let delay = if is_slow { self.rng.between(50, 500) } else { self.rng.between(1, 40) };
         self.schedule(delay, Event::WatcherActs(index));
         let is_connected = self.watchers[index]
             .stream
             .as_ref()
             .is_some_and(|stream| self.is_current(stream.member, stream.incarnation));
-        let disconnects = !self.recovering && self.rng.per_mille(8);
+        let disconnects = self.has_faults() && self.rng.per_mille(8);
         if !is_connected || disconnects {
             return self.open_watch_stream(index);
         }

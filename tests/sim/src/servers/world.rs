@@ -60,6 +60,18 @@ pub(crate) enum Event {
 /// The results that the stages of members have reported, with the client and the number of the operation.
 pub(crate) type Results = Arc<Mutex<Vec<(usize, u64, RequestResult)>>>;
 
+/// The phases of a run, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Faults,
+    /// See `recovery.rs`.
+    Recovery,
+    /// See `calm.rs`.
+    Calm,
+    /// Clients wait for the responses to their requests of the calm phase.
+    LastResponses,
+}
+
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) rng: Rng,
@@ -86,8 +98,7 @@ pub(crate) struct World {
     pub(crate) elected: BTreeMap<u64, (u64, Millis)>,
     pub(crate) coverage: Coverage,
     pub(crate) trace: Trace,
-    /// Whether all faults have stopped.
-    pub(crate) recovering: bool,
+    pub(crate) phase: Phase,
     /// Members that accepted a write after all faults had stopped.
     pub(crate) written_members: BTreeSet<u64>,
     /// The requests that a member has received for its own removal: the number of the member, by request id.
@@ -102,6 +113,33 @@ impl Simulated for World {
     fn new(seed: u64, traced: bool) -> Self {
         let mut rng = Rng::new(seed);
         let plan = Plan::random(&mut rng);
+        Self::with_plan(plan, rng, traced)
+    }
+
+    fn run(&mut self) {
+        self.run_for(FAULT_PHASE);
+        if self.violation.is_none() {
+            self.recover();
+        }
+    }
+
+    fn violated(&mut self, property: &'static str, text: String) {
+        self.violation.get_or_insert(Violation { property, text });
+    }
+
+    fn end(self) -> Outcome<Coverage> {
+        Outcome {
+            steps: self.steps,
+            coverage: self.coverage,
+            digest: self.digest,
+            violation: self.violation,
+            trace: self.trace.into_lines(),
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn with_plan(plan: Plan, rng: Rng, traced: bool) -> Self {
         let hosts: BTreeMap<u64, Host> =
             (1..=plan.members).map(|n| (n, Host::new(plan.config(n)))).collect();
         let config = &hosts[&1].config;
@@ -129,7 +167,7 @@ impl Simulated for World {
             elected: BTreeMap::new(),
             coverage: Coverage::default(),
             trace: Trace::new(traced),
-            recovering: false,
+            phase: Phase::Faults,
             written_members: BTreeSet::new(),
             own_removals: BTreeMap::new(),
             violation: None,
@@ -156,29 +194,16 @@ impl Simulated for World {
         world
     }
 
-    fn run(&mut self) {
-        while self.now < FAULT_PHASE && self.step() {}
-        if self.violation.is_none() {
-            self.recover();
-        }
+    /// Processes events until this time has passed, or a property is violated.
+    pub(crate) fn run_for(&mut self, time: Millis) {
+        let end = self.now + time;
+        while self.violation.is_none() && self.now < end && self.step() {}
     }
 
-    fn violated(&mut self, property: &'static str, text: String) {
-        self.violation.get_or_insert(Violation { property, text });
+    pub(crate) fn has_faults(&self) -> bool {
+        self.phase == Phase::Faults
     }
 
-    fn end(self) -> Outcome<Coverage> {
-        Outcome {
-            steps: self.steps,
-            coverage: self.coverage,
-            digest: self.digest,
-            violation: self.violation,
-            trace: self.trace.into_lines(),
-        }
-    }
-}
-
-impl World {
     /// Schedules an event after a delay.
     pub(crate) fn schedule(&mut self, delay: Millis, event: Event) {
         self.scheduled += 1;
@@ -324,7 +349,7 @@ impl World {
 
     /// Schedules the next step of each stage that has work.
     pub(crate) fn wake(&mut self, n: u64) {
-        let (incarnation, recovering) = (self.incarnation(n), self.recovering);
+        let (incarnation, recovering) = (self.incarnation(n), !self.has_faults());
         let Some(host) = self.hosts.get(&n) else { return };
         let Some(member) = &host.process else { return };
         let is_installing = member.is_installing();
@@ -338,7 +363,7 @@ impl World {
                 Stage::Compaction => plan.compaction_pause,
                 Stage::Watch if self.rng.per_mille(100) => self.rng.between(10, 80),
                 Stage::CatchUp => self.rng.between(1, 10),
-                Stage::Term if self.rng.per_mille(100) => self.rng.between(10, 80),
+                Stage::Leases if self.rng.per_mille(100) => self.rng.between(10, 80),
                 _ if recovering => 1,
                 Stage::Log | Stage::Snapshot => self.rng.between(0, sync_max) + 1,
                 // Installing a whole database takes longer, and the log continues during this time.
@@ -366,7 +391,6 @@ impl World {
                 let delay = self.rng.pick(&[5, 5, 20, 50]);
                 self.schedule(delay, Event::Step(n, incarnation, stage));
             }
-            Stage::Leases => self.schedule(500, Event::Step(n, incarnation, stage)),
             Stage::Waiters => {
                 self.schedule(200, Event::Step(n, incarnation, stage));
                 self.connect_removed(n);
@@ -379,9 +403,8 @@ impl World {
                 self.coverage.add(Point::LogSnapshots, u64::from(report.snapshot_made));
                 self.coverage.add(Point::SegmentsRewritten, u64::from(report.rewrote_segment));
                 self.coverage.add(Point::GroupCommits, u64::from(report.appends > 1));
-                self.coverage.add(Point::CheckpointsWritten, report.checkpoints as u64);
                 let has_received_snapshot = report.snapshot_logged || report.snapshot_installed;
-                if has_received_snapshot && !self.recovering && self.rng.per_mille(200) {
+                if has_received_snapshot && self.has_faults() && self.rng.per_mille(200) {
                     let delay = self.rng.below(if report.snapshot_logged { 300 } else { 40 });
                     self.schedule(delay, Event::PowerFailure(n, incarnation));
                 }
@@ -391,10 +414,6 @@ impl World {
                     }
                     self.coverage.hit(Point::ImagesInstalled);
                     self.trace.note(self.now, format_args!("{n} has installed a snapshot"));
-                }
-                for (lease, request) in report.revocations {
-                    self.trace.note(self.now, format_args!("{n} revokes lease {lease:x}"));
-                    self.leases.revocation_requested(request, lease);
                 }
                 self.handle_step(n);
             }
@@ -494,6 +513,9 @@ impl World {
             std::mem::take(&mut *self.results.lock().unwrap_or_else(PoisonError::into_inner));
         for (client, seq, result) in results {
             self.response_received(client, seq, result);
+        }
+        for client in 0..self.clients.len() {
+            self.take_renewal(client);
         }
     }
 

@@ -233,8 +233,9 @@ fn a_restarted_member_loads_its_shared_state_from_the_store() {
     assert_eq!(shared.alarms().iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(), [9]);
     // The lease was loaded too, so it expires.
     single.advance_clock(Duration::from_secs(100));
-    let revoked = single.run(Stage::Leases).revocations;
-    assert_eq!(revoked.into_iter().map(|(id, _)| id).collect::<Vec<_>>(), [7]);
+    let applied = single.member.applied();
+    assert_eq!(single.expire_leases(), [7], "the alarm rejects the revocation");
+    assert_eq!(single.member.applied(), applied + 1);
 }
 
 #[test]
