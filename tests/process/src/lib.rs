@@ -7,6 +7,7 @@
 //!
 //! Tests do not access the internals of a server, so all of them run with any program that accepts etcd's flags.
 
+mod calm_load;
 mod cluster;
 mod consistency_load;
 mod failpoints;

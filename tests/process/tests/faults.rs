@@ -1,6 +1,6 @@
 //! A cluster of three members that are killed, disconnected or slowed down under load. No acknowledged write may be
 //! lost, every read must be linearizable, watchers must receive every event once, and all members must have the same
-//! keys in the end.
+//! keys in the end. After the faults, no request may fail.
 //!
 //! `QUORATE_FAULT_KILLS` sets how often one member is killed (default: 4), `QUORATE_FAULT_KILLS_ALL` how often all are
 //! killed (2), and `QUORATE_FAULT_SECONDS` the duration of the network faults (10).
@@ -100,6 +100,7 @@ async fn no_acknowledged_write_is_lost_and_no_read_is_stale() {
     load.end(clients).await;
     watchers.end().await;
     let revision = cluster.equal_hashes().await;
+    cluster.assert_no_request_fails().await;
     let faults: Vec<String> = fault_gaps
         .iter()
         .map(|(fault, follower, leader)| format!("{fault:?} {follower}, leader {leader}"))
