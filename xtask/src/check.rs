@@ -13,7 +13,6 @@ pub fn run(tests: bool) -> Result<()> {
     api::run(false, None)?;
     clippy(&["--workspace", "--all-targets", "--features=xtask/tools"])?;
     // Only the crates that these features change are compiled again.
-    clippy(&["--workspace", "--features", "quorate-sim/planted-bugs", "--test", "planted"])?;
     clippy(&["--workspace", "--features", "quorate/heap-profiles", "--bin", "quorate"])?;
     let mut doc = shell::cargo(&["doc", "--workspace", "--no-deps"]);
     doc.env("RUSTDOCFLAGS", "-D warnings");

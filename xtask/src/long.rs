@@ -73,6 +73,12 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "planted-bugs",
+        property: "the simulator and the tests of permissions find every bug in tests/planted",
+        duration: "2 min",
+        steps: &["CARGO_PROFILE_TEST_OPT_LEVEL=1 cargo xtask mutants --known"],
+    },
+    Long {
         name: "simulated-servers",
         property: "100,000 simulated clusters of whole servers: linearizable, no watch event missed",
         duration: "35 min",

@@ -6,7 +6,6 @@ use crate::kv::{self, Failure};
 use crate::machine::StateMachine;
 use crate::op::Operations;
 use crate::permission::{self, Permissions};
-use crate::planted::{self, Bug};
 use crate::quota;
 use crate::reply::{Reply, header};
 use crate::txn;
@@ -176,9 +175,8 @@ impl StateMachine {
                 self.lessor.detach(&change.key);
             } else {
                 // `change.lease` can be the id of a lease that does not exist. The key is then attached to no lease
-                // (id 0). `is_ignored` is true only if a test has enabled this deliberate bug (`planted.rs`).
-                let is_ignored = planted::is(Bug::NewKeyNotAttached) && change.version == 1;
-                let exists = self.lessor.contains(change.lease) && !is_ignored;
+                // (id 0).
+                let exists = self.lessor.contains(change.lease);
                 self.lessor.attach(&change.key, if exists { change.lease } else { 0 });
             }
         }

@@ -10,7 +10,6 @@
 //! - A database with items in an unknown bucket, or with an invalid revision, is rejected. An import fills a new store,
 //!   so the member's current state then remains unchanged.
 
-use crate::planted::{self, Bug};
 use backend::{
     Bucket, Buckets, Flusher, Liveness as _, Opened, Pin, Revision, RevisionKey, Store, Tail,
 };
@@ -94,10 +93,6 @@ pub fn import<R: ReadAt>(
     let mut write_part = || write_and_sync(flusher);
     copy_database(database, store, (index, term), (COPY_SYNC_BYTES, &mut write_part))?;
     into.flusher.step(Duration::ZERO, u64::MAX)?;
-    // A deliberate bug, which the simulator must find. Without the feature `planted-bugs`, `is` returns false.
-    if planted::is(Bug::ImportNotSynced) {
-        return Ok(());
-    }
     Ok(into.flusher.sync()?)
 }
 
@@ -383,10 +378,6 @@ impl Source for Image {
             items.remove(STORAGE_VERSION);
             items.remove(PERMISSIONS_CHECKED);
             items.extend(version.as_ref().map(|version| (STORAGE_VERSION, version.as_bytes())));
-        }
-        // A deliberate bug, which the simulator must find (`planted.rs`).
-        if bucket == Bucket::Members && planted::is(Bug::ImageWithoutMembers) {
-            items.clear();
         }
         if bucket == Bucket::Auth {
             // Members of etcd store the auth revision when they start, so their databases always contain it.

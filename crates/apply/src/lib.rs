@@ -29,10 +29,6 @@ mod machine;
 mod membership;
 mod op;
 mod permission;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 mod quota;
 mod reply;
 #[cfg(test)]

@@ -1,9 +1,6 @@
 //! The state machine with all replicated state of a member, and the methods that apply a batch of entries.
-//!
-//! Code after `planted::is` is a deliberate bug for tests, and never runs in ordinary builds.
 
 use crate::kv::Failure;
-use crate::planted::{self, Bug};
 use crate::v2_requests::apply_v2_request;
 use crate::{Alarms, Image, Op, Operations, Reply, entry, image};
 use api::etcdserverpb::InternalRaftRequest;
@@ -190,9 +187,7 @@ impl StateMachine {
         publish: impl FnOnce(&Arc<AuthStore>),
     ) -> Result<StoreHandles, RestoreError> {
         let Opened { store, reader, flusher, compactor, restored } = opened;
-        if !planted::is(Bug::UsersKeptAfterSnapshot) {
-            self.auth = Arc::new(AuthStore::load(store.buckets())?);
-        }
+        self.auth = Arc::new(AuthStore::load(store.buckets())?);
         publish(&self.auth);
         let attached_keys = self.mvcc.replace(restored, reader.clone(), store.buckets())?;
         self.lessor = load_leases(store.buckets(), self.settings, attached_keys)?;
@@ -269,9 +264,6 @@ impl StateMachine {
     /// are those of the batch's last entry. Does nothing if the store already includes that entry.
     pub fn commit(&mut self, index: u64, term: u64) {
         if index > self.store.consistent_index() {
-            if planted::is(Bug::IndexInSeparateFrame) {
-                self.store.commit(self.store.consistent_index(), self.store.term());
-            }
             self.store.commit(index, term);
             self.mvcc.publish();
         }

@@ -1,7 +1,6 @@
 //! Applies membership changes, and the attributes and versions that members publish.
 
 use crate::machine::{ApplyError, ConfChangeResult, StateMachine};
-use crate::planted::{self, Bug};
 use api::membershippb::{
     ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest,
 };
@@ -31,15 +30,10 @@ impl StateMachine {
             ConfChange::decode(entry.data()).map_err(|error| invalid(error.to_string()))?;
         let id = change.id();
         if entry.index() <= self.store.consistent_index() {
-            // Always `None`, unless the simulator has enabled this planted bug.
-            let change = planted::is(Bug::MembershipChangeRepeated).then_some(change);
-            return Ok(ConfChangeResult { id, rejected: None, change });
+            return Ok(ConfChangeResult { id, rejected: None, change: None });
         }
         match self.cluster.validate(&change, self.settings.max_learners) {
             Ok(valid_change) => {
-                if planted::is(Bug::IndexBeforeMembershipChange) {
-                    self.store.commit(entry.index(), entry.term());
-                }
                 self.cluster.apply(&mut self.store, valid_change);
                 let conf_state = member::conf_state_json(&self.cluster.conf_state());
                 self.store.set(Bucket::Meta, CONF_STATE_KEY, conf_state.as_bytes());

@@ -7,8 +7,6 @@
 //! applies, their data would differ. Stricter checks must be made before the request is proposed. The crate `server`
 //! handles the differences of earlier releases in that way (`requests/propose/older_members.rs`).
 
-mod planted;
-
 use api::Error;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
@@ -17,9 +15,6 @@ use api::etcdserverpb::{
 use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
 use lease::Lessor;
-// Each `Bug` is a deliberate mistake that omits one check. `planted::is` returns true only if a unit test of these
-// checks has enabled the bug.
-use planted::Bug;
 use std::collections::BTreeSet;
 
 /// Checks the requests of one user against the users, roles and leases.
@@ -67,8 +62,7 @@ pub(crate) fn check_admin(
     auth_info: AuthInfo<'_>,
     request: &InternalRaftRequest,
 ) -> Result<(), Error> {
-    let is_checked = needs_admin(request) && !planted::is(Bug::AdminUnchecked);
-    if is_checked { auth.check_admin(auth_info) } else { Ok(()) }
+    if needs_admin(request) { auth.check_admin(auth_info) } else { Ok(()) }
 }
 
 /// Returns true if the request is a login, or only reads users, roles or the state of authentication.
@@ -112,19 +106,15 @@ impl<'a> Permissions<'a> {
             self.check_delete(delete)?;
             self.check_previous_values(delete)
         } else if let Some(range) = &request.range {
-            check_unless_planted(Bug::RangeUnchecked, || {
-                self.check_read(&range.key, &range.range_end)
-            })
+            self.check_read(&range.key, &range.range_end)
         } else if let Some(revoke) = &request.lease_revoke {
-            check_unless_planted(Bug::RevokeUnchecked, || self.check_lease(revoke.id))
+            self.check_lease(revoke.id)
         } else if let Some(get) = &request.auth_user_get {
             let is_own = get.name == self.auth_info.username;
-            let permitted = is_own || planted::is(Bug::UserGetUnchecked);
-            if permitted { Ok(()) } else { self.auth.check_admin(self.auth_info) }
+            if is_own { Ok(()) } else { self.auth.check_admin(self.auth_info) }
         } else if let Some(get) = &request.auth_role_get {
             let has_role = self.auth.has_role(self.auth_info.username, &get.role);
-            let permitted = has_role || planted::is(Bug::RoleGetUnchecked);
-            if permitted { Ok(()) } else { self.auth.check_admin(self.auth_info) }
+            if has_role { Ok(()) } else { self.auth.check_admin(self.auth_info) }
         } else {
             Ok(())
         }
@@ -146,15 +136,11 @@ impl<'a> Permissions<'a> {
         txn: &TxnRequest,
         checked_leases: &mut BTreeSet<i64>,
     ) -> Result<(), Error> {
-        check_unless_planted(Bug::CompareUnchecked, || {
-            txn.compare
-                .iter()
-                .try_for_each(|compare| self.check_read(&compare.key, &compare.range_end))
-        })?;
+        txn.compare
+            .iter()
+            .try_for_each(|compare| self.check_read(&compare.key, &compare.range_end))?;
         txn.success.iter().try_for_each(|op| self.check_operation(op, checked_leases))?;
-        check_unless_planted(Bug::FailureUnchecked, || {
-            txn.failure.iter().try_for_each(|op| self.check_operation(op, checked_leases))
-        })
+        txn.failure.iter().try_for_each(|op| self.check_operation(op, checked_leases))
     }
 
     fn check_operation(
@@ -163,11 +149,7 @@ impl<'a> Permissions<'a> {
         checked_leases: &mut BTreeSet<i64>,
     ) -> Result<(), Error> {
         match &op.request {
-            Some(Request::RequestRange(range)) => {
-                check_unless_planted(Bug::RangeInTxnUnchecked, || {
-                    self.check_read(&range.key, &range.range_end)
-                })
-            }
+            Some(Request::RequestRange(range)) => self.check_read(&range.key, &range.range_end),
             Some(Request::RequestPut(put)) => self.check_put(put, checked_leases),
             Some(Request::RequestDeleteRange(delete)) => {
                 // Compat: in a transaction, etcd checks the read permission first. For a deletion outside of a
@@ -175,34 +157,28 @@ impl<'a> Permissions<'a> {
                 self.check_previous_values(delete)?;
                 self.check_delete(delete)
             }
-            Some(Request::RequestTxn(txn)) => check_unless_planted(Bug::NestedUnchecked, || {
-                self.check_txn_with_leases(txn, checked_leases)
-            }),
+            Some(Request::RequestTxn(txn)) => self.check_txn_with_leases(txn, checked_leases),
             None => Ok(()),
         }
     }
 
     fn check_put(&self, put: &PutRequest, checked_leases: &mut BTreeSet<i64>) -> Result<(), Error> {
-        check_unless_planted(Bug::PutUnchecked, || self.check_write(&put.key, &Bytes::new()))?;
+        self.check_write(&put.key, &Bytes::new())?;
         // A user who may not revoke a lease may not attach keys to it either.
         if put.lease != 0 && !checked_leases.contains(&put.lease) {
-            check_unless_planted(Bug::PutLeaseUnchecked, || self.check_lease(put.lease))?;
+            self.check_lease(put.lease)?;
             checked_leases.insert(put.lease);
         }
-        let returns_previous = put.prev_kv && !planted::is(Bug::PutPreviousUnchecked);
-        if returns_previous { self.check_read(&put.key, &Bytes::new()) } else { Ok(()) }
+        if put.prev_kv { self.check_read(&put.key, &Bytes::new()) } else { Ok(()) }
     }
 
     fn check_delete(&self, delete: &DeleteRangeRequest) -> Result<(), Error> {
-        check_unless_planted(Bug::DeleteUnchecked, || {
-            self.check_write(&delete.key, &delete.range_end)
-        })
+        self.check_write(&delete.key, &delete.range_end)
     }
 
     /// Checks whether the user may read the previous values that a deletion returns.
     fn check_previous_values(&self, delete: &DeleteRangeRequest) -> Result<(), Error> {
-        let returns_previous = delete.prev_kv && !planted::is(Bug::DeletePreviousUnchecked);
-        if returns_previous { self.check_read(&delete.key, &delete.range_end) } else { Ok(()) }
+        if delete.prev_kv { self.check_read(&delete.key, &delete.range_end) } else { Ok(()) }
     }
 
     /// Checks whether the user may write all keys of a lease. A lease that does not exist has no keys. Always passes if
@@ -226,11 +202,6 @@ impl<'a> Permissions<'a> {
     fn check_write(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Error> {
         self.auth.check_write(self.auth_info, key, range_end)
     }
-}
-
-/// Runs a check, unless a unit test has planted the bug that omits it.
-fn check_unless_planted(bug: Bug, check: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
-    if planted::is(bug) { Ok(()) } else { check() }
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@
 use crate::convert::{range_query, range_response};
 use crate::kv::{self, Failure};
 use crate::op::Operations;
-use crate::planted::{self, Bug};
 use crate::reply::header;
 use api::Error;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -270,11 +269,9 @@ fn check(
                 if revision > state.revision() {
                     return Err(Error::FutureRev.into());
                 }
-                // A planted bug is a deliberate one that the simulator must find. Only test builds can enable it.
-                let has_planted_bug = planted::is(Bug::RevisionInTxnUnchecked);
                 // Compat: a negative revision counts as compacted too. The exception is -1 before the first compaction,
                 // because the compact revision is -1 until then.
-                if revision != 0 && revision < state.compact_revision() && !has_planted_bug {
+                if revision != 0 && revision < state.compact_revision() {
                     return Err(Error::Compacted.into());
                 }
             }

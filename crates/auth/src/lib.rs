@@ -18,15 +18,11 @@
 //! Tokens are not part of this crate, because they are not stored in these buckets: each member has its own token
 //! provider. The crate has no access to the key-value store either. It only compares key ranges with permissions.
 //!
-//! `planted.rs` lists deliberate bugs that a unit test can enable, to prove that the tests detect a missing permission
-//! check. They cannot be enabled in other builds.
-//!
 //! Source: etcd `server/auth/store.go`, `server/auth/range_perm_cache.go`.
 
 mod intervals;
 mod names;
 mod password;
-mod planted;
 mod roles;
 mod store;
 mod users;

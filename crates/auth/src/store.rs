@@ -1,11 +1,7 @@
 //! The stored users and roles, and the permission checks.
-//!
-//! `planted::is` returns true if a test has enabled a deliberate bug (`planted.rs`). In all other builds, it is a
-//! constant `false`.
 
 use crate::intervals::{Interval, Intervals};
 use crate::names::{decode_user, encode_user, name_from_bytes, name_to_bytes};
-use crate::planted::{self, Bug};
 use api::authpb::permission::Type;
 use api::authpb::{Permission, Role, User};
 use backend::{Bucket, Buckets, Store};
@@ -212,7 +208,7 @@ impl AuthStore {
         let Some(permissions) = self.permissions(auth_info)? else { return Ok(()) };
         let granted = select(permissions);
         let permitted = is_root(&permissions.user)
-            || if is_single_key(range_end) {
+            || if range_end.is_empty() {
                 granted.contains_key(key)
             } else {
                 granted.contains_range(&interval(key, range_end))
@@ -226,10 +222,9 @@ impl AuthStore {
             return Ok(None);
         }
         if auth_info.revision == 0 {
-            let is_accepted = planted::is(Bug::MissingUserAccepted);
-            return if is_accepted { Ok(None) } else { Err(api::Error::UserEmpty) };
+            return Err(api::Error::UserEmpty);
         }
-        if auth_info.revision < self.revision && !planted::is(Bug::OldRevisionAccepted) {
+        if auth_info.revision < self.revision {
             return Err(api::Error::AuthOldRevision);
         }
         let permissions = self.users.get(auth_info.username);
@@ -273,9 +268,6 @@ impl AuthStore {
     }
 
     fn update_users_with_role(&mut self, role: &str) {
-        if planted::is(Bug::RoleChangeIgnored) {
-            return;
-        }
         let has_role = |permissions: &UserPermissions| {
             permissions.user.roles.iter().any(|granted| granted == role)
         };
@@ -301,21 +293,12 @@ impl AuthStore {
             if matches!(kind, Ok(Type::Read | Type::Readwrite)) {
                 read.insert(granted.clone());
             }
-            if matches!(kind, Ok(Type::Write | Type::Readwrite))
-                || planted::is(Bug::ReadPermitsWrite)
-            {
+            if matches!(kind, Ok(Type::Write | Type::Readwrite)) {
                 write.insert(granted);
             }
         }
         UserPermissions { user, read, write }
     }
-}
-
-/// Returns true if a request is for a single key.
-fn is_single_key(range_end: &Bytes) -> bool {
-    range_end.is_empty()
-        || planted::is(Bug::RangeCheckedAsKey)
-        || (planted::is(Bug::OpenRangeCheckedAsKey) && range_end.as_ref() == [0])
 }
 
 /// Converts the range of a request or permission. A `range_end` of `\0` means that the range has no end, which an
@@ -328,8 +311,7 @@ fn interval(key: &Bytes, range_end: &Bytes) -> Interval {
 /// Returns true if the user has the role root. As in etcd, this is a binary search, which relies on the list of
 /// roles being sorted. Granting a role keeps it sorted.
 fn is_root(user: &User) -> bool {
-    let has_root = user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)).is_ok();
-    has_root || (planted::is(Bug::AnyRoleIsRoot) && !user.roles.is_empty())
+    user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)).is_ok()
 }
 
 #[cfg(test)]

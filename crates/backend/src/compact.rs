@@ -31,7 +31,6 @@
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameBuilder, FrameKind, FrameRef, FrameScan, RaftPosition, location};
-use crate::planted::{self, Bug};
 use crate::record::Kind;
 use crate::segment::{HEAD_BYTES, Name, Segment};
 use crate::shared::{MovedOffsets, Shared, Slot};
@@ -372,9 +371,7 @@ impl Compactor {
         rewrite.write_frame()?;
         let footer = rewrite.footer.finish(rewrite.position, rewrite.written);
         footer.write(&*rewrite.file, rewrite.name.first).map_err(Failure::NewFile)?;
-        if !planted::is(Bug::RewriteNotSynced) {
-            rewrite.file.sync_data().map_err(Failure::NewFile)?;
-        }
+        rewrite.file.sync_data().map_err(Failure::NewFile)?;
         let path = rewrite.name.path(&self.dir);
         self.fs.rename(&rewrite.tmp, &path).map_err(|error| match error.operation {
             Operation::Rename => Failure::NewFile(error),

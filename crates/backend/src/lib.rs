@@ -52,10 +52,6 @@ mod kv;
 mod open;
 mod options;
 mod pin;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 mod read;
 mod read_group;
 mod record;

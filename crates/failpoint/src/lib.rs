@@ -8,12 +8,9 @@
 //! Invariant: without the feature `on`, [`hit`] and [`error`] do nothing, and failpoints cannot be enabled. Ordinary
 //! builds do not have this feature. The functions are always inlined, so that their calls compile to nothing in these
 //! builds.
-//!
-//! In addition, [`planted_bugs!`] declares deliberate bugs, which tests enable to prove that they find them.
 
 #[cfg(any(feature = "on", test))]
 mod http;
-mod planted;
 #[cfg(any(feature = "on", test))]
 mod points;
 #[cfg(any(feature = "on", test))]

@@ -1,7 +1,6 @@
 //! [`Greeting`]: the state of a member, and its [`Memory`] of the receiver. `docs/formats/history.md` has the format.
 
 use crate::history::{History, INITIAL_TERM, Position};
-use crate::planted::{self, Bug};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use prost::Message as _;
@@ -144,9 +143,7 @@ impl Greeting {
         // the remembered term, and its votes in that term cannot matter any more.
         let settled_term = self.recovery_term.max(self.durable.entry.term);
         let is_settled = witness.memory.is_some_and(|memory| memory.durable.term < settled_term);
-        (self.has_new_directory(witness) || self.has_old_directory(witness))
-            && !is_settled
-            && !planted::is(Bug::ForgetfulMemberVotes)
+        (self.has_new_directory(witness) || self.has_old_directory(witness)) && !is_settled
     }
 }
 

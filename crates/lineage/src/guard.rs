@@ -13,7 +13,6 @@ mod tests;
 
 use crate::greeting::{Greeting, Progress};
 use crate::history::{INITIAL_TERM, Position, Relation};
-use crate::planted::{self, Bug};
 use crate::record::Record;
 use member::Cluster;
 use raftpb::{Entry, Message, MessageType};
@@ -221,10 +220,8 @@ impl Guard {
             let Progress { term, entry: last } = self.log.current;
             let is_outdated = message.term() < term.max(self.record.recovery.term);
             if !is_outdated && message.commit() > last.index {
-                if !planted::is(Bug::ForgetfulMemberVotes) {
-                    self.enter_quarantine(message.from(), now);
-                    self.leader_seen(now);
-                }
+                self.enter_quarantine(message.from(), now);
+                self.leader_seen(now);
                 return false;
             }
             self.leader_seen(now);

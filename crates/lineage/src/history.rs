@@ -3,7 +3,6 @@
 //! Each fact follows from raft's guarantees, so members need no agreement on them, and can copy them from each other.
 //! If the facts of two members contradict each other, their logs are certainly not copies of one log.
 
-use crate::planted::{self, Bug};
 use std::collections::BTreeMap;
 
 /// The origin of a log that has started with an empty store.
@@ -76,9 +75,6 @@ impl History {
     /// Compares two histories.
     #[must_use]
     pub fn relation(&self, other: &Self) -> Relation {
-        if planted::is(Bug::EqualIdsMeanEqualData) {
-            return Relation::Same;
-        }
         let equal_marks = || {
             let terms = self.terms.iter();
             terms.filter_map(|(term, own)| Some(own.mark? == other.terms.get(term)?.mark?))

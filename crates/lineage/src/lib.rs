@@ -10,7 +10,6 @@
 mod greeting;
 mod guard;
 mod history;
-pub mod planted;
 mod record;
 
 pub use greeting::{Greeting, Memory, Progress, Run};

@@ -34,10 +34,6 @@ mod hash;
 pub mod index;
 mod parts;
 mod past_changes;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 mod range;
 mod read;
 mod restore;

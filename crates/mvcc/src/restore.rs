@@ -5,7 +5,6 @@
 use crate::Result;
 use crate::compact::{Compaction, Target};
 use crate::index::{History, Index, IndexBuilder, Item};
-use crate::planted::{self, Bug};
 use crate::store::{FINISHED, Mvcc, SCHEDULED, read_meta};
 use crate::view::{Snapshot, Views};
 use backend::{Buckets, Reader, Restored};
@@ -56,11 +55,7 @@ pub fn restore(
     let index = builder.finish();
     // The compact revision can be higher than the revision of any record, for example because older versions of etcd
     // removed a tombstone at the compact revision. An empty store has revision 1.
-    let mut revision = max_revision.max(compact_revision).max(1);
-    // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
-    if planted::is(Bug::RevisionFromRemainingChanges) {
-        revision = max_revision.max(1);
-    }
+    let revision = max_revision.max(compact_revision).max(1);
     // Resume an interrupted compaction. `raft_index` is the index up to which the store must be synced for the request
     // to survive a crash. It is 0, because this request was read from the store and so is already durable.
     let compaction = (scheduled > finished)
@@ -142,9 +137,6 @@ impl KeyLoader {
     /// Adds `key` to the index, without the revisions that the last compaction made unused. Does nothing if `items` is
     /// empty.
     fn finish_key(&mut self, reader: &Reader) {
-        if planted::is(Bug::StartDropsDeletion) {
-            self.items.pop_if(|last| last.is_tombstone() && last.main() <= self.compact_revision);
-        }
         // Of the revisions up to the compact revision, at most the newest one is kept.
         let keeps_newest = History::new(&self.items, None).kept(self.compact_revision).is_some();
         let compacted_count =

@@ -8,7 +8,6 @@
 
 use crate::hash::{HashJob, KeyHash, Parameters};
 use crate::index::Index;
-use crate::planted::{self, Bug};
 use crate::range::Scope;
 use crate::read::{self, Read};
 use crate::{Error, Result};
@@ -180,10 +179,6 @@ impl Read for View {
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
         let found = read::gather(&self.snapshot.reader, locations);
-        // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
-        if planted::is(Bug::CompactedReadsAreEmpty) && found.is_err() {
-            return Ok(Vec::new());
-        }
         found.map_err(|error| self.read_error(error))
     }
 }

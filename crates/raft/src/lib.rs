@@ -14,11 +14,6 @@ mod config;
 mod describe;
 mod log;
 mod memory_storage;
-// Deliberate bugs that the simulator must find. They can only be switched on with the feature `planted-bugs`.
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 pub mod quorum;
 mod raft;
 mod rand;

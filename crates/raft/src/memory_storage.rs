@@ -2,12 +2,8 @@
 //! store entries in a write-ahead log which they read only at startup.
 //!
 //! Invariant: the entries are contiguous, and the first one follows `compacted_index`.
-//!
-//! `planted::is(bug)` returns true if a test has enabled that deliberate bug, which the simulator must then find. In
-//! ordinary builds, it returns false.
 
 use crate::log::limit_size;
-use crate::planted::{self, Bug};
 use crate::storage::{Storage, StorageError};
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use std::collections::VecDeque;
@@ -100,7 +96,7 @@ impl MemoryStorage {
             self.snapshot.metadata.take().and_then(|metadata| metadata.conf_state);
         let metadata = SnapshotMetadata {
             conf_state: conf_state.or(previous_conf_state),
-            index: Some(index + u64::from(planted::is(Bug::SnapshotOffByOne))),
+            index: Some(index),
             term: Some(term),
         };
         self.snapshot = Snapshot { data: Some(data), metadata: Some(metadata) };

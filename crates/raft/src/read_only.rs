@@ -6,7 +6,6 @@
 //!
 //! Compat: heartbeats contain the number as 8 bytes in little-endian order, as in etcd's raft library (`read_only.go`).
 
-use crate::planted::{self, Bug};
 use crate::quorum::JointConfig;
 use bytes::Bytes;
 use raftpb::Message;
@@ -41,11 +40,7 @@ impl ReadOnly {
     /// of the latest read.
     pub(crate) fn receive_ack(&mut self, from: u64, context: &[u8]) {
         let Ok(number) = <[u8; 8]>::try_from(context) else { return };
-        let mut number = u64::from_le_bytes(number);
-        // A deliberate bug that the simulator must find. Ordinary builds never take this branch.
-        if planted::is(Bug::StaleReadConfirmed) {
-            number = self.newest();
-        }
+        let number = u64::from_le_bytes(number);
         if number <= self.newest() {
             let acked = self.acks.entry(from).or_default();
             *acked = number.max(*acked);

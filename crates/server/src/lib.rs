@@ -32,11 +32,6 @@ mod old_names;
 mod own_removal;
 mod peer_api;
 mod peers;
-// Deliberate bugs that the simulator enables, to prove that it detects them.
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 mod rejected_requests;
 mod requests;
 mod server;

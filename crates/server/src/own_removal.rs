@@ -11,7 +11,6 @@
 //! the machine after the response.
 
 use crate::Server;
-use crate::planted::{self, Bug};
 use crate::shared::Shared;
 use apply::Reply;
 use std::sync::PoisonError;
@@ -42,9 +41,6 @@ impl Shared {
 
     /// Returns true if this member was removed, and the others no longer need it.
     pub(crate) fn can_exit(&self, is_connected: impl Fn(u64) -> bool) -> bool {
-        if planted::is(Bug::RemovedMemberExitsEarly) {
-            return *self.leaving.borrow();
-        }
         self.is_removal_confirmed.load(Ordering::Acquire)
             && !self.cluster().voters().any(|voter| voter.id != self.id && is_connected(voter.id))
     }

@@ -5,7 +5,6 @@ use crate::Config;
 use crate::boot::dirs::Dirs;
 use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
-use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::change_observer;
@@ -159,9 +158,7 @@ impl Shared {
     /// Stops accepting requests because the member was removed from the cluster. The member exits later
     /// ([`crate::own_removal`]).
     pub(crate) fn leave(&self) {
-        if !planted::is(Bug::RemovedMemberServes) {
-            self.waiters.reject_new();
-        }
+        self.waiters.reject_new();
         self.leaving.send_replace(true);
     }
 

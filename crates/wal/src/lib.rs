@@ -13,10 +13,6 @@
 //! log incomplete ([`Error::Torn`]), the member calls [`repair`] and opens the log again.
 
 mod error;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
-#[cfg(not(feature = "planted-bugs"))]
-mod planted;
 mod read;
 mod record;
 mod repair;

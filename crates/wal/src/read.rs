@@ -5,7 +5,6 @@
 //!
 //! A concurrent purge can make a read fail, even with `Error::Corrupt`, because it removes and truncates old segments.
 
-use crate::planted::{self, Bug};
 use crate::replay::Replay;
 use crate::scan::{Record, Scan};
 use crate::segment::{self, Name, Segment};
@@ -122,10 +121,6 @@ pub fn purge(fs: &dyn Fs, dir: &Path, max: usize) -> Result<Vec<PathBuf>> {
         let file = fs.open(&path, OpenMode::Write)?;
         match file.try_lock() {
             Ok(()) => fs.remove(&path)?,
-            // A deliberate bug that the simulator must find. It is always off without the feature `planted-bugs`.
-            Err(e) if e.is_locked() && planted::is(Bug::PurgesLockedSegments) => {
-                fs.remove(&path)?
-            }
             Err(e) if e.is_locked() => break,
             Err(e) => return Err(e.into()),
         }

@@ -5,7 +5,6 @@
 //! acknowledged. But damage to synced data can look like a torn write. So a copy of the whole segment is kept as
 //! `<name>.broken`, unless the disk is full.
 
-use crate::planted::{self, Bug};
 use crate::scan::{Scan, Source};
 use crate::{Error, Result, segment};
 use std::path::{Path, PathBuf};
@@ -49,10 +48,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
     };
     let len = scan.offset();
     keep_copy(fs, dir, &path, &*file)?;
-    // The simulator can enable this deliberate bug, to check that it detects it (`planted.rs`).
-    if !planted::is(Bug::RepairDoesNotTruncate) {
-        file.set_len(len)?;
-    }
+    file.set_len(len)?;
     file.sync_all()?;
     tracing::warn!(
         error = go::error_text(&torn),

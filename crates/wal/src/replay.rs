@@ -14,7 +14,6 @@
 //! In the last two cases, etcd returns replaced entries of an earlier term after the snapshot. The last term of the log
 //! is then lower than that of the snapshot, so the member can vote for a leader that lacks committed entries.
 
-use crate::planted::{self, Bug};
 use crate::scan::{Record, Scan};
 use crate::{Error, Result};
 use bytes::Bytes;
@@ -166,9 +165,7 @@ impl Replay {
         if entry.index() <= self.start.index() {
             let at_start = entry.index() == self.start.index();
             self.start_entry_term = at_start.then(|| entry.term());
-            if !planted::is(Bug::ReplacedEntriesReturn) {
-                self.truncate(0);
-            }
+            self.truncate(0);
             return Ok(());
         }
         let entries = &self.contents.entries;
@@ -264,7 +261,7 @@ impl Replay {
         // A member creates a snapshot only of entries in its log. If the log lacks the last entry
         // of this snapshot, the snapshot came from a leader and replaced the log.
         let is_received = self.start_entry_term != Some(snapshot.term()) && !is_repeated;
-        if is_received && !planted::is(Bug::ReceivedSnapshotKeepsLog) {
+        if is_received {
             self.truncate(0);
         }
         Ok(())

@@ -8,7 +8,6 @@
 //! Invariants: acknowledgements are in the order of the requests. A request is acknowledged only after its data is as
 //! durable as requested. After a failure, there are no further acknowledgements.
 
-use crate::planted::{self, Bug};
 use crate::{Result, Wal};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use raftpb::{Entry, HardState};
@@ -60,8 +59,7 @@ impl WalStage {
                 Err(error) => return Err(self.wal.fail(error)),
             }
         }
-        // `planted::is` is true only if the simulator has enabled this bug, to prove that it finds the bug.
-        self.wal.commit(sync && !planted::is(Bug::AcknowledgesBeforeSync))?;
+        self.wal.commit(sync)?;
         outbox.extend(inbox.drain(..).map(|append| append.token));
         Ok(())
     }

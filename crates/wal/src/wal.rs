@@ -20,7 +20,6 @@
 //!
 //! The log has no thread. Its owner is a [`crate::stage::WalStage`], which implements group commit.
 
-use crate::planted::{self, Bug};
 use crate::record::{self, Encoder};
 use crate::repair::keep_copy;
 use crate::replay::Replay;
@@ -261,8 +260,7 @@ impl Wal {
         }
         let term_or_vote_changed =
             state.term() != self.state.term() || state.vote() != self.state.vote();
-        let must_sync =
-            !entries.is_empty() || (term_or_vote_changed && !planted::is(Bug::VoteNotSynced));
+        let must_sync = !entries.is_empty() || term_or_vote_changed;
         self.encoder.push_state(state);
         self.state = *state;
         Ok(must_sync)
@@ -510,16 +508,11 @@ impl Wal {
     fn begin_segment(&mut self) -> Result<()> {
         self.prepare(Reservation::Optional)?;
         self.tail().file.set_len(self.offset)?;
-        if !planted::is(Bug::CutWithoutSync) {
-            self.sync_tail()?;
-        }
+        self.sync_tail()?;
         let Prepared { path, file } = self.prepared.take().expect("prepared just above");
         let name = Name { seq: self.tail().name.seq + 1, index: self.last_index + 1 };
         self.segments.push(Segment { name, file });
         (self.offset, self.prepare_retry_offset) = (0, 0);
-        if planted::is(Bug::CrcNotChained) {
-            self.encoder = Encoder::new(0);
-        }
         self.encoder.push_crc();
         self.encoder.push_metadata(&self.metadata);
         if self.state.term() > 0 {
@@ -584,9 +577,7 @@ fn has_trailing_data(file: &dyn File, offset: u64) -> Result<bool> {
 /// read as the rest of that record.
 fn zero_after(file: &dyn File, offset: u64, segment_bytes: u64) -> Result<()> {
     let len = file.len()?.max(segment_bytes);
-    if !planted::is(Bug::RemainsKept) {
-        file.set_len(offset)?;
-    }
+    file.set_len(offset)?;
     reserve(file, offset, len)?;
     file.sync_all()?;
     Ok(())

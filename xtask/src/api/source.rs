@@ -160,13 +160,11 @@ fn module(items: Vec<Item>, folder: &Path) -> Result<Module> {
     Ok(result)
 }
 
-/// Returns true for items that are not public in ordinary builds: items of tests, of the feature `planted-bugs`, or
-/// with `#[doc(hidden)]`.
+/// Returns true for items that are not public in ordinary builds: items of tests, or with `#[doc(hidden)]`.
 fn is_hidden(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let text = attribute.to_token_stream().to_string();
-        let is_feature = text.contains("planted-bugs") && !text.contains("not (");
-        (attribute.path().is_ident("cfg") && (text.contains("(test)") || is_feature))
+        (attribute.path().is_ident("cfg") && text.contains("(test)"))
             || text.contains("doc (hidden)")
     })
 }

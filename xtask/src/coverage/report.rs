@@ -100,7 +100,7 @@ fn crate_of(file: &str) -> Option<&str> {
         Some(path) => path.split_once("/src/")?,
         None => ("quorate", file.strip_prefix("quorate/src/")?),
     };
-    let is_test = |part: &str| ["tests.rs", "planted.rs", "tests", "benches"].contains(&part);
+    let is_test = |part: &str| ["tests.rs", "tests", "benches"].contains(&part);
     (!path.split('/').any(is_test)).then_some(krate)
 }
 
@@ -238,8 +238,7 @@ fn c() {}
         let rows = [(6, 5, 10, 20), (6, 12, 13, 0), (10, 5, 17, 0), (13, 1, 7, 0)];
         with_regions(&rows, &[], |counted| assert_eq!(counted.len(), 1));
         let code = [("crates/wal/src/a.rs", Some("wal")), ("quorate/src/a.rs", Some("quorate"))];
-        let tests =
-            ["crates/wal/src/a/tests.rs", "crates/wal/src/planted.rs", "crates/wal/tests/a.rs"];
+        let tests = ["crates/wal/src/a/tests.rs", "crates/wal/tests/a.rs"];
         for (file, krate) in code.into_iter().chain(tests.map(|file| (file, None))) {
             assert_eq!(crate_of(file), krate, "{file}");
         }

@@ -1,6 +1,5 @@
 //! Functions and test code of a source file.
 
-use quote::ToTokens as _;
 use std::ops::RangeInclusive;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
@@ -76,9 +75,6 @@ fn is_for_tests(attribute: &Attribute) -> bool {
     list.path.is_ident("cfg") && has("test") && !has("not")
 }
 
-/// A condition that is true if a test has enabled a bug.
-const PLANTED: &str = "planted :: is";
-
 impl<'ast> Visit<'ast> for Source {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         self.record_if_test(&item.attrs, item);
@@ -113,31 +109,6 @@ impl<'ast> Visit<'ast> for Source {
         self.add_function(&item.attrs, &item.sig.ident, item);
         visit::visit_trait_item_fn(self, item);
     }
-
-    fn visit_expr_if(&mut self, item: &'ast syn::ExprIf) {
-        let condition = item.cond.to_token_stream().to_string();
-        if condition.contains(PLANTED) {
-            self.tests.push(lines(&item.cond));
-            let block = lines(&item.then_branch);
-            // Without the bug, the block of `if !planted::is(..)` always runs. Only its last line is excluded, because
-            // LLVM reports the missing `else` there.
-            let never = if condition.contains(&format!("! {PLANTED}")) {
-                *block.end()..=*block.end()
-            } else {
-                block
-            };
-            self.tests.push(never);
-        }
-        visit::visit_expr_if(self, item);
-    }
-
-    fn visit_arm(&mut self, arm: &'ast syn::Arm) {
-        let guard = arm.guard.as_ref().map(|(_, guard)| guard.to_token_stream().to_string());
-        if guard.is_some_and(|guard| guard.contains(PLANTED)) {
-            self.tests.push(lines(arm));
-        }
-        visit::visit_arm(self, arm);
-    }
 }
 
 #[cfg(test)]
@@ -150,10 +121,10 @@ fn outer() {
 }
 impl<T> Wal<T> {
     fn append(&self) {
-        if planted::is(Bug::Lost) {
+        if self.is_empty() {
             return;
         }
-        if !planted::is(Bug::NotSynced) {
+        if self.must_sync {
             self.sync();
         }
     }
@@ -183,6 +154,6 @@ mod tests {
     fn test_code_is_found() {
         let source = Source::parse(TEXT).unwrap();
         let tests: Vec<usize> = (1..=21).filter(|line| source.is_test(*line)).collect();
-        assert_eq!(tests, [6, 7, 8, 9, 11, 13, 14, 18, 19, 20, 21]);
+        assert_eq!(tests, [13, 14, 18, 19, 20, 21]);
     }
 }

@@ -6,6 +6,7 @@
 //! Results are saved in `target/mutants`, so that an interrupted run continues (`results.rs`, `records.rs`).
 
 mod bodies;
+mod known;
 mod listing;
 mod packages;
 mod planted;
@@ -27,6 +28,7 @@ use tree::Tree;
 /// The crates in which a user would notice a mistake.
 const CRATES: [&str; 22] = [
     "lease",
+    "lineage",
     "wal",
     "backend",
     "mvcc",
@@ -76,6 +78,9 @@ pub struct Options {
     /// that group of mutants, which takes less time than a second run
     #[arg(long, value_name = "PATH", num_args = 1..)]
     planted: Vec<PathBuf>,
+    /// Only show that each bug in `tests/planted` is found by the test that is named for it
+    #[arg(long, exclusive = true)]
+    known: bool,
 }
 
 /// Tries the chosen mutants that have no result yet, and prints the table.
@@ -91,6 +96,9 @@ pub fn run(options: &Options) -> Result<()> {
         .collect();
     let home = crate::root().join("target/mutants");
     let mut results = Results::open(&home.join("results"))?;
+    if options.known {
+        return known::run(&home);
+    }
     let mut planted = planted::read(&options.planted)?;
     planted.mutants.retain(|mutant| crates.contains(&mutant.krate.as_str()));
     let is_planted_only = !options.planted.is_empty() && options.shard.is_none();
@@ -139,6 +147,7 @@ fn try_mutants(
     crate::peers::run()?;
     println!("compiling {} mutants with the tests of {} packages", chosen.len(), packages.len());
     let programs = Tree::copy(home)?.build(&packages, &chosen, results)?;
+    ensure!(programs.server.is_file(), "cargo has not built the server");
     if options.no_run {
         return Ok(());
     }

@@ -8,21 +8,24 @@ use super::listing::{Genre, Mutant};
 use crate::root;
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 /// The planted mistakes of some files.
+#[derive(Default)]
 pub struct Planted {
     pub mutants: Vec<Mutant>,
+    /// The numbers of the mutants by their `name`. Mistakes with the same name form one bug.
+    pub by_name: HashMap<String, Vec<u64>>,
     /// Mistakes that cannot be inserted, with the reason.
     pub rejected: Vec<String>,
 }
 
 /// Reads the mistakes from `paths`: JSON files, or folders with JSON files.
 pub fn read(paths: &[PathBuf]) -> Result<Planted> {
-    let mut planted = Planted { mutants: Vec::new(), rejected: Vec::new() };
+    let mut planted = Planted::default();
     let mut known = HashSet::new();
     for path in files(paths)? {
         let text = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
@@ -32,9 +35,13 @@ pub fn read(paths: &[PathBuf]) -> Result<Planted> {
             let read = |name: &str| mistake[name].as_str().unwrap_or_default();
             let source = fs::read_to_string(root().join(read("file"))).unwrap_or_default();
             match mutant(mistake, &source) {
-                Ok(mutant) if known.insert(mutant.number) => planted.mutants.push(mutant),
-                // Another file contains the same mistake.
-                Ok(_) => {}
+                Ok(mutant) => {
+                    planted.by_name.entry(read("name").to_owned()).or_default().push(mutant.number);
+                    // Several files or bugs can contain the same mistake.
+                    if known.insert(mutant.number) {
+                        planted.mutants.push(mutant);
+                    }
+                }
                 Err(reason) => planted.rejected.push(format!(
                     "{}, mistake {}: {}, {}: {reason}",
                     path.display(),

@@ -58,7 +58,7 @@ const MEMORY_KIB: u64 = 12 << 20;
 
 impl Programs {
     /// Returns the programs in the messages of a build.
-    pub fn from_messages(messages: &[Value]) -> Result<Self> {
+    pub fn from_messages(messages: &[Value]) -> Self {
         let mut programs = Self::default();
         for message in messages {
             let Some(path) = message["executable"].as_str().map(PathBuf::from) else { continue };
@@ -71,9 +71,8 @@ impl Programs {
                 programs.tests.extend(Program::from_message(message, path));
             }
         }
-        ensure!(programs.server.is_file(), "cargo has not built the server");
         programs.tests.sort_by(|a, b| (a.kind, &a.name).cmp(&(b.kind, &b.name)));
-        Ok(programs)
+        programs
     }
 
     /// Returns a hash that identifies the build of a test program, and of the server if the tests start it.
@@ -98,18 +97,10 @@ impl Programs {
         timeout: Duration,
     ) -> Result<RunResult> {
         let scratch = tempfile::tempdir()?;
-        let numbers: Vec<String> = enabled.iter().map(u64::to_string).collect();
-        let mut command = Command::new("sh");
-        command.args(["-c", r#"ulimit -v "$0"; exec nice -n 5 "$@""#, &MEMORY_KIB.to_string()]);
-        command.arg(&program.path).arg("--exact").arg(test);
-        command.env("QUORATE_MUTANT", numbers.join(",")).env("QUORATE_MUTANTS_REACHED", reached);
+        let mut command = program.command(enabled);
+        command.arg("--exact").arg(test).env("QUORATE_MUTANTS_REACHED", reached);
         command.env("QUORATE_BIN", &self.server).env_remove("QUORATE_SUBJECT");
-        command.env("CARGO_MANIFEST_DIR", &program.folder).env("TMPDIR", scratch.path());
-        // Unoptimized code with copied functions needs a larger stack.
-        command.env("RUST_MIN_STACK", (16 << 20).to_string());
-        // Tests must not build programs, because this would take minutes.
-        command.env("CARGO", "false");
-        command.current_dir(&program.folder).process_group(0);
+        command.env("TMPDIR", scratch.path()).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         wait(command.spawn().context("running a test")?, timeout)
     }
@@ -128,6 +119,20 @@ impl Program {
         };
         let name = format!("{package}/{}", message["target"]["name"].as_str()?);
         Some(Self { name, kind, path, folder })
+    }
+
+    /// Returns the command that runs the program with the mutants in `enabled`.
+    pub fn command(&self, enabled: &[u64]) -> Command {
+        let numbers: Vec<String> = enabled.iter().map(u64::to_string).collect();
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"ulimit -v "$0"; exec nice -n 5 "$@""#, &MEMORY_KIB.to_string()]);
+        command.arg(&self.path).env("QUORATE_MUTANT", numbers.join(","));
+        command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
+        // Unoptimized code with copied functions needs a larger stack.
+        command.env("RUST_MIN_STACK", (16 << 20).to_string());
+        // Tests must not build programs, because this would take minutes.
+        command.env("CARGO", "false");
+        command
     }
 
     /// Returns the names of the tests in the program.

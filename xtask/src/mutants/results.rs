@@ -61,7 +61,7 @@ impl Results {
     }
 
     /// Returns the test that noticed a mutant, the compiler's error, or the number of tests that reach it.
-    fn details(&self, mutant: &Mutant) -> &str {
+    pub fn details(&self, mutant: &Mutant) -> &str {
         self.saved.get(&mutant.key).map_or("", |(_, details)| details)
     }
 

@@ -98,7 +98,7 @@ impl Tree {
             let (messages, has_succeeded) = self.cargo(&build, &arguments)?;
             println!("compiled: {} s", started.elapsed().as_secs());
             if has_succeeded {
-                return Programs::from_messages(&messages);
+                return Ok(Programs::from_messages(&messages));
             }
             self.skip_invalid(&self.mutants_with_errors(&messages)?, mutants, results)?;
         }

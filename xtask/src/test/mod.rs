@@ -20,10 +20,6 @@ use std::{env, fs};
 pub const PACKAGES: [&str; 5] =
     ["--workspace", "--exclude", "quorate-beside-lmdb", "--exclude", env!("CARGO_PKG_NAME")];
 
-/// Compiles the bugs that the simulator must find into all tests, because a second build would take minutes. They have no
-/// effect on a thread until a test enables one there.
-const PLANTED_BUGS: [&str; 2] = ["--features", "quorate-sim/planted-bugs"];
-
 /// The test that counts instructions, in a release build. That build takes minutes, so the test has its own command
 /// (`budget`).
 const INSTRUCTION_COUNTS: [&str; 2] = ["--test", "counts"];
@@ -77,7 +73,7 @@ pub fn run_on_release_build() -> Result<()> {
 /// Runs all tests, with parallel steps to use all processors: etcd is installed during the build, and the tests of this
 /// program and of the documentation are built while the others run, which mostly wait for servers.
 fn run_all(target: &Path, started: Instant) -> Result<()> {
-    let packages = [&PACKAGES[..], &PLANTED_BUGS].concat();
+    let packages = PACKAGES;
     let programs = thread::scope(|scope| {
         let peers = scope.spawn(peers::run);
         let built = programs::build(&packages);

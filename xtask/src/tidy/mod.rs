@@ -15,6 +15,7 @@ mod documents;
 mod errors;
 mod flags;
 mod manifests;
+mod planted;
 mod sources;
 
 /// A violation of a rule.
@@ -87,6 +88,7 @@ fn violations() -> Result<Vec<Violation>> {
     found.extend(documents::check_long_tests(&files));
     found.extend(documents::check_log_lines(&files));
     found.extend(documents::check_chart());
+    found.extend(planted::check(&files));
     found.extend(flags::check(&files));
     found.extend(dependencies::check()?);
     if let Err(error) = codegen::check() {

@@ -1,8 +1,6 @@
-//! Tests the permission checks with the requests of a user who has few permissions. A second test disables each check
-//! in turn (`planted.rs`), and verifies that at least one request then has a wrong result. etcd lacked some of these
+//! Tests the permission checks with the requests of a user who has few permissions. etcd lacked some of these
 //! checks; comments in the list of requests name its security advisories (GHSA).
 
-use super::planted::{Bug, plant};
 use super::tests::{add_user, apply, permit, put, request, with_guest};
 use crate::StateMachine;
 use api::Error;
@@ -121,14 +119,4 @@ fn unexpected_results() -> Vec<InternalRaftRequest> {
 #[test]
 fn only_requests_without_permission_are_rejected() {
     assert_eq!(unexpected_results(), []);
-}
-
-#[test]
-fn each_missing_check_is_detected() {
-    for bug in Bug::ALL {
-        plant(Some(bug));
-        let unexpected_results = unexpected_results();
-        plant(None);
-        assert!(!unexpected_results.is_empty(), "{bug:?}");
-    }
 }

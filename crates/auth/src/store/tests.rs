@@ -1,8 +1,6 @@
-//! Tests of the permission checks. The last test enables each deliberate bug of `planted.rs` in turn, and verifies that
-//! `unexpected_results` detects it.
+//! Tests of the permission checks.
 
 use super::{AuthInfo, AuthStore, ROOT};
-use crate::planted::{Bug, plant};
 use api::Error;
 use api::authpb::{Permission, UserAddOptions, permission::Type};
 use api::etcdserverpb::{
@@ -149,14 +147,4 @@ fn the_readable_ranges_are_those_of_the_permissions() {
     assert_eq!(ranges(ROOT), Ok(None));
     assert_eq!(ranges("stranger"), Err(Error::PermissionDenied));
     assert_eq!(auth.readable_ranges(AuthInfo::default()), Err(Error::UserEmpty));
-}
-
-#[test]
-fn each_missing_check_is_detected() {
-    for bug in Bug::ALL {
-        plant(Some(bug));
-        let unexpected_results = unexpected_results();
-        plant(None);
-        assert!(!unexpected_results.is_empty(), "{bug:?}");
-    }
 }

@@ -7,7 +7,6 @@
 use super::item::Item;
 use super::older_revisions::OlderRevisions;
 use super::revision_chunks::RevisionChunks;
-use crate::planted::{self, Bug};
 use backend::Revision;
 use std::sync::Arc;
 
@@ -109,17 +108,7 @@ impl<'a> History<'a> {
     /// unless it is a deletion before `main` (etcd's rule since 3.4.34).
     #[must_use]
     pub fn kept(&self, main: i64) -> Option<&'a Item> {
-        let is_kept = |item: &&Item| {
-            let is_at_main = item.main() == main;
-            // `planted` injects bugs for tests. Without them, the rule is `!item.is_tombstone() || is_at_main`.
-            let drops_deletion = planted::is(Bug::CompactionDropsDeletion)
-                || planted::is(Bug::RevisionFromRemainingChanges);
-            match item.is_tombstone() {
-                true => is_at_main && !drops_deletion,
-                false => !is_at_main || !planted::is(Bug::CompactionDropsNewest),
-            }
-        };
-        self.floor(main).filter(is_kept)
+        self.floor(main).filter(|item| !item.is_tombstone() || item.main() == main)
     }
 
     /// Returns true if a compaction at `main` drops any revision.

@@ -9,12 +9,9 @@
 //! `applying` is the index of the last entry that raft has passed to the application, and `applied` is that of the last
 //! entry that the application has reported as applied. Committed entries never change: an append that would replace one
 //! means that the cluster is inconsistent, and causes a panic.
-//!
-//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 mod unstable;
 
-use crate::planted::{self, Bug};
 use crate::storage::{Storage, StorageError};
 pub(crate) use unstable::Unstable;
 
@@ -115,9 +112,6 @@ impl<S: Storage> RaftLog<S> {
     /// for a candidate with such a log, so that a leader has all committed entries (raft section 5.4.1).
     pub(crate) fn is_up_to_date(&self, other: EntryId) -> bool {
         let own = self.last_entry_id();
-        if planted::is(Bug::VoteToShorterLog) {
-            return other.term >= own.term;
-        }
         (other.term, other.index) >= (own.term, own.index)
     }
 
@@ -130,20 +124,12 @@ impl<S: Storage> RaftLog<S> {
         entries: Vec<Entry>,
         committed: u64,
     ) -> Option<u64> {
-        // Without planted bugs, the condition is `!self.matches(prev)`.
-        if !self.matches(prev)
-            && (!planted::is(Bug::AppendBlindlyAccepted) || prev.index > self.last_index())
-        {
+        if !self.matches(prev) {
             return None;
         }
         let last_new = prev.index + entries.len() as u64;
-        let last = self.last_index();
-        // An entry is missing if the log ends before its index, or has another term there. Without planted bugs, the
-        // condition is `!self.matches(EntryId::of(entry))`.
-        let is_missing = |entry: &Entry| {
-            (!self.matches(EntryId::of(entry)) || planted::is(Bug::DuplicateTruncates))
-                && (entry.index() > last || !planted::is(Bug::ConflictKept))
-        };
+        // An entry is missing if the log ends before its index, or has another term there.
+        let is_missing = |entry: &Entry| !self.matches(EntryId::of(entry));
         if let Some(at) = entries.iter().position(is_missing) {
             let first_missing = entries[at].index();
             assert!(

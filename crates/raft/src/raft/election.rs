@@ -1,13 +1,10 @@
 //! Elections: starts them, requests votes, and votes for other candidates (raft sections 5.2 and 5.4.1, thesis section
 //! 9.6 for the pre-vote).
-//!
-//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
 
 use super::{Raft, message_to};
 use crate::NONE;
 use crate::describe::Hex;
 use crate::log::EntryId;
-use crate::planted::{self, Bug};
 use crate::ready::StateType;
 use crate::storage::Storage;
 use bytes::Bytes;
@@ -135,7 +132,6 @@ impl<S: Storage> Raft<S> {
         // pre-vote for a future term is always possible, because it is not recorded.
         let can_vote = self.vote == from
             || (self.vote == NONE && self.lead == NONE)
-            || planted::is(Bug::SecondVote)
             || (kind == MessageType::MsgPreVote && message.term() > self.term);
         let candidate_last_entry = EntryId { term: message.log_term(), index: message.index() };
         // There is deliberately no check that this node is a voter. A learner must vote too, because it could have been

@@ -1,12 +1,9 @@
 //! Handles messages while the node is a follower: processes the leader's messages, and forwards requests to the leader.
-//!
-//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 use super::election::Campaign;
 use super::{Raft, message_to};
 use crate::describe::{Hex, hex_list};
 use crate::log::EntryId;
-use crate::planted::{self, Bug};
 use crate::ready::{ReadState, StateType};
 use crate::storage::Storage;
 use crate::tracker::ProgressTracker;
@@ -105,9 +102,6 @@ impl<S: Storage> Raft<S> {
             // The append is outdated: it starts within the committed entries. These always match the leader's, so
             // acknowledge the commit index, and the leader continues from there.
             response.index = Some(self.log.committed);
-            if planted::is(Bug::WholeMessageAcknowledged) {
-                response.index = Some(prev.index + message.entries.len() as u64);
-            }
             self.send(response);
             return;
         }

@@ -7,7 +7,6 @@ use super::Raft;
 use crate::Error;
 use crate::confchange::{ChangeError, Changer, ConfigAndProgress};
 use crate::describe::{Hex, hex_list};
-use crate::planted::{self, Bug};
 use crate::ready::StateType;
 use crate::storage::Storage;
 use prost::Message as _;
@@ -31,9 +30,6 @@ impl<S: Storage> Raft<S> {
         let changes = entries.iter().map(decode_change).collect::<Result<Vec<_>, _>>()?;
         let pending_before = self.pending_conf_index;
         let first = self.log.last_index() + 1;
-        // The last accepted change. It is only read if `Bug::ConfigurationAtAppend` is active, a deliberate bug that
-        // the simulator must find (`planted.rs`).
-        let mut accepted = None;
         for ((entry, change), index) in entries.iter_mut().zip(changes).zip(first..) {
             let Some(change) = change else { continue };
             match self.rejection_reason(&change) {
@@ -46,10 +42,7 @@ impl<S: Storage> Raft<S> {
                     let normal = Some(EntryType::EntryNormal.into());
                     *entry = Entry { r#type: normal, ..Entry::default() };
                 }
-                _ => {
-                    self.pending_conf_index = index;
-                    accepted = Some(change);
-                }
+                _ => self.pending_conf_index = index,
             }
         }
         // The append fails if it would exceed `max_uncommitted_entries_size`.
@@ -57,11 +50,6 @@ impl<S: Storage> Raft<S> {
             // Changes that were not appended must not block later ones.
             self.pending_conf_index = pending_before;
             return Err(Error::ProposalDropped);
-        }
-        if planted::is(Bug::ConfigurationAtAppend)
-            && let Some(changed) = accepted.and_then(|change| self.config_after(&change).ok())
-        {
-            self.switch_to_config(changed);
         }
         self.broadcast_append();
         Ok(())

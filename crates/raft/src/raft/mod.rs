@@ -13,8 +13,6 @@
 //!
 //! This file contains the state, its transitions, and the code that all roles share. Invariants: the term never
 //! decreases; a vote never changes within a term; a leader only appends to its log.
-//!
-//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
 
 mod candidate;
 mod election;
@@ -27,7 +25,6 @@ mod replication;
 use crate::config::{Config, ConfigError, ReadOnlyOption};
 use crate::describe::Hex;
 use crate::log::{EntryId, RaftLog, encoded_size, payload_size};
-use crate::planted::{self, Bug};
 use crate::rand::Rand;
 use crate::read_only::ReadOnly;
 use crate::ready::{ReadState, SoftState, StateType};
@@ -214,7 +211,7 @@ impl<S: Storage> Raft<S> {
         }
         match kind {
             // The higher term belongs to a future election, which might never take place.
-            MessageType::MsgPreVote if !planted::is(Bug::PreVoteRaisesTerm) => {}
+            MessageType::MsgPreVote => {}
             MessageType::MsgPreVoteResp if !message.reject() => {}
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgSnap => {
                 self.become_follower(message.term(), message.from());
@@ -374,9 +371,7 @@ impl<S: Storage> Raft<S> {
     fn reset(&mut self, term: u64) {
         if self.term != term {
             self.term = term;
-            if !planted::is(Bug::TermKeepsVote) {
-                self.vote = NONE;
-            }
+            self.vote = NONE;
         }
         self.lead = NONE;
         self.election_elapsed = 0;

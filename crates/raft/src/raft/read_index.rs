@@ -1,11 +1,8 @@
 //! Linearizable reads (thesis section 6.4). The leader responds to a read request with its commit index at the time of
 //! the request, after a quorum has confirmed that there was no newer leader.
-//!
-//! `planted::is` returns true only if a test has enabled that deliberate bug (`planted.rs`).
 
 use super::{Raft, StateType, message_to};
 use crate::NONE;
-use crate::planted::{self, Bug};
 use crate::ready::ReadState;
 use crate::storage::Storage;
 use raftpb::{Message, MessageType};
@@ -13,7 +10,7 @@ use raftpb::{Message, MessageType};
 impl<S: Storage> Raft<S> {
     /// Processes a read request from this node or from a follower.
     pub(super) fn read_index(&mut self, request: Message) {
-        if self.has_committed_in_term() || planted::is(Bug::ReadBeforeCommit) {
+        if self.has_committed_in_term() {
             self.start_read(request);
         } else {
             // A new leader does not know yet which entries its predecessors committed, so the read waits. etcd serves
@@ -37,10 +34,9 @@ impl<S: Storage> Raft<S> {
         // A leader that is the only voter needs no confirmation. A leader that was removed from the voters needs one,
         // even if only one voter remains: that voter may already be the new leader, without this node knowing it.
         // etcd serves the read immediately in this case too. Lease-based reads never wait for a confirmation.
-        let is_voter =
-            self.tracker.config.voters.contains(self.id) || planted::is(Bug::ReadByRemovedLeader);
+        let is_voter = self.tracker.config.voters.contains(self.id);
         let is_only_voter = self.tracker.is_singleton() && is_voter;
-        if self.lease_based_reads() || is_only_voter || planted::is(Bug::ReadWithoutQuorum) {
+        if self.lease_based_reads() || is_only_voter {
             self.respond_to_read(request, commit);
             return;
         }

@@ -1,11 +1,8 @@
 //! Replication: sends appends, snapshots and heartbeats, and commits entries that a quorum has stored.
-//!
-//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 use super::{Raft, message_to};
 use crate::describe::Hex;
 use crate::log::{EntryId, payload_size};
-use crate::planted::{self, Bug};
 use crate::storage::{Storage, StorageError};
 use crate::tracker::ProgressState;
 use raftpb::{Entry, MessageType};
@@ -29,11 +26,6 @@ impl<S: Storage> Raft<S> {
         let mut own = message_to(self.id, MessageType::MsgAppResp);
         own.index = Some(last);
         self.send(own);
-        if planted::is(Bug::LeaderCountsItselfEarly)
-            && let Some(own) = self.tracker.progress.get_mut(&self.id)
-        {
-            own.maybe_update(last);
-        }
         true
     }
 
@@ -55,16 +47,8 @@ impl<S: Storage> Raft<S> {
     /// Advances the commit index to the highest index that a quorum has stored, if that entry is from the current term.
     /// Returns true if the commit index has increased.
     pub(super) fn maybe_commit(&mut self) -> bool {
-        let index = if planted::is(Bug::LearnerCounted) {
-            planted::committed_with_learners(&self.tracker)
-        } else {
-            self.tracker.committed()
-        };
-        let mut term = self.term;
-        if planted::is(Bug::OlderTermCommitted) {
-            term = self.log.term(index).unwrap_or(term);
-        }
-        self.log.maybe_commit(EntryId { term, index })
+        let index = self.tracker.committed();
+        self.log.maybe_commit(EntryId { term: self.term, index })
     }
 
     /// Sends an append to each follower that is not paused. If there are no entries to send, the append is empty, and
@@ -179,10 +163,7 @@ impl<S: Storage> Raft<S> {
             let member = self.tracker.member_mut(id);
             // The commit index must not exceed the entries that the follower is known to have,
             // because its later entries could differ from the leader's.
-            let mut commit = member.matched.min(self.log.committed);
-            if planted::is(Bug::HeartbeatCommitsAll) {
-                commit = self.log.committed;
-            }
+            let commit = member.matched.min(self.log.committed);
             member.sent_commit = commit;
             let mut heartbeat = message_to(id, MessageType::MsgHeartbeat);
             heartbeat.commit = Some(commit);

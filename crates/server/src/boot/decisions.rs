@@ -5,7 +5,6 @@
 //! because a proxy or an outdated record can produce it.
 
 use crate::boot::join::was_active;
-use crate::planted::{self, Bug};
 use crate::{Config, Fatal};
 use lineage::{Exit, History, Record, Relation};
 use member::{Cluster, Member, Version};
@@ -154,7 +153,6 @@ impl Start<'_> {
         Some(cluster.id) == findings.new_cluster_id
             || cluster.members.iter().any(is_listed)
             || (has_token && is_token_enough)
-            || planted::is(Bug::JoinsWithoutProof)
     }
 
     /// Returns true if a cluster still has its initial members and no restored data, and this member has never started.
@@ -277,8 +275,7 @@ impl Start<'_> {
             && match exit {
                 None => is_removed,
                 Some(Exit::Emptied | Exit::RolledBack) => true,
-                Some(Exit::OtherHistory(_)) => planted::is(Bug::OtherHistorySetAside),
-                Some(Exit::Duplicate(_)) => false,
+                Some(Exit::OtherHistory(_) | Exit::Duplicate(_)) => false,
             }
     }
 

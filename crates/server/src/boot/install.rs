@@ -19,7 +19,6 @@
 use crate::Fatal;
 use crate::boot::dirs::Dirs;
 use crate::metrics::Metrics;
-use crate::planted::{self, Bug};
 use backend::Opened;
 use bolt::ReadAt;
 use std::io;
@@ -46,10 +45,6 @@ pub(crate) fn receive_database(
     let path = snapshotter.db_file_path(index)?;
     let checked = open_database(&*dirs.fs, &path)
         .and_then(|database| database.check().map(drop).map_err(Fatal::image(&path)));
-    // A deliberate bug that only the simulator enables: it removes earlier databases that may not be installed yet.
-    if planted::is(Bug::SnapshotDatabaseRemovedEarly) {
-        snapshotter.release_snap_dbs(index)?;
-    }
     if let Err(Fatal::Image { source, .. }) = &checked
         && !matches!(source, apply::ImageError::Database(bolt::Error::Read { .. }))
     {

@@ -10,7 +10,6 @@
 
 use super::expiry::checkpoints;
 use crate::Error;
-use crate::planted::{self, Bug};
 use crate::requests::propose::{result_of, waiter};
 use crate::shared::Shared;
 use lease::{ExpiryError, Renewal};
@@ -114,10 +113,6 @@ impl Shared {
     async fn remove_checkpoints(&self, ids: impl IntoIterator<Item = i64>) -> Result<(), Error> {
         // A checkpoint of 0 seconds removes the earlier one.
         let removals = ids.into_iter().map(|id| (id, 0));
-        if planted::is(Bug::CheckpointRemovedLocally) {
-            removals.for_each(|(id, _)| self.expiry().checkpoint_applied(id, 0, self.now()));
-            return Ok(());
-        }
         let (waiter, result) = waiter();
         self.submit(checkpoints(removals), waiter);
         result_of(result).await.map(drop)
@@ -128,12 +123,6 @@ impl Shared {
     async fn confirm_leadership(&self) -> Result<(), Error> {
         if !self.leads() {
             return Err(not_primary());
-        }
-        if planted::is(Bug::RemovedLeaderRenews) && *self.leaving.borrow() {
-            return Ok(());
-        }
-        if planted::is(Bug::RenewsWithoutConfirmation) && !*self.leaving.borrow() {
-            return Ok(());
         }
         let mut leader_id = self.lead.subscribe();
         let (waiter, confirmation) = waiter();

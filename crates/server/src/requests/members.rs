@@ -9,7 +9,6 @@
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
-use crate::planted::{self, Bug};
 use crate::requests::propose::{result_of, waiter};
 use crate::requests::waiters::{RequestKind, Waiter};
 use crate::shared::Shared;
@@ -399,8 +398,7 @@ pub(crate) fn check_promotion(positions: LogPositions) -> Result<(), api::Error>
     let (learner_index, leader_index) = positions.ok_or(api::Error::NotLeader)?;
     let learner_index = learner_index.ok_or(api::Error::MemberNotFound)?;
     let ready = u128::from(learner_index) * 10 >= u128::from(leader_index) * 9;
-    // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
-    if ready || planted::is(Bug::PromotedWithoutLog) {
+    if ready {
         return Ok(());
     }
     Err(api::Error::LearnerNotReady)

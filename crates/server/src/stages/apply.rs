@@ -11,7 +11,6 @@
 mod compaction;
 
 use crate::boot::{install, recover};
-use crate::planted::{self, Bug};
 use crate::requests::members::is_removal_of;
 use crate::shared::Shared;
 use crate::stages::driver::{Applied, Input};
@@ -284,13 +283,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 self.event_handler.member_added(id, &member.peer_urls);
             }
         }
-        // A deliberate bug that tests can enable, to check that they detect it (`planted`).
-        let is_suppressed = |change: &ConfChange| {
-            planted::is(Bug::PromotedOnLeaderOnly)
-                && !self.shared.leads()
-                && before.member(change.node_id()).is_some_and(|member| member.is_learner)
-        };
-        applied.changes.push(outcome.change.filter(|change| !is_suppressed(change)));
+        applied.changes.push(outcome.change);
         Ok(())
     }
 
@@ -533,12 +526,8 @@ impl<O: EventHandler> ApplyStage<O> {
         let data = member::v2_store_json(cluster).into();
         // `self.term` does not work here: after a start, the store can contain later entries than those that were
         // applied again.
-        let is_planted = planted::is(Bug::SnapshotTermSinceStart);
-        let term = if is_planted { self.term } else { self.machine.term() };
-        let mut conf_state = cluster.conf_state();
-        if planted::is(Bug::LearnersVoteInSnapshot) {
-            conf_state.voters.append(&mut conf_state.learners);
-        }
+        let term = self.machine.term();
+        let conf_state = cluster.conf_state();
         let applied_bytes = self.shared.applied_bytes.load(Ordering::Relaxed);
         SnapshotState { index, term, data, conf_state, applied_bytes }
     }

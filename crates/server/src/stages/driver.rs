@@ -4,7 +4,6 @@
 //! messages for peers, and results for clients. It has no thread and no clock: [`crate::stages::driver_loop`] runs it.
 //! Here, an append is a write request for the log stage (`MsgStorageAppend`). Appends and batches of committed entries
 //! carry `responses`: prepared raft messages, such as acknowledgements, that are delivered once that work is complete.
-//! Branches with `planted::is` are deliberate bugs that the simulator must detect. They are inactive in a real server.
 //!
 //! Invariants:
 //! - the driver never waits for a disk, a peer or the apply stage. At most [`APPENDS_MAX`] appends and [`APPLIES_MAX`]
@@ -51,7 +50,6 @@ use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
 use self::waiting_request::{Transfer, WaitingRequest};
-use crate::planted::{self, Bug};
 use crate::stages::log_retention::LogRetention;
 use crate::{Config, Error};
 use apply::Reply;
@@ -198,8 +196,7 @@ impl Driver {
         self.waiting_appends.extend(sync);
         self.submit_waiting(out);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
-        let has_no_peers = self.raw.is_only_member() || planted::is(Bug::LearnersIgnoredForReads);
-        let commits_alone = self.raw.is_single_voter_leader() && has_no_peers;
+        let commits_alone = self.raw.is_single_voter_leader() && self.raw.is_only_member();
         let committed = || self.raw.basic_status().hard_state.commit();
         self.local_reads_from =
             commits_alone.then(|| self.local_reads_from.unwrap_or_else(committed));
@@ -214,12 +211,6 @@ impl Driver {
     /// Passes waiting work to the log and the apply stage, as much as they have space for.
     fn submit_waiting(&mut self, out: &mut Outbox) {
         let must_wait = self.late_sync.must_wait(&self.waiting_appends, &self.raw, self.now);
-        if must_wait && planted::is(Bug::DelayedEntriesAcknowledged) {
-            let is_ack = |response: &mut Message| response.r#type() == MessageType::MsgAppResp;
-            for append in &mut self.waiting_appends {
-                out.to_peers.extend(append.responses.extract_if(.., is_ack));
-            }
-        }
         while !must_wait
             && self.outstanding_appends() < self.appends_max
             && let Some(append) = self.waiting_appends.pop_front()
@@ -401,9 +392,7 @@ impl Driver {
     /// other members' vote requests (`take_votes`) do not wait: they only depend on the log, and without them the
     /// cluster could have no leader during the installation.
     fn deliver_or_defer(&mut self, mut responses: Vec<Message>, out: &mut Outbox) {
-        if let Some((_, waiting)) = &mut self.installing
-            && !planted::is(Bug::AppendsOvertakeSnapshot)
-        {
+        if let Some((_, waiting)) = &mut self.installing {
             out.to_peers.extend(take_votes(&mut responses, self.id));
             waiting.extend(responses);
         } else {
@@ -493,7 +482,7 @@ impl Driver {
         }
         for state in ready.read_states {
             let Some(reads) = self.read_index.complete(&state.request_ctx) else { continue };
-            if state.index <= self.applied || planted::is(Bug::ReadsBeforeApply) {
+            if state.index <= self.applied {
                 out.replies.extend(reads.into_iter().map(read_reply));
             } else {
                 self.confirmed_reads.entry(state.index).or_default().extend(reads);

@@ -3,7 +3,6 @@
 
 use crate::Fatal;
 use crate::metrics::Metrics;
-use crate::planted::{self, Bug};
 use crate::stages::driver::{Input, must_sync};
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::inputs::{Results, WalSnapshot};
@@ -147,9 +146,7 @@ fn save_received(
     stage.wal_mut().save_snapshot(&record)?;
     failpoint::hit("raftAfterSaveSnap");
     let hard_state = HardState { commit: Some(snapshot.index()), ..state };
-    // Always true, unless the simulator has planted this bug to check that it finds it.
-    let must_sync = !planted::is(Bug::SnapshotNotCommitted);
-    let commit = Append { hard_state, entries: Vec::new(), must_sync, token: () };
+    let commit = Append { hard_state, entries: Vec::new(), must_sync: true, token: () };
     failpoint::hit("raftBeforeApplySnap");
     stage.step(&mut vec![commit], &mut Vec::new())?;
     failpoint::hit("raftAfterApplySnap");

@@ -8,7 +8,7 @@
 //! remains in its stream without events until the client cancels it.
 //!
 //! In this file, `id` is the id of a stream, and `watch_id` the id of a watcher within its stream. A `WatcherKey` is
-//! the pair of both. A condition with `planted::is` enables a deliberate bug for the simulator, and is false otherwise.
+//! the pair of both.
 //!
 //! Invariants:
 //! - a watcher receives each matching change since its start revision once, and in order;
@@ -22,7 +22,6 @@ mod past;
 
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 use super::ranges::{WatchedRanges, WatcherKey};
-use crate::planted::{self, Bug};
 use bytes::Bytes;
 use mvcc::{Changes, Read as _, View};
 use past::PastEvents;
@@ -274,7 +273,6 @@ impl<O: WatchOutbox> Hub<O> {
         let mut indexes = BTreeMap::new();
         for (at, change) in changes.list.iter().enumerate() {
             let of_key = self.keys.get(&change.key).into_iter();
-            let twice = planted::is(Bug::EventsSentTwice) && changes.list.len() > 1;
             for watchers in of_key.chain(self.ranges.matching(&change.key)) {
                 let index = *indexes.entry(std::ptr::from_ref(watchers)).or_insert_with(|| {
                     let index = matches.lists.len();
@@ -282,7 +280,7 @@ impl<O: WatchOutbox> Hub<O> {
                     matches.watchers.extend(watchers.iter().map(|watcher| (*watcher, index)));
                     index
                 });
-                matches.lists[index].extend(std::iter::repeat_n(at, if twice { 2 } else { 1 }));
+                matches.lists[index].push(at);
             }
         }
         // Equal lists get the same index, so that their watchers share the events.
@@ -308,7 +306,7 @@ impl<O: WatchOutbox> Hub<O> {
         for ((id, watch_id), list_index) in matches.watchers {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
-            if changes.revision < watcher.next && !planted::is(Bug::EventsBeforeStart) {
+            if changes.revision < watcher.next {
                 continue;
             }
             let filter = watcher.options.event_filter();
@@ -330,8 +328,6 @@ impl<O: WatchOutbox> Hub<O> {
             let item = WatchItem::Events { watch_id, revision, events, fragment };
             if stream.waiting.is_empty() && stream.outbox.try_send(item).is_ok() {
                 watcher.had_events = true;
-                watcher.next = revision + 1;
-            } else if planted::is(Bug::EventsDroppedWhenFull) {
                 watcher.next = revision + 1;
             } else {
                 watcher.synced = false;
@@ -355,13 +351,9 @@ impl<O: WatchOutbox> Hub<O> {
         let mut now_lagging = Vec::new();
         for (id, stream) in &mut self.streams {
             for (watch_id, watcher) in &mut stream.watchers {
-                let skips = planted::is(Bug::SnapshotEventsSkipped);
-                if !skips && watcher.synced && watcher.next <= revision {
+                if watcher.synced && watcher.next <= revision {
                     watcher.synced = false;
                     watcher.next = watcher.next.max(first_missed);
-                    if planted::is(Bug::EventsRepeatedAfterSnapshot) {
-                        watcher.next = watcher.options.start_revision.max(1);
-                    }
                     now_lagging.push(((*id, *watch_id), watcher.options.clone()));
                 }
             }
@@ -450,9 +442,7 @@ impl<O: WatchOutbox> Hub<O> {
             watcher.next = next;
             self.lagging.push_back(watcher_key);
         } else {
-            let skips = planted::is(Bug::EventsSkippedAfterCatchUp);
-            let last = if skips { view.revision() } else { self.revision };
-            watcher.next = last + 1;
+            watcher.next = self.revision + 1;
             watcher.synced = true;
             let options = watcher.options.clone();
             self.add_synced(watcher_key, &options);
@@ -520,8 +510,7 @@ impl<O: WatchOutbox> Stream<O> {
 impl Watcher {
     /// Returns true if the watcher has received all events up to this revision, and starts at this revision or before.
     fn has_progress(&self, revision: i64) -> bool {
-        let synced = self.synced || planted::is(Bug::ProgressWhileLagging);
-        synced && (revision >= self.options.start_revision || planted::is(Bug::ProgressBeforeStart))
+        self.synced && revision >= self.options.start_revision
     }
 }
 

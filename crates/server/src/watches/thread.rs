@@ -10,7 +10,6 @@ use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
 use super::{ChangesSender, WatchOutbox, Watches};
 use crate::background::thread;
 use crate::metrics::{Metrics, WatchMetrics};
-use crate::planted::{self, Bug};
 use crate::shared::Shared;
 use crate::stages::wakeup::receive;
 use crate::sync::{JoinHandle, Parker, Receiver};
@@ -74,8 +73,7 @@ impl HubStage {
                 }
                 Input::Replaced { revision, compacted } => hub.replaced(revision, compacted),
                 Input::Open { id, outbox } => {
-                    // `planted::is` is false unless the simulator has enabled that deliberate bug.
-                    if !hub.has_streams() && !planted::is(Bug::FirstStreamStartsInThePast) {
+                    if !hub.has_streams() {
                         // While no stream was open, the apply stage sent no changes, so the hub must skip to the latest
                         // state. The fence ensures that no concurrent change is missed: see `OpenStreams`.
                         fence(Ordering::SeqCst);

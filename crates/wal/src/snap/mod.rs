@@ -21,7 +21,6 @@ mod envelope;
 
 pub use envelope::encode;
 
-use crate::planted::{self, Bug};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use vfs::{Fs, OpenMode, unused_name};
@@ -174,12 +173,8 @@ impl Snapshotter {
     fn write(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         let file = self.fs.open(path, OpenMode::Truncate)?;
         file.write_at(bytes, 0)?;
-        if !planted::is(Bug::SnapshotNotSynced) {
-            file.sync_all()?;
-        }
-        if !planted::is(Bug::SnapshotNameNotSynced) {
-            self.fs.sync_dir(&self.dir)?;
-        }
+        file.sync_all()?;
+        self.fs.sync_dir(&self.dir)?;
         Ok(())
     }
 

@@ -9,7 +9,6 @@
 //!
 //! Invariant: the responses of a skipped append still wait for all earlier appends.
 
-use crate::planted::{self, Bug};
 use raft::LOCAL_APPEND_THREAD;
 use raftpb::{HardState, Message, MessageType};
 use std::collections::VecDeque;
@@ -100,10 +99,7 @@ impl CommitCoalescing {
 
     /// Returns the next responses whose earlier appends are all complete.
     pub(super) fn next_responses(&mut self) -> Option<Vec<Message>> {
-        // `planted::is` enables a deliberate bug for the simulator to detect. It is false in a real server.
-        let completed =
-            if planted::is(Bug::ResponsesBeforeLog) { u64::MAX } else { self.completed };
-        let next = self.responses.pop_front_if(|(required, _)| *required <= completed);
+        let next = self.responses.pop_front_if(|(required, _)| *required <= self.completed);
         next.map(|(_, responses)| responses)
     }
 }

@@ -25,7 +25,6 @@
 //! - a follower acknowledges only durable entries, because the responses wait together with the entries;
 //! - votes and snapshots do not wait, and all earlier entries are written with them.
 
-use crate::planted::{self, Bug};
 use raft::{MemoryStorage, RawNode, StateType};
 use raftpb::{Message, MessageType};
 use std::collections::VecDeque;
@@ -128,9 +127,6 @@ impl LateSync {
         {
             self.commit_time = (self.commit_time * 7 + now.saturating_sub(from)) / 8;
             self.others_have_committed = true;
-        }
-        if planted::is(Bug::DelayedSyncForgotten) {
-            return true;
         }
         let oldest_uncommitted = self.uncommitted.front();
         if oldest_uncommitted

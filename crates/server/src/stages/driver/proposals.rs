@@ -8,7 +8,6 @@
 use super::removal_sync::decode_removal;
 use super::{Driver, Outbox, WaitingRequest};
 use crate::Error;
-use crate::planted::{self, Bug};
 use bytes::Bytes;
 use raft::StateType;
 use raftpb::Message;
@@ -33,10 +32,6 @@ impl Driver {
     /// not know yet that it was deposed, it appends the entry in its old term, and the majority rejects appends of that
     /// term.
     pub(super) fn propose_as_leader(&mut self, id: u64, data: Bytes, out: &mut Outbox) {
-        // The simulator can enable this deliberate bug, to prove that it detects the bug (`planted.rs`).
-        if planted::is(Bug::RevocationsForwarded) {
-            return self.proposals.push((id, data));
-        }
         let leads = self.raw.basic_status().soft_state.state == StateType::Leader;
         if !leads || self.raw.propose(data).is_err() {
             out.replies.push((id, Err(api::Error::NotLeader.into())));

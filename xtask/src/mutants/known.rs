@@ -1,0 +1,83 @@
+//! `mutants --known`: shows that each bug in `tests/planted` is found by the test that `found-by.txt` names.
+
+use super::listing::Mutant;
+use super::planted;
+use super::program::Program;
+use super::results::{Outcome, Results};
+use super::tree::Tree;
+use anyhow::{Context, Result, bail, ensure};
+use std::fs;
+use std::path::Path;
+use std::process::Output;
+
+const PACKAGES: [&str; 3] = ["quorate-sim", "quorate-auth", "quorate-apply"];
+
+/// The seeds that are tried if the saved one no longer shows a bug.
+const SEEDS: &str = "0..10000";
+
+/// Tests of the simulator that use other seeds than the requested ones, or other limits.
+const SKIPPED: [&str; 2] = ["--skip=a_seed_determines", "--skip=no_request_fails"];
+
+/// Tries all bugs. Saves each new seed at once, so that an interrupted search continues with the next bug.
+pub fn run(home: &Path) -> Result<()> {
+    let folder = crate::root().join("tests/planted");
+    let planted = planted::read(std::slice::from_ref(&folder))?;
+    ensure!(planted.rejected.is_empty(), "{}", planted.rejected.join("\n"));
+    let programs = build(home, &planted.mutants)?;
+    let list = folder.join("found-by.txt");
+    let mut lines: Vec<String> = fs::read_to_string(&list)?.lines().map(str::to_owned).collect();
+    let mut errors = Vec::new();
+    for index in 0..lines.len() {
+        let line = lines[index].clone();
+        let [name, test, seed @ ..] = &line.split(' ').collect::<Vec<_>>()[..] else {
+            bail!("{}: `{line}` needs a bug and a test program", list.display());
+        };
+        let bug = planted.by_name.get(*name).with_context(|| format!("there is no bug {name}"))?;
+        let program = programs.iter().find(|program| program.name == *test);
+        let program = program.with_context(|| format!("there is no test program {test}"))?;
+        match find(program, bug, seed.first().copied()) {
+            Ok(seed) => {
+                lines[index] =
+                    format!("{name} {test} {}", seed.unwrap_or_default()).trim_end().to_owned();
+                fs::write(&list, lines.join("\n") + "\n")?;
+                println!("{}/{}: {}", index + 1, lines.len(), lines[index]);
+            }
+            Err(error) => errors.push(format!("{name}: {test}: {error:#}")),
+        }
+    }
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    println!("all {} planted bugs are found", planted.by_name.len());
+    Ok(())
+}
+
+fn build(home: &Path, mutants: &[Mutant]) -> Result<Vec<Program>> {
+    let scratch = tempfile::NamedTempFile::new()?;
+    let mut results = Results::open(scratch.path())?;
+    let mutants: Vec<&Mutant> = mutants.iter().collect();
+    println!("compiling the tests with {} mistakes", mutants.len());
+    let programs = Tree::copy(home)?.build(&PACKAGES.map(str::to_owned), &mutants, &mut results)?;
+    for mutant in mutants {
+        let compiles = results.outcome(mutant) != Some(Outcome::Unviable);
+        ensure!(compiles, "{}: {}", mutant.name, results.details(mutant));
+    }
+    Ok(programs.tests)
+}
+
+/// Checks that a program fails with the bug, and passes without it. Returns the seed, if the program takes one.
+fn find(program: &Program, bug: &[u64], saved_seed: Option<&str>) -> Result<Option<String>> {
+    let run = |enabled: &[u64], variable: &str, value: Option<&str>| -> Result<Output> {
+        let mut command = program.command(enabled);
+        Ok(command.args(SKIPPED).envs(value.map(|value| (variable, value))).output()?)
+    };
+    let mut seed = saved_seed.map(str::to_owned);
+    if run(bug, "QUORATE_SEED", saved_seed)?.status.success() {
+        let search = run(bug, "QUORATE_SEEDS", Some(SEEDS))?;
+        let report = String::from_utf8_lossy(&search.stdout);
+        let (_, rest) =
+            report.split_once("QUORATE_SEED=").context("the test passes with the bug")?;
+        seed = rest.split(' ').next().map(str::to_owned);
+    }
+    let passes = run(&[], "QUORATE_SEED", seed.as_deref())?.status.success();
+    ensure!(passes, "the test also fails without the bug, with the seed {seed:?}");
+    Ok(seed)
+}
