@@ -24,6 +24,7 @@
 //! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
 
 mod pauses;
+mod spread;
 
 use crate::Lease;
 use crate::term_checkpoint::TermCheckpoint;
@@ -439,37 +440,6 @@ impl Expiry {
     pub fn deadlines(&self) -> Vec<(Option<Duration>, i64)> {
         let deadline = |state: &LeaseState| self.primary.then_some(state.deadline);
         self.leases.iter().map(|(id, state)| (deadline(state), *id)).collect()
-    }
-
-    /// Spreads the deadlines of leases after a change of leader. `order` is sorted by deadline.
-    fn spread(&mut self, order: &[(Duration, i64)], extend: Duration, now: Duration) {
-        // Leases are counted in time windows, from `begin` to `end`, and those beyond the limit are delayed. A deadline
-        // after `end` starts a new window of one second. Compat: as in etcd, each delayed lease sets `end` from its
-        // delay, so a window can grow or shrink, and the rate is only approximate.
-        let (mut begin, _) = order[0];
-        let mut end = begin + Duration::from_secs(1);
-        // The number of leases in the window so far.
-        let mut expiring = 0;
-        for (deadline, id) in order {
-            if *deadline > end {
-                begin = *deadline;
-                end = begin + Duration::from_secs(1);
-                expiring = 1;
-                continue;
-            }
-            expiring += 1;
-            if expiring <= EXPIRING_PER_SECOND_MAX.get() {
-                continue;
-            }
-            // The lease should expire at `begin + offset`. Subtract the time by which it already expires after `begin`.
-            let offset = Duration::from_secs(1)
-                .mul_f64(f64::from(expiring) / f64::from(EXPIRING_PER_SECOND_MAX.get()));
-            let delay = offset.saturating_sub(*deadline - begin);
-            end = begin + delay;
-            let state = self.leases.get_mut(id).expect("`order` contains only existing leases");
-            state.extension = delay + extend;
-            state.deadline = now + state.extension + state.time_for_new_leader(self.terms.previous);
-        }
     }
 
     fn schedule_checkpoint(&mut self, id: i64, now: Duration) {
