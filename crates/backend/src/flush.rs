@@ -170,6 +170,11 @@ impl Flusher {
             } else if flusher.is_busy || now.saturating_sub(since) >= flusher.write_period {
                 flusher.write_all(now)?;
             }
+            let (written, durable) = (flusher.written.index, flusher.durable_index);
+            assert!(
+                written <= durable,
+                "the store is at {written}, beyond the durable log at {durable}"
+            );
             let (since, period) = (flusher.unsynced_since, flusher.sync_period);
             if since.is_some_and(|since| now.saturating_sub(since) >= period) {
                 flusher.sync_tail()?;

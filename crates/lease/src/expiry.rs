@@ -358,6 +358,7 @@ impl Expiry {
             let Some(state) = self.leases.get_mut(&id).filter(|state| state.timer == at) else {
                 continue;
             };
+            assert!(self.primary, "a member that does not lead has a timer for lease {id:x}");
             let expired = state.deadline <= now;
             let next = if expired { now + REVOKE_RETRY.get() } else { state.deadline };
             set_timer(&mut self.timers, &mut state.timer, id, next);

@@ -176,7 +176,8 @@ impl Lessor {
         let entry =
             self.leases.get_mut(&lease).expect("the caller has checked that the lease exists");
         entry.keys.insert(key.clone());
-        self.attached.insert(key, lease);
+        let other = self.attached.insert(key, lease);
+        assert!(other.is_none(), "a key is attached to two leases");
     }
 
     /// Records that a key was deleted.
@@ -184,7 +185,8 @@ impl Lessor {
         if let Some(id) = self.attached.remove(key) {
             let entry =
                 self.leases.get_mut(&id).expect("keys are only attached to existing leases");
-            entry.keys.remove(key);
+            let was_listed = entry.keys.remove(key);
+            assert!(was_listed, "lease {id:x} does not list an attached key");
         }
     }
 

@@ -115,6 +115,12 @@ impl Mvcc {
         if let Some(compaction) = &mut self.compaction {
             compaction.pin(&self.index, &self.reader);
         }
+        let published = self.views.revision();
+        assert!(
+            self.revision >= published,
+            "the revision decreases from {published} to {}",
+            self.revision
+        );
         self.views.publish(self.snapshot());
     }
 

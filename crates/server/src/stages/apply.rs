@@ -64,6 +64,8 @@ pub(crate) struct ApplyStage<O> {
     pub store: Box<dyn StoreHandle>,
     /// Term of the last entry applied, or snapshot installed, since the start; 0 if there is none.
     pub term: u64,
+    /// The index of that entry or snapshot.
+    index: u64,
     /// Set if a leader's term started in the entries that are being applied.
     pub new_term: Option<lease::Terms>,
     /// The compact revision that was last sent to the watches; -1 if there is none.
@@ -156,6 +158,7 @@ impl<O: EventHandler> ApplyStage<O> {
             snapshotter,
             store,
             term: 0,
+            index: 0,
             new_term: None,
             compacted: -1,
             compacting: true,
@@ -329,9 +332,15 @@ impl<O: EventHandler> ApplyStage<O> {
         }
     }
 
+    fn advance_to(&mut self, index: u64) {
+        assert!(index >= self.index, "the applied index decreases from {} to {index}", self.index);
+        self.index = index;
+    }
+
     /// Publishes a batch, sends the results to the clients, and notifies raft.
     fn finish(&mut self, applied: Applied, replies: Vec<(u64, Result<Reply, Error>)>) {
         let index = applied.index;
+        self.advance_to(index);
         // Publish permissions before the keys to which they apply.
         self.publish_auth();
         failpoint::hit("beforeWritebackBuf");
@@ -402,6 +411,7 @@ impl<O: EventHandler> ApplyStage<O> {
     /// Replaces the store by a snapshot from a peer, whose database has already been received.
     fn install(&mut self, snapshot: &Snapshot) -> Result<(), Fatal> {
         let (index, term) = (snapshot.index(), snapshot.term());
+        self.advance_to(index);
         let dirs = &self.shared.dirs;
         self.shared.metrics.snapshot_applying.set(1);
         tracing::info!(snapshot_index = index, "applying snapshot");

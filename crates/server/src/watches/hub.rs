@@ -328,10 +328,10 @@ impl<O: WatchOutbox> Hub<O> {
             let item = WatchItem::Events { watch_id, revision, events, fragment };
             if stream.waiting.is_empty() && stream.outbox.try_send(item).is_ok() {
                 watcher.had_events = true;
-                watcher.next = revision + 1;
+                watcher.advance_to(revision + 1);
             } else {
                 watcher.synced = false;
-                watcher.next = revision;
+                watcher.advance_to(revision);
                 let options = watcher.options.clone();
                 self.remove_synced((id, watch_id), &options);
                 self.lagging.push_back((id, watch_id));
@@ -439,10 +439,10 @@ impl<O: WatchOutbox> Hub<O> {
             watcher.had_events = true;
         }
         if let Some(next) = next {
-            watcher.next = next;
+            watcher.advance_to(next);
             self.lagging.push_back(watcher_key);
         } else {
-            watcher.next = self.revision + 1;
+            watcher.advance_to(self.revision + 1);
             watcher.synced = true;
             let options = watcher.options.clone();
             self.add_synced(watcher_key, &options);
@@ -508,6 +508,11 @@ impl<O: WatchOutbox> Stream<O> {
 }
 
 impl Watcher {
+    fn advance_to(&mut self, next: i64) {
+        assert!(next >= self.next, "a watcher returns from revision {} to {next}", self.next);
+        self.next = next;
+    }
+
     /// Returns true if the watcher has received all events up to this revision, and starts at this revision or before.
     fn has_progress(&self, revision: i64) -> bool {
         self.synced && revision >= self.options.start_revision
