@@ -172,7 +172,7 @@ fn copy_database<R: ReadAt>(
         let bucket = bucket?;
         let name = bucket.name().to_vec();
         if name == KEY_BUCKET {
-            import_keys(bucket, into, (part_bytes, &mut *write_part), database.used_bytes())?;
+            import_keys(bucket, into, part_bytes, &mut *write_part, database.used_bytes())?;
             continue;
         }
         let known = Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == name);
@@ -229,7 +229,8 @@ pub(crate) fn were_permissions_checked(buckets: &Buckets) -> bool {
 fn import_keys<R: ReadAt>(
     bucket: bolt::Bucket<'_, R>,
     into: &mut Store,
-    (part_bytes, write_part): (usize, &mut WritePart<'_>),
+    part_bytes: usize,
+    write_part: &mut WritePart<'_>,
     database_bytes: u64,
 ) -> Result<(), ImageError> {
     let invalid = |reason: String| ImageError::Unknown { bucket: KEY_BUCKET.to_vec(), reason };

@@ -3,7 +3,7 @@
 //!
 //! Terms:
 //! - A *segment* is a numbered sequence of frames. A *file* contains one segment, or several consecutive segments if a
-//!   rewrite has combined them. Despite its name, the type `Segment` is an open file.
+//!   rewrite has combined them.
 //! - The *small buckets* are all data of the store except the revisions. A *checkpoint* is a copy of them.
 //! - A *compaction* is the operation of `mvcc` that makes old revisions unused. It removes nothing from the files. In
 //!   this module's log messages and in `COMPACTION_REST_STEPS`, however, the word means a rewrite.
@@ -32,7 +32,7 @@
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameBuilder, FrameKind, FrameRef, FrameScan, RaftPosition, location};
 use crate::record::Kind;
-use crate::segment::{HEAD_BYTES, Name, Segment};
+use crate::segment::{HEAD_BYTES, Name, StoreFile};
 use crate::shared::{MovedOffsets, Shared, Slot};
 use crate::{Error, Options, Result, Revision};
 use std::path::PathBuf;
@@ -139,7 +139,7 @@ pub const THOROUGH_PERCENT: u64 = THOROUGH_REWRITE_PERCENT.in_release();
 #[derive(Debug)]
 struct Rewrite {
     /// The files to rewrite, in ascending order of their segment numbers.
-    inputs: Vec<Arc<Segment>>,
+    inputs: Vec<Arc<StoreFile>>,
     /// For each input: the old and the new offset of each copied record.
     moves: Vec<MovedOffsets>,
     /// Index of the input that is being read, and the offset up to which it was read.
@@ -263,7 +263,7 @@ impl Compactor {
     /// Selects the files for the next rewrite: one file, and its neighbors that fit into the same new file. During a
     /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of waste, if
     /// that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
-    fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<Segment>>> {
+    fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<StoreFile>>> {
         // A file may be rewritten only if all its segments precede the segment with the last synced checkpoint.
         let checkpoint_segment = self.shared.last_checkpoint_segment();
         let state = self.shared.snapshot();
@@ -291,10 +291,10 @@ impl Compactor {
 
     /// Returns the file at `index`, and the consecutive neighbors that are small or have much waste. Neighbors are
     /// added only while the live records of all returned files fit into `segment_bytes`.
-    fn with_neighbors(&self, files: &[&Arc<Segment>], index: usize) -> Vec<Arc<Segment>> {
+    fn with_neighbors(&self, files: &[&Arc<StoreFile>], index: usize) -> Vec<Arc<StoreFile>> {
         let segment_bytes = u64::from(self.options.segment_bytes);
         let mut live_bytes = files[index].live_bytes();
-        let mut try_include = |file: &Segment| {
+        let mut try_include = |file: &StoreFile| {
             let has_much_waste = file.waste_percent() >= self.rewrite_percent() / 2;
             let is_small = file.live_bytes() < segment_bytes / 4;
             let is_included =
@@ -314,7 +314,7 @@ impl Compactor {
 
     /// Starts a sweep if one is due. Returns the index of the oldest file that the current sweep must still rewrite. If
     /// there is no such file, ends the sweep and returns `None`.
-    fn next_of_sweep(&mut self, files: &[&Arc<Segment>], compacted_to: i64) -> Option<usize> {
+    fn next_of_sweep(&mut self, files: &[&Arc<StoreFile>], compacted_to: i64) -> Option<usize> {
         if self.sweep.is_none() && compacted_to > self.swept_to {
             let kept_tombstone_bytes: u64 =
                 files.iter().map(|file| file.kept_tombstone_bytes()).sum();
@@ -332,7 +332,7 @@ impl Compactor {
     }
 
     /// Starts a rewrite: creates the new file under a temporary name.
-    fn begin(&self, inputs: Vec<Arc<Segment>>, compacted_to: i64) -> Attempt<Rewrite> {
+    fn begin(&self, inputs: Vec<Arc<StoreFile>>, compacted_to: i64) -> Attempt<Rewrite> {
         let (first, last) = (inputs[0].name.first, inputs[inputs.len() - 1].name.last);
         let state = self.shared.snapshot();
         let older = state.files().take_while(|file| file.name.last < first);
@@ -381,7 +381,7 @@ impl Compactor {
         // Open the file again under its new name, because errors contain the path under which a
         // file was opened.
         let file = self.fs.open(&path, OpenMode::Read).unwrap_or(rewrite.file);
-        let segment = Arc::new(Segment::from_file(rewrite.name, path, file));
+        let segment = Arc::new(StoreFile::from_file(rewrite.name, path, file));
         segment.set_frames_end(rewrite.written);
         segment.set_revision_bytes(footer.revision_bytes);
         segment.set_cleaned(rewrite.compacted_to, rewrite.kept_tombstone_bytes);
@@ -411,7 +411,7 @@ impl Compactor {
 
     /// Makes readers use the new file `segment`: replaces the [`Slot`] of each segment number that the file contains. A
     /// slot maps a segment number to its file, and the original offsets of records to the current ones.
-    fn publish(&self, segment: &Arc<Segment>, inputs: &[Arc<Segment>], moves: &[MovedOffsets]) {
+    fn publish(&self, segment: &Arc<StoreFile>, inputs: &[Arc<StoreFile>], moves: &[MovedOffsets]) {
         let range = segment.name.first..=segment.name.last;
         // Only the compactor changes the slots of sealed segments, so they stay the same until `replace_slots`.
         let old: Vec<(u32, Slot)> =

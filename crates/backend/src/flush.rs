@@ -12,7 +12,7 @@
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameKind, FrameRef, RaftPosition};
-use crate::segment::{HEAD_BYTES, Name, Segment};
+use crate::segment::{HEAD_BYTES, Name, StoreFile};
 use crate::shared::{Shared, UnwrittenFrame};
 use crate::{Error, Result};
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ pub struct Flusher {
     dir: PathBuf,
     shared: Arc<Shared>,
     /// The last segment, to which frames are appended. If it is `None`, the next write creates a segment.
-    tail: Option<Arc<Segment>>,
+    tail: Option<Arc<StoreFile>>,
     /// Collects the content of the footer of `tail`.
     footer: FooterBuilder,
     /// The raft index up to which frames can be written. It is the last value that the caller of [`Flusher::step`] has
@@ -82,7 +82,7 @@ pub struct Flusher {
 /// A handle with which another thread can sync the last segment. The import of a database uses it, so that the import
 /// can read the next part of the database during a sync.
 #[derive(Debug)]
-pub struct Tail(Arc<Segment>);
+pub struct Tail(Arc<StoreFile>);
 
 impl Tail {
     /// Syncs the data that is written so far. The flusher syncs the file again later, which then takes less time. The
@@ -106,7 +106,7 @@ impl Tail {
 impl Flusher {
     pub(crate) fn new(
         (fs, dir, shared, lock): (Arc<dyn Fs>, PathBuf, Arc<Shared>, Arc<dyn File>),
-        tail: Option<Arc<Segment>>,
+        tail: Option<Arc<StoreFile>>,
         footer: FooterBuilder,
         position: RaftPosition,
     ) -> Self {
@@ -307,7 +307,7 @@ impl Flusher {
             self.set_synced();
         }
         let name = Name::new(number);
-        let segment = Segment::open(&*self.fs, &self.dir, name, OpenMode::CreateNew)?;
+        let segment = StoreFile::open(&*self.fs, &self.dir, name, OpenMode::CreateNew)?;
         let head = if self.within_commit { name.head_within_commit() } else { name.head() };
         segment.file.write_at(&head, 0)?;
         segment.file.sync_data()?;
@@ -323,7 +323,7 @@ impl Flusher {
 }
 
 /// Writes the footer after the frames, and syncs the file.
-fn seal(segment: &Segment, footer: &FooterBuilder, position: RaftPosition) -> Result<()> {
+fn seal(segment: &StoreFile, footer: &FooterBuilder, position: RaftPosition) -> Result<()> {
     let frames_end = segment.frames_end();
     let footer = footer.finish(position, frames_end);
     footer.write(&*segment.file, segment.name.first)?;
@@ -335,7 +335,7 @@ fn seal(segment: &Segment, footer: &FooterBuilder, position: RaftPosition) -> Re
 /// Adds the revisions of a frame to a footer.
 pub(crate) fn add_frame(
     builder: &mut FooterBuilder,
-    segment: &Segment,
+    segment: &StoreFile,
     frame: &FrameRef<'_>,
 ) -> Result<()> {
     for (location, record) in frame.revisions(segment.name.first) {

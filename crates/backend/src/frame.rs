@@ -26,7 +26,7 @@
 //! offset cannot be a write that a power failure interrupted, so [`crate::open()`] reports it.
 
 use crate::record::{self, Kind, RecordRef};
-use crate::segment::Segment;
+use crate::segment::StoreFile;
 use crate::{Location, Result};
 use vfs::File;
 
@@ -206,7 +206,8 @@ impl FrameBuilder {
     pub(crate) fn finish(
         &mut self,
         kind: FrameKind,
-        (segment, offset): (u32, u32),
+        segment: u32,
+        offset: u32,
         durable: u32,
         position: RaftPosition,
     ) -> Vec<u8> {
@@ -373,7 +374,7 @@ impl<'a> FrameScan<'a> {
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] if the frame is damaged or missing, and disk errors.
-    pub(crate) fn next_written(&mut self, segment: &Segment) -> Result<Option<FrameRef<'_>>> {
+    pub(crate) fn next_written(&mut self, segment: &StoreFile) -> Result<Option<FrameRef<'_>>> {
         let (offset, is_end) = (self.at, self.at == self.end);
         match self.next()? {
             ScanResult::Frame(frame) => Ok(Some(frame)),

@@ -23,7 +23,7 @@ use crate::footer::{Footer, FooterBuilder};
 use crate::frame::{FrameKind, FrameRef, FrameScan, RaftPosition, ScanResult};
 use crate::record::Kind;
 use crate::restore::Restored;
-use crate::segment::{HEAD_BYTES, HeadState, Name, Segment};
+use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
 use crate::shared::{Shared, Slot};
 use crate::store::{Resume, Store};
 use crate::{Buckets, Error, Options, Reader, Result, Revision};
@@ -79,7 +79,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
         last_revision: Revision::default(),
     };
     for name in names {
-        let segment = Arc::new(Segment::open(&*fs, dir, name, OpenMode::Read)?);
+        let segment = Arc::new(StoreFile::open(&*fs, dir, name, OpenMode::Read)?);
         let footer = read_sealed(&segment)?;
         resume.last_revision = resume.last_revision.max(footer.last_revision);
         cursors.push((segment.path.clone(), footer.cursor(name.first)));
@@ -157,7 +157,7 @@ fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
 }
 
 /// Reads the footer of a segment that is not the last one, and stores the sizes from the footer in `segment`.
-fn read_sealed(segment: &Segment) -> Result<Footer> {
+fn read_sealed(segment: &StoreFile) -> Result<Footer> {
     if segment.check_head()? == HeadState::Unwritten {
         return Err(segment.corrupt(0, "a segment header", "an empty file"));
     }
@@ -173,7 +173,7 @@ fn read_sealed(segment: &Segment) -> Result<Footer> {
 
 /// Computes the content of a damaged footer from the frames, without changing the file. Returns an error unless all
 /// frames are intact and the remains of the footer confirm where the frames end.
-fn rebuild_footer(segment: &Segment, len: u64) -> Result<Footer> {
+fn rebuild_footer(segment: &StoreFile, len: u64) -> Result<Footer> {
     let first = segment.name.first;
     let mut builder = FooterBuilder::default();
     let mut position = RaftPosition::default();
@@ -199,7 +199,7 @@ fn rebuild_footer(segment: &Segment, len: u64) -> Result<Footer> {
 
 /// The content of the last segment.
 struct LastSegment {
-    segment: Segment,
+    segment: StoreFile,
     buckets: Buckets,
     /// The footer for the frames that were read, for building the index. The file has a footer only if `sealed` is set.
     footer: Footer,
@@ -216,7 +216,7 @@ struct LastSegment {
 /// is left.
 fn open_tail(fs: &dyn Fs, dir: &Path, names: &mut Vec<Name>) -> Result<Option<LastSegment>> {
     while let Some(name) = names.pop() {
-        let segment = Segment::open(fs, dir, name, OpenMode::Write)?;
+        let segment = StoreFile::open(fs, dir, name, OpenMode::Write)?;
         let head = segment.check_head()?;
         if head != HeadState::Unwritten
             && let Some(tail) = read_tail(fs, segment, head)?
@@ -258,7 +258,7 @@ fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
 /// Truncates the last segment at `offset`, where an incomplete write starts. Before this, a copy of the removed bytes
 /// is made durable. If they are all zero or the disk is full, they are removed without a copy. Any other error of the
 /// copy prevents the start, because the bytes may exist nowhere else.
-fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
+fn truncate_torn(fs: &dyn Fs, segment: &StoreFile, offset: u64) -> Result<()> {
     let copy = copy_path(fs, &segment.path)?;
     let path = segment.path.display();
     let copied = copy_tail(fs, &*segment.file, offset, &copy).and_then(|has_copy| {
@@ -284,7 +284,7 @@ fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
 
 /// Reads a whole segment, removes an incomplete frame, commit or footer at its end, and syncs the file. Returns `None`
 /// if the segment has no complete frame, or lies entirely within an incomplete commit.
-fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<LastSegment>> {
+fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<LastSegment>> {
     let (first, len) = (segment.name.first, segment.file.len()?);
     let mut builder = FooterBuilder::default();
     let (mut buckets, mut position, mut frames) = (Buckets::default(), RaftPosition::default(), 0);
@@ -366,7 +366,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<La
 /// write that a power failure interrupted.
 fn check_torn(
     scan: &mut FrameScan<'_>,
-    segment: &Segment,
+    segment: &StoreFile,
     offset: u64,
     found: &'static str,
 ) -> Result<()> {

@@ -1,12 +1,12 @@
 //! The [`Pin`], which keeps the store readable in its state at one moment, for hashes, exports and images. An image is
-//! a database file in etcd's format, which backups and snapshots contain. The type is unrelated to `std::pin::Pin`.
+//! a database file in etcd's format, which backups and snapshots contain.
 //!
 //! The store writes its records in *frames*, usually one frame for each commit. A pin keeps the store's files open, and
 //! keeps the frames that were only in memory (the overlay). The compactor continues to rewrite files: those that it
 //! replaces are removed from the directory, but stay readable until the pin is dropped.
 
 use crate::frame::FrameScan;
-use crate::segment::{HEAD_BYTES, Segment};
+use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::shared::{Shared, UnwrittenFrame};
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Pin {
     /// The files, each with the end of its frames at that moment.
-    files: Vec<(Arc<Segment>, u64)>,
+    files: Vec<(Arc<StoreFile>, u64)>,
     /// The frames that were not yet written to a file at that moment.
     overlay: Vec<Arc<UnwrittenFrame>>,
 }

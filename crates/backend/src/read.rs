@@ -4,7 +4,7 @@
 //! to a file. So a record is either in the overlay or in a file.
 //!
 //! A *segment* is a numbered sequence of frames. A file contains one segment, or several after a rewrite. The type
-//! `Segment` represents a whole open file in both cases.
+//! `StoreFile` represents a whole open file in both cases.
 //!
 //! A reader locks the state in [`Shared`] only to find the file of a record, so it never waits for a sync, for another
 //! reader, or for a rewrite (the compactor copying the live records of a file to a new one). If a rewrite replaces the
@@ -15,7 +15,7 @@ use crate::pin::Pin;
 use crate::read_group::first_group;
 use crate::record::{self, HEAD_BYTES};
 use crate::records::Records;
-use crate::segment::Segment;
+use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, UnwrittenFrame};
 use crate::store::ENCODED_HERE;
 use crate::value_cache::Lookup;
@@ -196,7 +196,7 @@ struct Plan {
     /// Records in the overlay: the frame, the byte offset in the frame, and the index in `locations`.
     in_memory: Vec<(Arc<UnwrittenFrame>, usize, usize)>,
     /// The open files with the records in `in_files`, by [`Item::file`].
-    files: BTreeMap<u32, Arc<Segment>>,
+    files: BTreeMap<u32, Arc<StoreFile>>,
     in_files: Vec<Item>,
 }
 

@@ -15,7 +15,7 @@ use crate::frame::usize_of;
 use crate::read_group::first_group;
 use crate::record::decode_trusted;
 use crate::revision::PUT_KEY_BYTES;
-use crate::segment::Segment;
+use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, State, UnwrittenFrame};
 use crate::store::ENCODED_HERE;
 use crate::{Error, Location, Result};
@@ -40,8 +40,8 @@ pub struct Records {
 /// The file or frame that contains a record.
 #[derive(Debug)]
 enum Source {
-    /// An open file. Despite the name of its type, it can contain several segments after a rewrite.
-    File(Arc<Segment>),
+    /// An open file. It can contain several segments after a rewrite.
+    File(Arc<StoreFile>),
     Frame(Arc<UnwrittenFrame>),
 }
 
@@ -236,7 +236,6 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of bytes of memory that a thread keeps between two reads of records. The limit applies to each
     /// reading thread, so the total grows with their number.

@@ -1,7 +1,7 @@
-//! The names and heads of segment files, and [`Segment`], an open file with counters of its unused space.
+//! The names and heads of segment files, and [`StoreFile`], an open file with counters of its unused space.
 //!
 //! A *segment* is a numbered sequence of *frames*, and a frame contains the records of a commit. A file contains one or
-//! more segments; despite its name, the type `Segment` is the whole file. A file is *sealed* once its *footer*, a list
+//! more segments. A file is *sealed* once its *footer*, a list
 //! of its revisions, is written after the frames.
 //!
 //! A file is named `<first>-<last>-<generation>.seg`, with 8 hex digits for each number. `first` and `last` are the
@@ -112,7 +112,7 @@ pub(crate) enum HeadState {
 
 /// An open segment file.
 #[derive(Debug)]
-pub(crate) struct Segment {
+pub(crate) struct StoreFile {
     pub name: Name,
     pub path: PathBuf,
     pub file: Box<dyn File>,
@@ -129,11 +129,11 @@ pub(crate) struct Segment {
     /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. It is `i64::MIN` if the file was
     /// not rewritten since the store was opened.
     rewrite_revision: AtomicI64,
-    /// Set by [`Segment::discard`].
+    /// Set by [`StoreFile::discard`].
     is_discarded: AtomicBool,
 }
 
-impl Segment {
+impl StoreFile {
     pub(crate) fn open(fs: &dyn Fs, dir: &Path, name: Name, mode: OpenMode) -> Result<Self> {
         let path = name.path(dir);
         let file = fs.open(&path, mode)?;
@@ -154,7 +154,7 @@ impl Segment {
         }
     }
 
-    /// Marks the file as removed by this store. Its disk space is then freed when the last reader drops the `Segment`.
+    /// Marks the file as removed by this store. Its disk space is then freed when the last reader drops the `StoreFile`.
     pub(crate) fn discard(&self) {
         self.is_discarded.store(true, Ordering::Relaxed);
     }
@@ -280,11 +280,11 @@ impl Segment {
     }
 }
 
-impl Drop for Segment {
+impl Drop for StoreFile {
     /// Frees the disk space of a removed file, which destroys its content for all handles. This is done only after
-    /// [`Segment::discard`].
+    /// [`StoreFile::discard`].
     ///
-    /// It is not enough that the file was removed. A `Segment` can outlive its store, and a new store can open the same
+    /// It is not enough that the file was removed. A `StoreFile` can outlive its store, and a new store can open the same
     /// directory. That store may remove the file and still read it, so only the store that removed a file frees it.
     fn drop(&mut self) {
         if *self.is_discarded.get_mut() {
@@ -316,7 +316,7 @@ mod tests {
             let path = PathBuf::from("/segment");
             let file = fs.open(&path, OpenMode::Truncate).unwrap();
             file.write_at(bytes, 0).unwrap();
-            Segment::from_file(name, path, file).check_head().ok()
+            StoreFile::from_file(name, path, file).check_head().ok()
         };
         assert_eq!(check(&name.head_within_commit()), Some(HeadState::WithinCommit));
         let head = name.head();

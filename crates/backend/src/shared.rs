@@ -11,7 +11,7 @@
 //!   always find it in one of the two.
 
 use crate::frame::{FrameKind, FrameRef, RaftPosition, usize_of};
-use crate::segment::{HEAD_BYTES, Segment};
+use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::value_cache::ValueCache;
 use crate::{Error, Location, Result};
 use std::collections::{BTreeMap, VecDeque};
@@ -52,7 +52,7 @@ pub(crate) struct State {
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     /// The open file. A rewrite can merge several segments into one file, and their slots then share this value.
-    pub segment: Arc<Segment>,
+    pub segment: Arc<StoreFile>,
     /// The offset to which a rewrite has moved each record, or `None` if the records have their original offsets.
     pub moved: Option<Arc<MovedOffsets>>,
 }
@@ -109,7 +109,7 @@ pub(crate) enum RecordSource {
     /// A frame in the overlay, and the position of the record in its bytes.
     Overlay(Arc<UnwrittenFrame>, usize),
     /// A file, and the offset of the record in it.
-    File(Arc<Segment>, u32),
+    File(Arc<StoreFile>, u32),
 }
 
 /// Disk and memory usage of the store.
@@ -189,7 +189,7 @@ impl Shared {
 
     /// Removes the first `frames` frames from the overlay, after they were written to `segment`. `end` is the end of
     /// the last written frame in the file.
-    pub(crate) fn remove_written_frames(&self, frames: usize, segment: &Segment, end: u64) {
+    pub(crate) fn remove_written_frames(&self, frames: usize, segment: &StoreFile, end: u64) {
         let mut state = self.write();
         segment.set_frames_end(end);
         let bytes: usize = state.overlay.drain(..frames).map(|frame| frame.bytes.len()).sum();
@@ -198,7 +198,7 @@ impl Shared {
     }
 
     /// Makes readers use the file of `segment` for its records.
-    pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
+    pub(crate) fn add_segment(&self, segment: Arc<StoreFile>) {
         let (number, slot) = (segment.name.first, Slot { segment, moved: None });
         let mut state = self.write();
         slot.segment.add_unused(state.early_unused.remove(&number).unwrap_or_default());
@@ -216,7 +216,7 @@ impl Shared {
     /// Adds the sizes of these records to the unused bytes of their files.
     ///
     /// The caller must report every record that becomes unused. A rewrite assumes that a file with 0 unused bytes has
-    /// no deleted values ([`Segment::cleaned_to`]). If that were wrong, the rewrite of a later file could remove a
+    /// no deleted values ([`StoreFile::cleaned_to`]). If that were wrong, the rewrite of a later file could remove a
     /// deletion while the deleted value is still on disk.
     pub(crate) fn add_unused(&self, locations: impl IntoIterator<Item = Location>) {
         // Returns false if the segment has no file yet.
@@ -334,7 +334,7 @@ impl Shared {
 
 impl State {
     /// Returns each file once, in the order of the records. A file with several segments can have several slots.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<Segment>> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<StoreFile>> {
         let firsts = self.slots.iter().filter(|(number, slot)| **number == slot.segment.name.first);
         firsts.map(|(_, slot)| &slot.segment)
     }

@@ -95,6 +95,18 @@ impl Store {
         location(self.segment, u64::from(self.offset) + at as u64, len)
     }
 
+    /// Adds the record of a put, as [`Store::put`] does.
+    #[inline]
+    pub fn put_value(&mut self, revision: Revision, value: &[u8]) -> Location {
+        self.put(revision, false, value)
+    }
+
+    /// Adds the record of a deletion, as [`Store::put`] does.
+    #[inline]
+    pub fn put_tombstone(&mut self, revision: Revision, value: &[u8]) -> Location {
+        self.put(revision, true, value)
+    }
+
     /// Sets an entry of a small bucket.
     ///
     /// # Panics

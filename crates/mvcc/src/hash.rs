@@ -137,7 +137,7 @@ impl HashJob {
                 let Parameters { compact_revision, revision, .. } = self.parameters;
                 let hash = &mut self.hash;
                 let more = self.pin.scan(scan, bytes, |key, value| {
-                    if is_included(key, (compact_revision, revision), kept) {
+                    if is_included(key, compact_revision, revision, kept) {
                         *hash = crc32c::crc32c_append(*hash, key);
                         *hash = crc32c::crc32c_append(*hash, value);
                     }
@@ -217,11 +217,7 @@ impl Merge {
 }
 
 /// Returns true if the record of `key` is included in the hash. Must be called in the order of revisions.
-fn is_included(
-    key: &[u8],
-    (compact_revision, hash_revision): (i64, i64),
-    kept: &mut Merge,
-) -> bool {
+fn is_included(key: &[u8], compact_revision: i64, hash_revision: i64, kept: &mut Merge) -> bool {
     let (revision, tombstone) = RevisionKey::parse(key).expect("the store checks its keys");
     // Compat: up to etcd 3.4.33 and 3.5.15, a compaction removes a tombstone at the compact revision.
     // Later versions keep it. The hash excludes it, so that all versions compute the same hash.

@@ -23,7 +23,7 @@
 //!   it replaces the pointer to the latest state.
 //! - A record is kept as long as a read at the compact revision or later needs it.
 //!
-//! `Restoration` and `RestoredKey` are unrelated to `restore`: they describe the changes that return keys to an earlier
+//! `Restoration` and `RestoredKey` describe the changes that return keys to an earlier
 //! revision. The module `parts` reads a large range in parts (`LocatedRange`).
 
 mod changes;

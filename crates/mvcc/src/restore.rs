@@ -6,7 +6,7 @@ use crate::Result;
 use crate::compact::{Compaction, Target};
 use crate::index::{History, Index, IndexBuilder, Item};
 use crate::store::{FINISHED, Mvcc, SCHEDULED, read_meta};
-use crate::view::{Snapshot, Views};
+use crate::view::{KeyState, Views};
 use backend::{Buckets, Reader, Restored};
 use bytes::Bytes;
 
@@ -60,7 +60,7 @@ pub fn restore(
     // to survive a crash. It is 0, because this request was read from the store and so is already durable.
     let compaction = (scheduled > finished)
         .then(|| Compaction::without_hash(Target { revision: scheduled, raft_index: 0 }));
-    let mvcc = new_mvcc(index, (revision, compact_revision), compaction, reader);
+    let mvcc = new_mvcc(index, revision, compact_revision, compaction, reader);
     Ok(RestoredMvcc { views: mvcc.views.clone(), mvcc, leases })
 }
 
@@ -79,14 +79,15 @@ impl Mvcc {
     ) -> Result<Vec<(Bytes, i64)>> {
         let RestoredMvcc { mvcc, leases, .. } = restore(stored_revisions, reader, buckets)?;
         *self = Self { views: self.views.clone(), ..mvcc };
-        self.views.publish(self.snapshot());
+        self.views.publish(self.state());
         Ok(leases)
     }
 }
 
 fn new_mvcc(
     index: Index,
-    (revision, compact_revision): (i64, i64),
+    revision: i64,
+    compact_revision: i64,
     compaction: Option<Compaction>,
     reader: Reader,
 ) -> Mvcc {
@@ -95,8 +96,7 @@ fn new_mvcc(
     // `pruned_raft_index`. A store that was just opened is completely synced, including its last compaction, so this
     // raft index is 0.
     let (pruned_raft_index, pruned_revision) = (0, compact_revision);
-    // This `Snapshot` is the state that views read. It is unrelated to raft snapshots.
-    let snapshot = Snapshot {
+    let state = KeyState {
         index: index.clone(),
         revision,
         compact_revision,
@@ -104,7 +104,7 @@ fn new_mvcc(
         pruned_revision,
         reader: reader.clone(),
     };
-    let views = Views::new(snapshot);
+    let views = Views::new(state);
     Mvcc {
         index,
         revision,

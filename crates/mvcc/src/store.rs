@@ -9,7 +9,7 @@
 
 use crate::compact::{Budget, Compaction, Progress, Target};
 use crate::index::Index;
-use crate::view::{Snapshot, Views};
+use crate::view::{KeyState, Views};
 use crate::{Error, Result};
 use backend::{Bucket, Buckets, Reader, Revision, RevisionKey, Store};
 
@@ -121,7 +121,7 @@ impl Mvcc {
             "the revision decreases from {published} to {}",
             self.revision
         );
-        self.views.publish(self.snapshot());
+        self.views.publish(self.state());
     }
 
     /// Returns the revision of the last transaction with changes, or 1 in an empty store.
@@ -148,8 +148,8 @@ impl Mvcc {
         &self.views
     }
 
-    pub(crate) fn snapshot(&self) -> Snapshot {
-        Snapshot {
+    pub(crate) fn state(&self) -> KeyState {
+        KeyState {
             index: self.index.clone(),
             revision: self.revision,
             compact_revision: self.compact_revision,

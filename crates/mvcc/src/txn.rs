@@ -51,8 +51,7 @@ impl Txn<'_> {
             lease,
         };
         let record = Bytes::from(record.encode());
-        // `false`: the record is not a tombstone.
-        let location = self.store.put(revision, false, &record);
+        let location = self.store.put_value(revision, &record);
         self.mvcc.index.push(&key, Item::put(revision, create, version, location));
         self.changes.push(Change {
             key,
@@ -91,7 +90,7 @@ impl Txn<'_> {
         let revision = self.next_revision();
         // The stored tombstone contains only the key. The record for watchers also has the revision of the deletion.
         let stored = KeyValue { key: &key, ..KeyValue::default() };
-        let location = self.store.put(revision, true, &stored.encode());
+        let location = self.store.put_tombstone(revision, &stored.encode());
         let for_watchers = KeyValue { mod_revision: revision.main, ..stored };
         let record = Bytes::from(for_watchers.encode());
         self.mvcc.index.push(&key, Item::tombstone(revision, location));

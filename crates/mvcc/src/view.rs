@@ -21,9 +21,9 @@ limits::limit! {
     const COMPACTION_HASHES_MAX: usize = 10, random_min 1;
 }
 
-/// A published state of the keys. It is unrelated to raft's snapshots.
+/// A published state of the keys.
 #[derive(Clone, Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct KeyState {
     /// The key index.
     pub index: Index,
     pub revision: i64,
@@ -41,7 +41,7 @@ pub(crate) struct Snapshot {
 /// The state that [`Views`] and all its clones share.
 #[derive(Debug)]
 struct Published {
-    latest: RwLock<Arc<Snapshot>>,
+    latest: RwLock<Arc<KeyState>>,
     /// Hashes from compactions, in ascending order of their revisions.
     hashes: Mutex<Vec<KeyHash>>,
 }
@@ -55,13 +55,13 @@ pub struct Views {
 /// The state of the keys at the moment at which the view was created. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct View {
-    snapshot: Arc<Snapshot>,
+    state: Arc<KeyState>,
     views: Views,
 }
 
 impl Views {
-    pub(crate) fn new(snapshot: Snapshot) -> Self {
-        let latest = RwLock::new(Arc::new(snapshot));
+    pub(crate) fn new(state: KeyState) -> Self {
+        let latest = RwLock::new(Arc::new(state));
         let published = Published { latest, hashes: Mutex::default() };
         Self { published: Arc::new(published) }
     }
@@ -69,7 +69,7 @@ impl Views {
     /// Returns a view of the last published state.
     #[must_use]
     pub fn latest(&self) -> View {
-        View { snapshot: self.snapshot(), views: self.clone() }
+        View { state: self.state(), views: self.clone() }
     }
 
     /// Returns the last published revision.
@@ -84,7 +84,7 @@ impl Views {
     /// as live. That is safe, but frees less space.
     #[must_use]
     pub fn live_revisions(&self) -> LiveRevisions {
-        LiveRevisions { snapshot: self.snapshot() }
+        LiveRevisions { state: self.state() }
     }
 
     /// Returns the newest hashes from compactions, in ascending order of their revisions.
@@ -94,7 +94,7 @@ impl Views {
     }
 
     #[inline]
-    fn snapshot(&self) -> Arc<Snapshot> {
+    fn state(&self) -> Arc<KeyState> {
         // No thread panics while it holds the lock. Even after such a panic, the pointer would be valid.
         Arc::clone(&self.published.latest.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -103,8 +103,8 @@ impl Views {
         self.published.hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn publish(&self, snapshot: Snapshot) {
-        let mut swapped = Arc::new(snapshot);
+    pub(crate) fn publish(&self, state: KeyState) {
+        let mut swapped = Arc::new(state);
         let mut latest = self.published.latest.write().unwrap_or_else(PoisonError::into_inner);
         std::mem::swap(&mut *latest, &mut swapped);
         drop(latest);
@@ -136,29 +136,29 @@ impl View {
             return Ok(known);
         }
         loop {
-            let snapshot = self.views.snapshot();
-            let compact_revision = snapshot.compact_revision;
+            let state = self.views.state();
+            let compact_revision = state.compact_revision;
             if revision > 0 && revision < compact_revision {
                 return Err(Error::Compacted);
             }
-            if revision > snapshot.revision {
+            if revision > state.revision {
                 return Err(Error::FutureRev);
             }
-            let revision = if revision == 0 { snapshot.revision } else { revision };
-            let pin = snapshot.reader.pin();
-            if self.views.snapshot().compact_revision != compact_revision {
+            let revision = if revision == 0 { state.revision } else { revision };
+            let pin = state.reader.pin();
+            if self.views.state().compact_revision != compact_revision {
                 // The pin keeps records readable only from the moment at which it was created. A compaction was
                 // published after `snapshot`, so the store's compactor may have removed records before that moment.
                 // Retry with the new state.
                 continue;
             }
             let parameters = Parameters { compact_revision, revision, by_compaction: false };
-            return HashJob::new(snapshot.index.clone(), pin, parameters).run();
+            return HashJob::new(state.index.clone(), pin, parameters).run();
         }
     }
 
     pub(crate) fn reader(&self) -> &Reader {
-        &self.snapshot.reader
+        &self.state.reader
     }
 
     /// Converts the store's error for a removed record to [`Error::Compacted`], if a compaction was published after
@@ -166,19 +166,19 @@ impl View {
     /// one. Returns other errors unchanged.
     pub(crate) fn read_error(&self, error: Error) -> Error {
         let has_later_compaction =
-            self.views.snapshot().compact_revision > self.snapshot.compact_revision;
+            self.views.state().compact_revision > self.state.compact_revision;
         if error.is_record_removed() && has_later_compaction { Error::Compacted } else { error }
     }
 }
 
 impl Read for View {
     fn scope(&self) -> Scope<'_> {
-        let Snapshot { index, revision, compact_revision, .. } = &*self.snapshot;
+        let KeyState { index, revision, compact_revision, .. } = &*self.state;
         Scope { index, revision: *revision, compact_revision: *compact_revision }
     }
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
-        let found = read::gather(&self.snapshot.reader, locations);
+        let found = read::gather(&self.state.reader, locations);
         found.map_err(|error| self.read_error(error))
     }
 }
@@ -188,26 +188,25 @@ impl Read for View {
 /// before any revision is removed.
 #[derive(Clone, Debug)]
 pub struct LiveRevisions {
-    snapshot: Arc<Snapshot>,
+    state: Arc<KeyState>,
 }
 
 impl Liveness for LiveRevisions {
-    /// Returns a raft index, which is unrelated to the key index in `Snapshot::index`.
     fn index(&self) -> u64 {
-        self.snapshot.pruned_raft_index
+        self.state.pruned_raft_index
     }
 
     /// Returns the revision of the last finished compaction, not the compact revision.
     fn compacted_to(&self) -> i64 {
-        self.snapshot.pruned_revision
+        self.state.pruned_revision
     }
 
     fn is_live(&self, key: &[u8], revision: Revision) -> bool {
         // The index of this snapshot lacks the revisions that were written after it.
-        if revision.main > self.snapshot.revision {
+        if revision.main > self.state.revision {
             return true;
         }
-        self.snapshot.index.get(key).is_some_and(|history| history.contains(revision))
+        self.state.index.get(key).is_some_and(|history| history.contains(revision))
     }
 }
 

@@ -41,10 +41,10 @@ pub struct Config {
     /// Maximum encoded bytes of the entries in one append message. A single larger entry is still sent, so 0 means one
     /// entry per append.
     pub max_size_per_msg: u64,
-    /// Maximum encoded bytes of entries that are returned for applying and not yet applied. Despite the name, the limit
+    /// Maximum encoded bytes of entries that are returned for applying and not yet applied. As in etcd, the limit
     /// applies to the sum over all `Ready`s. A single larger entry is still returned. 0 means `max_size_per_msg`.
     pub max_committed_size_per_ready: u64,
-    /// Maximum payload bytes of a leader's proposals that are not yet applied (despite the name, committed ones count
+    /// Maximum payload bytes of a leader's proposals that are not yet applied (as in etcd, committed ones count
     /// too). Further proposals are dropped. If all earlier proposals are applied, a proposal of any size is accepted. 0
     /// means no limit.
     pub max_uncommitted_entries_size: u64,

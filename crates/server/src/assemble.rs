@@ -46,7 +46,7 @@ pub(crate) struct Parts<P: Peers> {
     pub hub: HubStage,
     /// The driver, which runs the raft node.
     pub driver_loop: DriverLoop<DriverOutputHandler<P>>,
-    /// The driver's ends of the channels. In these names, a "port" is the end of a channel, not a network port.
+    /// The driver's ends of the channels.
     pub driver_channels: DriverChannels,
     pub stages: Stages<LogStage, ApplyStage<ApplyEventHandler<P>>>,
     /// The stage that writes the store's files; `None` once the code that runs the stages has taken it.
@@ -105,9 +105,8 @@ pub(crate) fn assemble<P: Peers>(
     );
     // The index up to which the log is durable. The store must not write later entries to its files.
     let durable = Arc::new(AtomicU64::new(booted.durable));
-    // The store stage starts in its closed state. Despite its name, `reopen` also opens the stage for the first time.
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
-    let store = store.reopen(restored.flusher, restored.compactor);
+    let store = store.open(restored.flusher, restored.compactor);
     let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
     let output_handler =
         DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable, gate);
@@ -165,7 +164,7 @@ fn shared_state(
         // True if the first version of Quorate, which did not check permissions, may have applied writes that the other
         // members rejected. Clients then wait until this member has compared its keys (`corruption/unchecked.rs`).
         unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
-        published: watch::Sender::new(false),
+        ready: watch::Sender::new(false),
         compacted: watch::Sender::new(compacted),
         expiry: Mutex::new(expiry),
         lease_audit: Arc::default(),

@@ -172,8 +172,7 @@ pub(crate) struct CompactionHashes {
 
 impl CompactionHashes {
     /// Returns the `hashes` of the compactions after `checked_revision`, which still need a comparison, newest first.
-    /// This is unrelated to the module `unchecked`, which compares stores of Quorate's first version.
-    pub(crate) fn unchecked(&self, mut hashes: Vec<KeyHash>) -> Vec<KeyHash> {
+    pub(crate) fn not_compared(&self, mut hashes: Vec<KeyHash>) -> Vec<KeyHash> {
         hashes.retain(|hash| hash.hash_revision > self.checked_revision);
         hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.hash_revision));
         hashes

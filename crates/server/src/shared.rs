@@ -63,8 +63,8 @@ pub(crate) struct Shared {
     /// compared its keys with theirs (`corruption/unchecked.rs`).
     pub unchecked: watch::Sender<bool>,
     /// Whether the member has announced its name and URLs to the cluster in a log entry since it started
-    /// (`Server::ready`). Unrelated to `PublishedRaftState`.
-    pub published: watch::Sender<bool>,
+    /// (`Server::ready`).
+    pub ready: watch::Sender<bool>,
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
     pub compacted: watch::Sender<i64>,

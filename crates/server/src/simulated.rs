@@ -160,7 +160,7 @@ impl StoreHandle for StoreCell {
         let Some(old) = lock(&self.0).take() else { return Err(Fatal::Ended { stage: "store" }) };
         let closed_stage = old.close();
         let (flusher, compactor) = next()?;
-        *lock(&self.0) = Some(closed_stage.reopen(flusher, compactor));
+        *lock(&self.0) = Some(closed_stage.open(flusher, compactor));
         Ok(())
     }
 

@@ -156,7 +156,8 @@ impl Server {
             &reporter,
             stages,
             store,
-            (parts.receivers, task_channels.store.clone()),
+            parts.receivers,
+            task_channels.store.clone(),
         ));
         let (renewals, renewal_queue) = RenewalQueue::channel();
         let server = Server {

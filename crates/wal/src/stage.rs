@@ -88,7 +88,6 @@ impl WalStage {
 // Tests can change `LOG_QUEUE_MAX`. `in_release` returns its unchanged value.
 pub const QUEUE_MAX: usize = LOG_QUEUE_MAX.in_release();
 
-// `random_min` is the lowest value that randomized tests choose for a limit.
 limits::limit! {
     /// Maximum number of requests that wait for the log's thread. Usually, fewer requests than this arrive during one
     /// sync, even of a slow disk. So a full queue means that the disk cannot keep up, and the sender waits.

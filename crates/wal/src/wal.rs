@@ -45,7 +45,6 @@ pub struct Options {
 /// etcd's `SegmentSizeBytes`.
 pub const SEGMENT_BYTES: u64 = LOG_SEGMENT_BYTES.in_release();
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Size of a log segment in bytes, as in etcd. A starting member opens all segments that it needs at once, so
     /// smaller segments would need more file descriptors.
@@ -267,7 +266,6 @@ impl Wal {
     }
 
     /// Writes all staged data at once, syncs it if `sync` is true, and starts a new segment if the current one is full.
-    /// This is a commit of the write buffer, as in group commit. It is unrelated to raft's commit index.
     ///
     /// # Errors
     /// [`Error::Disk`], which is final.

@@ -149,8 +149,7 @@ fn an_undecodable_record_fails_both_import_and_export() {
     let expected = "bucket key: revision 2/0 has an invalid or duplicate record";
     assert_eq!(error.expect_err("the record is not a KeyValue").to_string(), expected);
     let mut machine = machine();
-    // `false`: the record is not a tombstone.
-    machine.store.put(Revision { main: 2, sub: 0 }, false, b"value");
+    machine.store.put_value(Revision { main: 2, sub: 0 }, b"value");
     machine.commit(1, 1);
     let error = machine.image().hash().expect_err("the record is not a KeyValue");
     assert!(format!("{error:?}").contains("revision 2/0 has an invalid record"), "{error:?}");

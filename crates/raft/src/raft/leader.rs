@@ -1,5 +1,6 @@
 //! Handles messages while the node is the leader: accepts proposals, and replicates its log to the followers.
 
+use super::replication::IfEmpty;
 use super::{Raft, message_to};
 use crate::describe::Hex;
 use crate::ready::StateType;
@@ -167,9 +168,8 @@ impl<S: Storage> Raft<S> {
             self.send_append(from);
         }
         if from != self.id {
-            // The acknowledgement can free space in the in-flight window for more than one append. The argument `false`
-            // prevents appends without entries.
-            while self.maybe_send_append(from, false) {}
+            // The acknowledgement can free space in the in-flight window for more than one append.
+            while self.maybe_send_append(from, IfEmpty::Skip) {}
         }
         self.maybe_send_timeout_now(from);
     }

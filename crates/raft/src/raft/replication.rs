@@ -8,9 +8,17 @@ use crate::tracker::ProgressState;
 use raftpb::{Entry, MessageType};
 use tracing::debug;
 
+/// What to do with an append that has no entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfEmpty {
+    /// Send it, for its commit index.
+    Send,
+    Skip,
+}
+
 impl<S: Storage> Raft<S> {
     /// Appends entries to this leader's log, in its term. Returns false and appends nothing if `unapplied_size` would
-    /// exceed `max_uncommitted_entries_size`. Despite its name, this limit counts an entry until it is applied.
+    /// exceed `max_uncommitted_entries_size`. This limit counts an entry until it is applied.
     pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> bool {
         let last = self.log.last_index();
         for (entry, index) in entries.iter_mut().zip(last + 1..) {
@@ -69,13 +77,13 @@ impl<S: Storage> Raft<S> {
         while let Some(id) = self.tracker.member_after(previous_id) {
             previous_id = id;
             if id != self.id {
-                self.maybe_send_append(id, false);
+                self.maybe_send_append(id, IfEmpty::Skip);
             }
         }
     }
 
     pub(super) fn send_append(&mut self, id: u64) {
-        self.maybe_send_append(id, true);
+        self.maybe_send_append(id, IfEmpty::Send);
     }
 
     /// Sends one append with the follower's next entries. If the entries are compacted, sends a snapshot instead.
@@ -84,7 +92,7 @@ impl<S: Storage> Raft<S> {
     /// Sends nothing while the follower is paused, which means that the leader waits for the result of a snapshot or of
     /// earlier appends. An append without entries, which only transfers the commit index or probes the follower's log,
     /// is sent only if `if_empty` is true.
-    pub(super) fn maybe_send_append(&mut self, id: u64, if_empty: bool) -> bool {
+    pub(super) fn maybe_send_append(&mut self, id: u64, if_empty: IfEmpty) -> bool {
         let member = &self.tracker.progress[&id];
         if member.is_paused() {
             return false;
@@ -104,7 +112,7 @@ impl<S: Storage> Raft<S> {
         } else {
             Vec::new()
         };
-        if entries.is_empty() && !if_empty {
+        if entries.is_empty() && if_empty == IfEmpty::Skip {
             return false;
         }
         let commit = self.log.committed;

@@ -52,7 +52,7 @@ impl Resources {
     ) {
         // A single voter needs no other member to confirm that its state is recent. After a restart,
         // `is_single_voter_leader` is false until the member has applied the entries that were committed before.
-        if !serializable && !self.server.is_single_voter_leader() {
+        if !serializable && !self.server.has_local_reads() {
             return self.clone().read_after_index(read, caller.clone(), done);
         }
         read.timer().read_index_skipped();

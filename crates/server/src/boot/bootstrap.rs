@@ -190,7 +190,7 @@ fn start_without_log(
         let error = recover::other_member_error(config, dirs, &dirs.store, cluster);
         let (id, log_end) = (identity_in_flags.node_id(), 0);
         return Err(error.unwrap_or_else(|| {
-            recover::log_behind_store_error(config, dirs, machine, (id, log_end))
+            recover::log_behind_store_error(config, dirs, machine, id, log_end)
         }));
     };
     drop(restored);
@@ -279,7 +279,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     let has_hard_state = contents.hard_state.term() > 0;
     if config.force_new_cluster
         && has_hard_state
-        && force_new_cluster::remove_others(config, &restored.machine, (&mut wal, &contents), id)?
+        && force_new_cluster::remove_others(config, &restored.machine, &mut wal, &contents, id)?
     {
         wal.close()?;
         drop(restored);
@@ -288,7 +288,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     // To save memory, `read_log` omits the data of entries up to `data_missing_to`, which the store has applied. Raft
     // must not send entries without their data to a follower, so its log starts after them.
     let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start.index() };
-    fill_storage(&mut storage, &contents, &restored.machine, (start.index(), raft_applied));
+    fill_storage(&mut storage, &contents, &restored.machine, start.index(), raft_applied);
     // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
     etcd_directory::rename_imported(&disk.dirs, &restored.machine, log_end);
     let mut raw = RawNode::new(raft_config(config, id, raft_applied), storage)?;
@@ -405,7 +405,8 @@ fn fill_storage(
     storage: &mut MemoryStorage,
     contents: &wal::Contents,
     machine: &StateMachine,
-    (start, applied): (u64, u64),
+    start: u64,
+    applied: u64,
 ) {
     let cluster = machine.cluster();
     // The store can have a newer membership than raft's applied index. This is safe, because the apply stage skips the

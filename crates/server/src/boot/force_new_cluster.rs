@@ -31,7 +31,8 @@ use wal::{Contents, Wal};
 pub(crate) fn remove_others(
     config: &Config,
     machine: &StateMachine,
-    (wal, contents): (&mut Wal, &Contents),
+    wal: &mut Wal,
+    contents: &Contents,
     id: u64,
 ) -> Result<bool, Fatal> {
     let hard_state = contents.hard_state;
@@ -286,7 +287,7 @@ mod tests {
             wal.save(&hard_state, &entries).expect("the entries are valid");
             let contents = Contents { metadata: Bytes::new(), hard_state, entries };
             let result = single.member.with_machine(|machine| {
-                remove_others(&Config::default(), machine, (&mut wal, &contents), own)
+                remove_others(&Config::default(), machine, &mut wal, &contents, own)
             });
             assert_eq!(result.expect("the member was not removed"), removed > 0, "{tail:?}");
             assert_eq!(wal.last_index(), applied + kept + removed, "{tail:?}");
@@ -328,7 +329,7 @@ mod tests {
         let contents =
             Contents { metadata: Bytes::new(), hard_state: HardState::default(), entries };
         let result = single.member.with_machine(|machine| {
-            remove_others(&Config::default(), machine, (&mut wal, &contents), 7)
+            remove_others(&Config::default(), machine, &mut wal, &contents, 7)
         });
         let error = result.expect_err("the cluster has no member 7").to_string();
         assert!(error.starts_with("--force-new-cluster: member 7 was removed"), "{error}");

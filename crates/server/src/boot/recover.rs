@@ -33,7 +33,7 @@ pub(crate) fn continue_log(
     id: u64,
 ) -> Result<(), Fatal> {
     if only_member(machine.cluster()) != Some(id) && !config.force_new_cluster {
-        return Err(log_behind_store_error(config, dirs, machine, (id, log_end)));
+        return Err(log_behind_store_error(config, dirs, machine, id, log_end));
     }
     let index = machine.consistent_index();
     tracing::warn!(
@@ -157,7 +157,8 @@ pub(crate) fn log_behind_store_error(
     config: &Config,
     dirs: &Dirs,
     machine: &StateMachine,
-    (id, log_end): (u64, u64),
+    id: u64,
+    log_end: u64,
 ) -> Fatal {
     let own = machine.cluster().member(id);
     let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);

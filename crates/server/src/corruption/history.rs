@@ -21,7 +21,6 @@ use peer::identity::format_id;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-// `random_min` is the lowest value that tests with random limits choose.
 limits::limit! {
     /// Time between two comparisons of the members' latest changes. Each costs up to 10,000 reads on every member.
     const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);

@@ -69,7 +69,7 @@ async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
         "starting compact hash check"
     );
     let mut checked = 0;
-    for own in hashes.unchecked(server.shared.views.compaction_hashes()) {
+    for own in hashes.not_compared(server.shared.views.compaction_hashes()) {
         checked += 1;
         let others = request_hashes(server, own.hash_revision).await;
         // Without other members, the compaction stays unchecked, so that it is compared once a member is added.
@@ -187,7 +187,7 @@ mod tests {
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;
         // Both compactions stay unchecked, so that they are compared once the cluster has another member.
-        let unchecked = hashes.unchecked(server.shared.views.compaction_hashes());
+        let unchecked = hashes.not_compared(server.shared.views.compaction_hashes());
         assert_eq!(unchecked.iter().map(|hash| hash.hash_revision).collect::<Vec<_>>(), [3, 2]);
         server.stop().await;
     }

@@ -130,7 +130,7 @@ fn members_whose_hash_differs_from_the_quorums_are_corrupt() {
         assert_eq!(compactions.compare(LOCAL_ID, own, &others), corrupt, "{others:?}");
         // The hash is compared again, unless all members have the same.
         let all_agree = corrupt.is_some_and(|corrupt| corrupt.is_empty());
-        assert_eq!(compactions.unchecked(vec![own]).is_empty(), all_agree, "{others:?}");
+        assert_eq!(compactions.not_compared(vec![own]).is_empty(), all_agree, "{others:?}");
     }
 }
 
@@ -166,7 +166,7 @@ fn only_hashes_after_the_last_confirmed_one_are_compared_newest_first() {
     let hashes: Vec<_> = (1..=4).map(|revision| hash(7, revision - 1, revision)).collect();
     let mut compactions = CompactionHashes::default();
     let revisions = |compactions: &CompactionHashes| -> Vec<i64> {
-        let unchecked = compactions.unchecked(hashes.clone());
+        let unchecked = compactions.not_compared(hashes.clone());
         unchecked.iter().map(|hash| hash.hash_revision).collect()
     };
     assert_eq!(revisions(&compactions), [4, 3, 2, 1]);

@@ -31,7 +31,7 @@ const EXPIRED_POLL: Duration = Duration::from_millis(50);
 impl Shared {
     /// See [`crate::Server::try_lease_renew`].
     pub(crate) fn try_renew(&self, id: i64) -> Option<i64> {
-        match self.is_single_voter_leader().then(|| self.renew_timer(id))? {
+        match self.has_local_reads().then(|| self.renew_timer(id))? {
             Ok(Renewal::Renewed(ttl)) => Some(ttl),
             _ => None,
         }

@@ -66,13 +66,14 @@ impl NewMember<'_> {
         bytes: u64,
         report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
-        self.write_on((Arc::new(OsFs), wal::Options::default()), database, bytes, report_progress)
+        self.write_on(Arc::new(OsFs), wal::Options::default(), database, bytes, report_progress)
     }
 
     /// Like [`Self::write`], on any file system.
     pub(super) fn write_on(
         &self,
-        (fs, log_options): (Arc<dyn Fs>, wal::Options),
+        fs: Arc<dyn Fs>,
+        log_options: wal::Options,
         database: &mut impl Source,
         bytes: u64,
         report_progress: &mut ProgressCallback<'_>,
@@ -88,13 +89,8 @@ impl NewMember<'_> {
         remove()?;
         // If a signal ends the process, its handler first removes these directories.
         let _unfinished = Unfinished::new(vec![partial.clone(), log.clone()]);
-        let written = self.write_parts(
-            (&fs, log_options),
-            (&partial, &log),
-            database,
-            bytes,
-            report_progress,
-        );
+        let written =
+            self.write_parts(&fs, log_options, &partial, &log, database, bytes, report_progress);
         if written.is_err()
             && let Err(error) = remove()
         {
@@ -120,8 +116,10 @@ impl NewMember<'_> {
     /// Writes all files into the directories `partial` and `log`, and then gives them their final names.
     fn write_parts(
         &self,
-        (fs, log_options): (&Arc<dyn Fs>, wal::Options),
-        (partial, log): (&Path, &Path),
+        fs: &Arc<dyn Fs>,
+        log_options: wal::Options,
+        partial: &Path,
+        log: &Path,
         database: &mut impl Source,
         bytes: u64,
         report_progress: &mut ProgressCallback<'_>,
@@ -388,8 +386,10 @@ mod tests {
             let mut image = single.member.with_machine(|machine| machine.image());
             let fs: Arc<dyn Fs> = Arc::new(OsFs);
             new.write_parts(
-                (&fs, wal::Options::default()),
-                (&partial, &log),
+                &fs,
+                wal::Options::default(),
+                &partial,
+                &log,
                 &mut image,
                 0,
                 &mut |_| (),

@@ -210,7 +210,7 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
     let id = Metadata::decode(contents.metadata.clone()).map(|metadata| metadata.node_id());
     let id = id.map_err(Fatal::lost(&dirs.wal))?;
     if index > log_end && recover::only_member(machine.cluster()) != Some(id) {
-        return Err(recover::log_behind_store_error(config, dirs, machine, (id, log_end)));
+        return Err(recover::log_behind_store_error(config, dirs, machine, id, log_end));
     }
     let mut entries = contents.entries;
     let applied_count = entries.partition_point(|entry| entry.index() <= index);

@@ -87,12 +87,13 @@ pub fn restore(
     let initial = InitialMembers::of_config(&config(restore)?)?;
     check_new(&OsFs, &restore.data_dir, restore.wal_dir.as_deref())?;
     check_file(restore, report_progress)?;
-    write_member((Arc::new(OsFs), wal::Options::default()), restore, &initial, report_progress)
+    write_member(Arc::new(OsFs), wal::Options::default(), restore, &initial, report_progress)
 }
 
 /// Writes the data directory, after the flags and the file have been checked.
 pub(crate) fn write_member(
-    (fs, log_options): (Arc<dyn Fs>, wal::Options),
+    fs: Arc<dyn Fs>,
+    log_options: wal::Options,
     restore: &Restore<'_>,
     initial: &InitialMembers,
     report_progress: &mut ProgressCallback<'_>,
@@ -129,7 +130,7 @@ pub(crate) fn write_member(
         bump: i64::try_from(restore.bump_revision).unwrap_or(i64::MAX),
         last: Revision::default(),
     };
-    new.write_on((fs, log_options), &mut database, bytes, report_progress)?;
+    new.write_on(fs, log_options, &mut database, bytes, report_progress)?;
     // A store without keys has revision 1.
     let (member_id, revision) = (format_id(initial.own_member().id), database.last.main.max(1));
     Ok(RestoredMember { member_id, revision, members })

@@ -26,7 +26,7 @@ impl Server {
     }
 
     /// Like [`Server::check_downgrade`], but without the linearizable read. The check uses only the entries that this
-    /// member has applied, so its result can be out of date. Despite the name, do not use it alone to serve a client's
+    /// member has applied, so its result can be out of date. Do not use it alone to serve a client's
     /// `VALIDATE` request.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ impl Server {
     /// # Errors
     /// [`api::Error::Timeout`] without a leader or a quorum; `LeaderChanged`; `Stopped`.
     pub async fn linearizable(&self) -> Result<(), Error> {
-        if self.is_single_voter_leader() {
+        if self.has_local_reads() {
             return Ok(());
         }
         let id = self.shared.ids.next();
@@ -44,19 +44,25 @@ impl Server {
 
     /// Returns true if linearizable reads currently need not wait, because every acknowledged write is already visible
     /// on this member. This requires that:
-    /// - This member is the leader and the only member. Despite the function's name, a learner makes the result false,
+    /// - This member is the leader and the only member. A learner makes the result false,
     ///   because it may have served entries that this member has not applied yet.
     /// - This member has applied all entries that were committed in earlier terms, or while there were other members.
     #[must_use]
-    pub fn is_single_voter_leader(&self) -> bool {
-        self.shared.is_single_voter_leader()
+    pub fn has_local_reads(&self) -> bool {
+        self.shared.has_local_reads()
     }
 
-    /// The old name of [`Server::is_single_voter_leader`].
-    #[deprecated(note = "use `is_single_voter_leader`")]
+    /// Another name of [`Server::has_local_reads`].
+    #[must_use]
+    pub fn is_single_voter_leader(&self) -> bool {
+        self.has_local_reads()
+    }
+
+    /// The old name of [`Server::has_local_reads`].
+    #[deprecated(note = "use `has_local_reads`")]
     #[must_use]
     pub fn decides_alone(&self) -> bool {
-        self.is_single_voter_leader()
+        self.has_local_reads()
     }
 
     /// Returns the latest revision that this member has applied.
@@ -99,7 +105,7 @@ impl Server {
 impl Shared {
     /// See [`Server::submit_linearizable_read`].
     pub(crate) fn submit_linearizable_read(&self, waiter: Waiter) {
-        if self.is_single_voter_leader() {
+        if self.has_local_reads() {
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }
         let id = self.ids.next();
@@ -120,7 +126,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn is_single_voter_leader(&self) -> bool {
+    pub(crate) fn has_local_reads(&self) -> bool {
         // Compat: etcd's tests expect that reads wait while a failpoint delays raft.
         self.raft.has_local_reads.load(Ordering::Acquire) && !failpoint::is_raft_delayed()
     }

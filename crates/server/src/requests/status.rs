@@ -180,7 +180,7 @@ impl Server {
     /// before. A restarted member can serve clients earlier: see `has_data`.
     pub async fn ready(&self) -> bool {
         let (mut published, mut stopping) =
-            (self.shared.published.subscribe(), self.shared.stopping.subscribe());
+            (self.shared.ready.subscribe(), self.shared.stopping.subscribe());
         tokio::select! {
             ready = published.wait_for(|published| *published) => ready.is_ok(),
             _ = stopping.wait_for(|stopping| *stopping) => false,

@@ -81,7 +81,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_versions_is_limited() {
-        // `random_min` only restricts the values that are drawn from a seed, so a test can set a lower one.
         let _limit = VERSION_REPLY_BYTES_MAX.set(50);
         let other = MockMember::start(|path, _| match path {
             "/version" => (200, padded_json(50, r#"{"etcdserver":"3.5.1"}"#)),

@@ -118,7 +118,8 @@ impl Waiters {
         &self,
         id: u64,
         kind: RequestKind,
-        (now, timeout): (Duration, Duration),
+        now: Duration,
+        timeout: Duration,
         waiter: Waiter,
     ) -> bool {
         let mut state = self.lock();
@@ -286,7 +287,7 @@ mod tests {
         let waiter = Box::new(move |outcome: Outcome| {
             sender.send(outcome.answer).expect("the receiver is open");
         });
-        waiters.register(id, kind, (Duration::ZERO, Duration::from_secs(timeout)), waiter);
+        waiters.register(id, kind, Duration::ZERO, Duration::from_secs(timeout), waiter);
         result
     }
 

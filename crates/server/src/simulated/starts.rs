@@ -169,7 +169,8 @@ impl Disk {
             bump_revision: 0,
         };
         write_member(
-            (Arc::clone(&self.fs), self.wal),
+            Arc::clone(&self.fs),
+            self.wal,
             &restore,
             &InitialMembers::of_config(config)?,
             &mut |_| {},

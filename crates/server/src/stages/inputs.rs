@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of requests and messages that wait for the driver. If the queue is full, requests are rejected,
     /// and messages of other members are dropped. With a higher limit, a client would wait longer than its timeout.

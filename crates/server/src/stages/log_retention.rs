@@ -12,7 +12,6 @@
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 
-// `random_min` is the lowest value that a test may draw for the limit from its seed.
 limits::limit! {
     /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. The entries are in
     /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.

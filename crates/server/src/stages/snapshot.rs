@@ -154,7 +154,7 @@ impl SnapshotTask {
                 shared.last_snapshot.next_due.notified().await;
             }
             if let Err(error) = self.make().await {
-                // Despite its type `Fatal`, the error does not stop the member. Its only effect is that old entries or
+                // This error does not stop the member. Its only effect is that old entries or
                 // files stay until a later attempt succeeds.
                 tracing::error!(error = go::error_text(&error), "failed to make a snapshot");
                 tokio::time::sleep(Duration::from_secs(1)).await;

@@ -69,8 +69,8 @@ impl ClosedStoreStage {
         Self { views, shared, durable }
     }
 
-    /// Opens the stage with another store.
-    pub(crate) fn reopen(self, mut flusher: Flusher, compactor: Compactor) -> StoreStage {
+    /// Opens the stage with a store.
+    pub(crate) fn open(self, mut flusher: Flusher, compactor: Compactor) -> StoreStage {
         let Self { views, shared, durable } = self;
         flusher
             .set_sync_interval(shared.config.store_sync_period, shared.config.store_sync_records);
@@ -209,7 +209,8 @@ impl StoreHandle for WakingSender<StoreRequest> {
 /// stage then cannot send, and does not wake the thread for each batch of entries.
 pub(crate) fn run(
     mut stage: StoreStage,
-    (requests, nudges): (&Receiver<StoreRequest>, &Receiver<()>),
+    requests: &Receiver<StoreRequest>,
+    nudges: &Receiver<()>,
     parker: &Parker,
 ) -> Result<(), Fatal> {
     loop {
@@ -232,7 +233,7 @@ pub(crate) fn run(
                 // The receiver may have been dropped. Then there is no next store either.
                 let _ = closed.send(());
                 let Ok((flusher, compactor)) = next.recv() else { return Ok(()) };
-                stage = closed_stage.reopen(flusher, compactor);
+                stage = closed_stage.open(flusher, compactor);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {

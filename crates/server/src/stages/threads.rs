@@ -33,13 +33,14 @@ pub(crate) fn start(
     reporter: &FailureReporter,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
     store: StoreStage,
-    (receivers, store_sender): (StageReceivers, WakingSender<StoreRequest>),
+    receivers: StageReceivers,
+    store_sender: WakingSender<StoreRequest>,
 ) -> [JoinHandle<()>; 3] {
     let Stages { log, apply } = stages;
     let StageReceivers { appends, wal_snapshots, log_nudges, log_parker, .. } = receivers;
     let durable = Arc::clone(&store.durable);
     let wal_thread = reporter.thread("wal", move || {
-        log::run(&log, (&appends, &wal_snapshots, &log_nudges), &log_parker)?;
+        log::run(&log, &appends, &wal_snapshots, &log_nudges, &log_parker)?;
         if let Some(last_index) = close_log(log)? {
             // Closing has synced the log, so the store may now write all entries.
             durable.store(last_index, Ordering::Release);
@@ -49,12 +50,11 @@ pub(crate) fn start(
     });
     let StageReceivers { applies, apply_requests, apply_nudges, apply_parker, .. } = receivers;
     let apply_thread = reporter.thread("apply", move || {
-        apply::run(&apply, (&applies, &apply_requests, &apply_nudges), &apply_parker)
+        apply::run(&apply, &applies, &apply_requests, &apply_nudges, &apply_parker)
     });
     let StageReceivers { store_requests, store_nudges, store_parker, .. } = receivers;
-    let store_thread = reporter.thread("store", move || {
-        store::run(store, (&store_requests, &store_nudges), &store_parker)
-    });
+    let store_thread = reporter
+        .thread("store", move || store::run(store, &store_requests, &store_nudges, &store_parker));
     [wal_thread, apply_thread, store_thread]
 }
 

@@ -176,7 +176,7 @@ async fn find_moved_peers(server: &Server) {
     }
     let mut redirected = BTreeSet::new();
     loop {
-        let (is_ready, cluster) = (*server.shared.published.borrow(), server.cluster());
+        let (is_ready, cluster) = (*server.shared.ready.borrow(), server.cluster());
         let moved = cluster.members().map(|member| (member.id, unstored_urls(server, member)));
         let mut moved: Vec<_> = moved.filter(|(_, urls)| !urls.is_empty()).collect();
         if is_ready && moved.is_empty() {

@@ -76,7 +76,7 @@ pub(crate) async fn run(
     if let Some(password) = root_password {
         password.require_authentication(&server).await;
     }
-    server.shared.published.send_replace(true);
+    server.shared.ready.send_replace(true);
     let config = &server.shared.config;
     tracing::info!(
         local_member_id = peer::identity::format_id(server.shared.id),
@@ -252,7 +252,7 @@ mod tests {
         let config =
             Config { data_dir: dir.path().to_owned(), max_request_bytes: 1, ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
-        while !server.is_single_voter_leader() {
+        while !server.has_local_reads() {
             tokio::task::yield_now().await;
         }
         tokio::time::pause();

@@ -106,7 +106,6 @@ impl Snapshotter {
     }
 }
 
-// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Bytes of a received database that are written at once. A higher limit would only use more memory.
     const DATABASE_COPY_BYTES: usize = 256 << 10, random_min 1;

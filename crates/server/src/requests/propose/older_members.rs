@@ -92,10 +92,9 @@ impl Server {
                 || request.delete_range.is_some()
                 || request.lease_revoke.is_some()
                 || apply::needs_admin(request));
-        // Despite its name, `Server::is_single_voter_leader` is true only if the cluster has no other member, not even
-        // a learner. There is then no older member that could decide differently.
+        // A member with local reads has no peers that could decide differently.
         can_differ
-            && !self.is_single_voter_leader()
+            && !self.has_local_reads()
             && self.cluster().version().is_none_or(|version| version < SAME_DECISIONS)
     }
 

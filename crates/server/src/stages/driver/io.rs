@@ -25,8 +25,7 @@ pub(crate) type LogPositions = Option<(Option<u64>, u64)>;
 pub(crate) enum Input {
     /// A tick of the clock.
     Tick,
-    /// Advances the election timer by a number of ticks, so that an election can start earlier. It is unrelated to
-    /// `RawNode::advance`.
+    /// Advances the election timer by a number of ticks, so that an election can start earlier.
     AdvanceElectionTimer(u32),
     /// Proposes an entry for the log.
     Propose { id: u64, data: Bytes },

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use raft::StateType;
 use raftpb::Message;
 
-// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of proposals of this member's clients that wait for a leader; further ones are rejected. An
     /// election takes a second, and the new leader can accept this number of proposals at once.
