@@ -19,11 +19,9 @@ use member::Cluster;
 use std::time::Duration;
 use tokio::time::Instant;
 
-limits::limit! {
-    /// Time for which `advance_ticks` waits for connections to peers after the start, as in etcd. After that, the first
-    /// election is not accelerated.
-    const FIRST_PEERS_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
-}
+/// Time for which `advance_ticks` waits for connections to peers after the start, as in etcd. After that, the first
+/// election is not accelerated.
+const FIRST_PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time between two counts of the connected members before the first election (etcd `adjustTicks`).
 const PEERS_PERIOD: Duration = Duration::from_millis(50);
@@ -59,7 +57,7 @@ pub(crate) async fn advance_ticks(server: Server) {
     }
     tracing::info!(election_ticks, "starting initial election tick advance");
     let (mut period, deadline) =
-        (tokio::time::interval(PEERS_PERIOD), Instant::now() + FIRST_PEERS_TIMEOUT.get());
+        (tokio::time::interval(PEERS_PERIOD), Instant::now() + FIRST_PEERS_TIMEOUT);
     while period.tick().await < deadline {
         let peers = server.transport.active_peers();
         // Compat: etcd's condition. `peers` excludes this member, so this never holds in a cluster of two members.

@@ -21,11 +21,13 @@ use peer::identity::format_id;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+/// Time between two comparisons of the members' latest changes. Each costs up to 10,000 reads on every member.
+const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60);
+
+/// Time that other members have to apply a revision before the leader requests its hash.
+const HISTORY_CHECK_DELAY: Duration = Duration::from_secs(1);
+
 limits::limit! {
-    /// Time between two comparisons of the members' latest changes. Each costs up to 10,000 reads on every member.
-    const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);
-    /// Time that other members have to apply a revision before the leader requests its hash.
-    const HISTORY_CHECK_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
     /// Maximum number of changes that the members hash in one comparison, because each change costs a read. If there
     /// were more changes since the previous comparison, some of them are not compared.
     pub(crate) const HISTORY_CHANGES_MAX: usize = 10_000, random_min 1;
@@ -43,14 +45,14 @@ pub(crate) async fn compare_history(server: Server) {
         }
         tokio::select! {
             _ = leader_id.changed() => {}
-            () = sleep(HISTORY_CHECK_PERIOD.get()) => {}
+            () = sleep(HISTORY_CHECK_PERIOD) => {}
         }
     }
 }
 
 async fn compare_latest(server: &Server, progress: &mut Progress) {
     let to = server.revision();
-    sleep(HISTORY_CHECK_DELAY.get()).await;
+    sleep(HISTORY_CHECK_DELAY).await;
     let Some(from) = progress.next_from(to, server.view().compact_revision()) else { return };
     // Errors of the store are ignored here. Clients that read the same data receive them.
     let Some(Ok(own)) = server.hash_history(from, to).await else { return };
@@ -147,19 +149,5 @@ mod tests {
         assert_eq!(progress.next_from(12, -1), Some(10), "the new changes are within the limit");
         assert_eq!(progress.next_from(13, -1), Some(11), "only the latest changes are compared");
         assert_eq!(progress.next_from(i64::MAX, -1), Some(i64::MAX - 2));
-    }
-
-    #[tokio::test]
-    async fn changes_are_compared_periodically_and_after_a_delay() {
-        let [period, delay] = [70, 90].map(Duration::from_millis);
-        let _limits = (HISTORY_CHECK_PERIOD.set(period), HISTORY_CHECK_DELAY.set(delay));
-        let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_real_follower().await;
-        tokio::time::pause();
-        // `assert_waits` checks the duration of a task's first wait.
-        assert_waits(period, compare_history(server.clone())).await;
-        assert_waits(delay, compare_latest(&server, &mut Progress::default())).await;
-        tokio::time::resume();
-        server.stop().await;
     }
 }

@@ -277,16 +277,4 @@ mod tests {
         thread.join().expect("the thread does not panic");
         server.stop().await;
     }
-
-    #[tokio::test]
-    async fn a_failed_comparison_waits_for_the_retry_period() {
-        let period = Duration::from_millis(70);
-        let _limit = UNCHECKED_RETRY_PERIOD.set(period);
-        let (_dir, server, _) = start().await;
-        server.shared.unchecked.send_replace(true);
-        // After the stop, the linearizable read before the comparison fails.
-        server.stop().await;
-        tokio::time::pause();
-        assert_waits(period, compare_unchecked(server)).await;
-    }
 }

@@ -15,10 +15,11 @@ use crate::shared::Shared;
 use lease::{ExpiryError, Renewal};
 use std::time::Duration;
 
+/// Maximum time that a request waits until all committed entries are applied, as in etcd. Requests for the times of
+/// a lease always wait for this, and renewals only if the lease is unknown.
+const LEASE_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
 limits::limit! {
-    /// Maximum time that a request waits until all committed entries are applied, as in etcd. Requests for the times of
-    /// a lease always wait for this, and renewals only if the lease is unknown.
-    const LEASE_APPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(500);
     /// Time after the expiry of a lease during which its renewals wait for its revocation. A revocation that takes
     /// longer has failed, for example because of a CORRUPT alarm. A renewal that continued to wait would delay the
     /// renewals of the client's other leases.
@@ -140,7 +141,7 @@ impl Shared {
 
     /// Waits until this member has applied all entries that it knows to be committed.
     pub(super) async fn wait_committed_applied(&self) -> Result<(), Error> {
-        let deadline = self.now() + LEASE_APPLY_TIMEOUT.get();
+        let deadline = self.now() + LEASE_APPLY_TIMEOUT;
         tokio::select! {
             biased;
             () = self.wait_applied(self.committed()) => Ok(()),
@@ -317,7 +318,7 @@ mod tests {
         shared.raft.committed.store(u64::MAX, Ordering::Release);
         let mut waited = pin!(shared.wait_committed_applied());
         assert_eq!((&mut waited).now_or_never(), None);
-        single.advance_clock(LEASE_APPLY_TIMEOUT.get());
+        single.advance_clock(LEASE_APPLY_TIMEOUT);
         assert_eq!(waited.now_or_never(), Some(Err(api::Error::TimeoutWaitAppliedIndex.into())));
     }
 

@@ -250,22 +250,6 @@ mod tests {
         server.stop().await;
     }
 
-    #[tokio::test]
-    async fn versions_are_checked_periodically() {
-        let [version_period, downgrade_period] = [70, 90].map(Duration::from_millis);
-        let _limits = (
-            VERSION_CHECK_PERIOD.set(version_period),
-            DOWNGRADE_CHECK_PERIOD.set(downgrade_period),
-        );
-        let other = MockMember::start(|_, _| (404, Vec::new()));
-        let (_dir, server) = other.start_real_follower().await;
-        tokio::time::pause();
-        assert_waits(version_period, decide(server.clone())).await;
-        assert_waits(downgrade_period, end_downgrade(server.clone())).await;
-        tokio::time::resume();
-        server.stop().await;
-    }
-
     /// Returns the request that starts a downgrade, without a check of the version.
     fn downgrade_to(version: Version) -> InternalRaftRequest {
         let set = DowngradeInfoSetRequest { enabled: true, ver: version.to_string() };

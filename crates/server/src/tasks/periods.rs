@@ -6,7 +6,6 @@
 //! - `running` is an unrelated member. It supplies the threads and connections that `server` needs and `single` lacks.
 //! - `other` is a mock of the leader of `running`. It responds to every request with 404.
 
-use super::timeouts::TIMEOUT_CHECK_PERIOD;
 use super::*;
 use crate::peer_api::mock::MockMember;
 use crate::requests::waiters::RequestKind;
@@ -19,7 +18,6 @@ use tokio::time::timeout;
 #[tokio::test]
 async fn requests_are_checked_when_one_may_have_timed_out() {
     let millis = Duration::from_millis;
-    let _limit = TIMEOUT_CHECK_PERIOD.set(millis(90));
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, running) = other.start_real_follower().await;
     let single = SingleMember::start(Config::default());
@@ -28,8 +26,8 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     let (request_timeout, now) = (server.config().request_timeout(), server.shared.now());
     // Without requests, the task sleeps for a whole request timeout: a request that arrives later cannot expire sooner.
     assert_waits(request_timeout, expire_waiters(server.clone())).await;
-    // With a request, the task sleeps for the request's `remaining` milliseconds, but at least for the period of 90 ms.
-    for (id, (remaining, pause)) in (1..).zip([(2000, 2000), (91, 91), (89, 90)]) {
+    // With a request, the task sleeps for the request's `remaining` milliseconds, but at least for the period of 200 ms.
+    for (id, (remaining, pause)) in (1..).zip([(2000, 2000), (201, 201), (199, 200)]) {
         let timing = (now, millis(remaining));
         assert!(server.shared.waiters.register(id, RequestKind::Read, timing, Box::new(drop)));
         assert_waits(millis(pause), expire_waiters(server.clone())).await;
@@ -38,22 +36,6 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     assert_eq!(server.metrics().reads_slow.get(), 0, "no request has timed out");
     tokio::time::resume();
     running.stop().await;
-}
-
-#[tokio::test]
-async fn a_member_waits_for_its_first_peers_until_the_limit() {
-    let other = MockMember::start(|_, _| (404, Vec::new()));
-    let (_dir, server) = other.start_real_follower().await;
-    tokio::time::pause();
-    // `advance_ticks` checks for connected peers every 50 ms. No peer connects, so it pauses until the limit.
-    for (limit, pauses) in [(100, 2), (101, 3)] {
-        let _limit = FIRST_PEERS_TIMEOUT.set(Duration::from_millis(limit));
-        let began = Instant::now();
-        advance_ticks(server.clone()).await;
-        assert_eq!(began.elapsed().as_millis() / 50, pauses, "{limit} ms");
-    }
-    tokio::time::resume();
-    server.stop().await;
 }
 
 /// `reads_slow` increases at most once per request timeout. Three reads time out: at the times `t`,

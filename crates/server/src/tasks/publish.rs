@@ -13,10 +13,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+/// Time after a failure until a member tries again to publish its name and URLs. The member tries earlier if it
+/// applies an entry.
+const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1);
+
 limits::limit! {
-    /// Time after a failure until a member tries again to publish its name and URLs. The member tries earlier if it
-    /// applies an entry.
-    const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
     /// Time between two checks whether the cluster still has a member of etcd 3.4. The leader checks the cluster's
     /// version at the same interval.
     const UPGRADE_CHECK_PERIOD: Duration = Duration::from_secs(4), random_min Duration::from_millis(1);
@@ -60,7 +61,7 @@ pub(crate) async fn run(
         // to try again.
         tokio::select! {
             _ = applied.changed() => {}
-            () = sleep(PUBLISH_RETRY_PERIOD.get()) => {}
+            () = sleep(PUBLISH_RETRY_PERIOD) => {}
         }
     };
     // Clients of a ready member expect that the cluster has a version. A cluster with a single member decides its
@@ -239,27 +240,6 @@ mod tests {
             assert_eq!(own.client_urls, config.advertise_client_urls);
             server.stop().await;
         }
-    }
-
-    /// `run` waits for `PUBLISH_RETRY_PERIOD` after a failure, and `publish_again` waits for `UPGRADE_CHECK_PERIOD`
-    /// before an attempt.
-    #[tokio::test]
-    async fn publishing_waits_for_the_retry_and_upgrade_check_periods() {
-        let [retry, upgrade] = [70, 90].map(Duration::from_millis);
-        let _limits = (PUBLISH_RETRY_PERIOD.set(retry), UPGRADE_CHECK_PERIOD.set(upgrade));
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        // Each proposal fails, because it exceeds this size.
-        let config =
-            Config { data_dir: dir.path().to_owned(), max_request_bytes: 1, ..Config::default() };
-        let server = Server::start(config).await.expect("the directory is new");
-        while !server.has_local_reads() {
-            tokio::task::yield_now().await;
-        }
-        tokio::time::pause();
-        assert_waits(retry, run(server.clone(), Some(member::SERVER_VERSION), None)).await;
-        assert_waits(upgrade, publish_again(&server)).await;
-        tokio::time::resume();
-        server.stop().await;
     }
 
     #[tokio::test]

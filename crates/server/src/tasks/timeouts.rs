@@ -4,11 +4,9 @@ use crate::Server;
 use go::format_duration;
 use std::time::Duration;
 
-limits::limit! {
-    /// The shortest time between two checks for requests that have timed out. A request can therefore fail up to this
-    /// long after its deadline.
-    pub(super) const TIMEOUT_CHECK_PERIOD: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
-}
+/// The shortest time between two checks for requests that have timed out. A request can therefore fail up to this
+/// long after its deadline.
+const TIMEOUT_CHECK_PERIOD: Duration = Duration::from_millis(200);
 
 /// Sends an error to each client whose request has timed out.
 pub(crate) async fn expire_waiters(server: Server) {
@@ -32,7 +30,7 @@ pub(crate) async fn expire_waiters(server: Server) {
         // All requests have the same timeout. So a request that arrives during the pause has a deadline after
         // `next_deadline`, and never needs an earlier wake-up.
         let next_deadline = shared.waiters.next_deadline().unwrap_or(now + timeout);
-        let pause = next_deadline.saturating_sub(now).max(TIMEOUT_CHECK_PERIOD.get());
+        let pause = next_deadline.saturating_sub(now).max(TIMEOUT_CHECK_PERIOD);
         tokio::time::sleep(pause).await;
     }
 }
