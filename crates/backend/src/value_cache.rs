@@ -12,8 +12,9 @@
 
 use crate::Location;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 limits::limit! {
     /// Maximum size in bytes of a record whose value is cached. For a larger record, the system call is only a small
@@ -132,7 +133,7 @@ impl Set {
 
     fn lock(&self) -> MutexGuard<'_, Values> {
         // After a panic, the set is still valid: at most, a value was removed.
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.lock()
     }
 }
 

@@ -13,7 +13,8 @@ use crate::read::{self, Read};
 use crate::{Error, Result};
 use backend::{Liveness, Location, Reader, Revision};
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
 
 limits::limit! {
     /// Maximum number of hashes that a member keeps. Compactions compute these hashes of the keys, and members compare
@@ -75,8 +76,7 @@ impl Views {
     /// Returns the last published revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        // See `snapshot` for poisoned locks.
-        self.published.latest.read().unwrap_or_else(PoisonError::into_inner).revision
+        self.published.latest.read().revision
     }
 
     /// Returns a [`LiveRevisions`] with the current state. The store's compactor, which frees disk space, uses it to
@@ -95,17 +95,16 @@ impl Views {
 
     #[inline]
     fn state(&self) -> Arc<KeyState> {
-        // No thread panics while it holds the lock. Even after such a panic, the pointer would be valid.
-        Arc::clone(&self.published.latest.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.published.latest.read())
     }
 
-    fn hashes(&self) -> std::sync::MutexGuard<'_, Vec<KeyHash>> {
-        self.published.hashes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn hashes(&self) -> parking_lot::MutexGuard<'_, Vec<KeyHash>> {
+        self.published.hashes.lock()
     }
 
     pub(crate) fn publish(&self, state: KeyState) {
         let mut swapped = Arc::new(state);
-        let mut latest = self.published.latest.write().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.published.latest.write();
         std::mem::swap(&mut *latest, &mut swapped);
         drop(latest);
         // `swapped` is now the old state. Free it after the lock is released, unless a reader still uses it.

@@ -10,13 +10,13 @@
 //! - each wake-up is followed by a poll that starts after it, on one of the two threads;
 //! - neither thread waits while the other one polls.
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Mutex, MutexGuard, lock};
 use net::Boxed;
 use std::cell::RefCell;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use tokio::runtime::Handle;
 
@@ -123,7 +123,7 @@ impl fmt::Debug for InlineTask {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Polls the future on this thread, unless the owning task is about to poll it, or polls it now.

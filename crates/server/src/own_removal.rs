@@ -12,8 +12,8 @@
 
 use crate::Server;
 use crate::shared::Shared;
+use crate::sync::lock;
 use apply::Reply;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 impl Shared {
     /// Records that the request `id` removes this member.
     pub(crate) fn own_removal_requested(&self, id: u64) {
-        self.own_removals.lock().unwrap_or_else(PoisonError::into_inner).push(id);
+        lock(&self.own_removals).push(id);
     }
 
     /// Returns true if this member confirms to the member `id` that it was removed. A learner does not, because it can
@@ -33,8 +33,7 @@ impl Shared {
     /// Handles a voter's confirmation that this member was removed. This member may never receive the commit itself.
     pub(crate) fn own_removal_confirmed(&self) {
         self.leave();
-        let requests =
-            self.own_removals.lock().unwrap_or_else(PoisonError::into_inner).split_off(0);
+        let requests = lock(&self.own_removals).split_off(0);
         self.waiters.complete(|| self.now(), requests.into_iter().map(|id| (id, Ok(Reply::Done))));
         self.is_removal_confirmed.store(true, Ordering::Release);
     }

@@ -1,8 +1,8 @@
 //! The queue of requests that were rejected because the store is full. `no_space.rs` activates the NOSPACE alarm, and
 //! then sends the responses to these requests. So a client that receives the error normally finds the alarm active.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// Responds to a rejected request. Must not block.
@@ -54,7 +54,7 @@ impl RejectedRequests {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -13,15 +13,16 @@ use crate::requests::permitted_promotions::PermittedPromotions;
 use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Mutex, MutexGuard, lock};
 use crate::users::{Passwords, Tokens};
 use api::etcdserverpb::AlarmMember;
 use auth::AuthStore;
 use lease::Expiry;
 use member::Cluster;
+use parking_lot::RwLock;
 use raft::{MemoryStorage, RawNode};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -198,25 +199,25 @@ impl Shared {
     }
 
     pub(crate) fn cluster(&self) -> Arc<Cluster> {
-        Arc::clone(&self.cluster.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.cluster.read())
     }
 
     pub(crate) fn alarms(&self) -> Arc<Vec<AlarmMember>> {
-        Arc::clone(&self.alarms.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.alarms.read())
     }
 
     /// Returns the size of the store's files in bytes.
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.reader.read().unwrap_or_else(PoisonError::into_inner).file_bytes()
+        self.reader.read().file_bytes()
     }
 
     /// Returns the sizes of the store and of its parts.
     pub(crate) fn usage(&self) -> backend::Usage {
-        self.reader.read().unwrap_or_else(PoisonError::into_inner).usage()
+        self.reader.read().usage()
     }
 
     pub(crate) fn expiry(&self) -> MutexGuard<'_, Expiry> {
-        self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.expiry)
     }
 
     /// Locks the times of the leases, and returns them with the present time. Pauses of the process are skipped.

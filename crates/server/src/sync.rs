@@ -16,3 +16,9 @@ pub(crate) use std::{
     sync::{Mutex, MutexGuard},
     thread::{Builder, JoinHandle},
 };
+
+/// Locks a stage or another part of a member. Unlike the locks of `parking_lot`, which all other code uses, these record
+/// a panic, after which the log must not be closed (`stages/threads.rs`). The member then stops, so locking ignores it.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

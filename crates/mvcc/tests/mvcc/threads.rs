@@ -7,10 +7,10 @@
 use crate::common::Member;
 use backend::{KeyValue, Step};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_mvcc::{Budget, Error, KeyRange, Progress, RangeQuery, Read, Views};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 use testkit::Rng;
@@ -37,7 +37,7 @@ impl Shared {
 
     fn is_enough(&self) -> bool {
         let counts = [&self.reads, &self.compacted, &self.rewrites];
-        let hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let hashes = self.hashes.lock();
         let has_hashes = !hashes.is_empty();
         has_hashes && counts.iter().all(|count| count.load(Ordering::Relaxed) > 0)
     }
@@ -145,7 +145,7 @@ fn hash(views: &Views, shared: &Shared) {
         match view.hash_by_revision(revision) {
             Ok(found) => {
                 let key = (found.compact_revision, found.hash_revision);
-                let mut hashes = shared.hashes.lock().unwrap();
+                let mut hashes = shared.hashes.lock();
                 assert_eq!(*hashes.entry(key).or_insert(found.hash), found.hash);
             }
             Err(error) => assert!(matches!(error, Error::Compacted), "{error}"),

@@ -121,7 +121,7 @@ mod tests {
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::put;
     use crate::stages::channels::APPLY_REQUESTS_MAX;
-    use crate::stages::stage::lock;
+    use crate::sync::lock;
     use crate::test_clock::assert_waits;
     use futures_util::FutureExt as _;
     use std::collections::VecDeque;

@@ -8,15 +8,14 @@ use crate::Fatal;
 use crate::boot::decisions::{ClusterIdentity, Start};
 use crate::boot::{history_file, removed_data};
 use crate::shared::Shared;
-use crate::sync::MutexGuard;
+use crate::sync::{MutexGuard, lock};
 use lineage::{Channel, Greeting, Guard, Record};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 impl Shared {
     /// Locks the guard. The driver waits for this lock, so do no I/O while it is held.
     pub(crate) fn guard(&self) -> MutexGuard<'_, Guard> {
-        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.guard)
     }
 
     /// Changes the guard, and wakes its task if there is urgent work.
@@ -52,7 +51,7 @@ impl Shared {
 
     /// Writes the guard's record, unless the member has stopped. Blocks.
     pub(crate) fn save_record(&self, record: Record) -> Result<(), Fatal> {
-        let is_closed = self.is_directory_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_closed = lock(&self.is_directory_closed);
         if !*is_closed {
             history_file::write(&self.dirs, &record)?;
             self.update_guard(|guard| guard.saved(record, self.now()));
@@ -70,7 +69,7 @@ impl Shared {
     /// Saves the record for the last time, after the stages have stopped. Then sets the data aside, if the member must
     /// join its cluster again. Blocks.
     pub(crate) fn close_directory(&self) {
-        let mut is_closed = self.is_directory_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_closed = lock(&self.is_directory_closed);
         *is_closed = true;
         let (record, exit) = self.update_guard(|guard| (guard.record().clone(), guard.exit()));
         // A member without peers has nothing that its log cannot supply again. Tests of other programs delete its

@@ -16,10 +16,11 @@ use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use apply::{AppliedRequest, Op, Reply};
 use bytes::Bytes;
 use lease::Lessor;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// A lease that was revoked because its TTL has expired. This member has proposed the revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -270,7 +271,7 @@ impl LeaseAudit {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // No operation leaves the state incomplete, so it can be used after a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

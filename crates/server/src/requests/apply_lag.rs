@@ -5,7 +5,7 @@
 //! would retry at once, and take processor time from the other clients. So requests are rejected only if such a backlog
 //! is also not applied within `APPLY_DELAY_MAX`.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 
 limits::limit! {
@@ -42,7 +42,7 @@ impl ApplyLag {
             return false;
         }
         let now = now();
-        let mut backlog = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backlog = self.0.lock();
         // The measured backlog has been applied, so start to measure the current one.
         if applied >= backlog.last_index {
             *backlog = Backlog { last_index: committed, since: now };

@@ -422,7 +422,7 @@ mod tests {
     use super::*;
     use crate::Fatal;
     use crate::peer_api::mock::MockMember;
-    use crate::stages::stage::lock;
+    use crate::sync::lock;
     use crate::test_clock::assert_takes;
     use member::ValidChange;
     use std::sync::atomic::Ordering;

@@ -1,7 +1,6 @@
 //! The promotions that need no token on the peer port. `peer_api/promotion_check.rs` has the rules.
 
-use crate::stages::stage::lock;
-use crate::sync::Mutex;
+use crate::sync::{Mutex, lock};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The promotions that this member knows to be permitted.

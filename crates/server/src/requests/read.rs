@@ -3,7 +3,7 @@
 use crate::requests::waiters::{Outcome, RequestKind, Waiter};
 use crate::shared::Shared;
 use crate::stages::driver::Input;
-use crate::stages::stage::lock;
+use crate::sync::lock;
 use crate::{Error, Server};
 use apply::Reply;
 use mvcc::View;

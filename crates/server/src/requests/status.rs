@@ -273,8 +273,8 @@ mod tests {
     use crate::simulated::testing::put;
     use crate::stages::channels::STORE_REQUESTS_MAX;
     use crate::stages::inputs::{Replacing, StoreRequest};
-    use crate::stages::stage::lock;
     use crate::sync::bounded;
+    use crate::sync::lock;
     use crate::test_clock::assert_takes;
     use tokio::sync::watch;
 

@@ -11,9 +11,10 @@ use crate::Error;
 use crate::metrics::{Metrics, StageTimes};
 use apply::{Op, Reply};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The result of a request.
@@ -263,7 +264,7 @@ impl Waiters {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // No operation leaves the state incomplete, so it can be used after a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

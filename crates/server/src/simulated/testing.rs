@@ -9,9 +9,10 @@ use crate::boot::checked::boot;
 use crate::peers::Peers;
 use crate::shared::Clock;
 use crate::stages::inputs::StoreRequest;
-use crate::stages::stage::{Stage as _, lock};
+use crate::stages::stage::Stage as _;
 use crate::stages::store::StoreStage;
 use crate::stages::wakeup::WakingSender;
+use crate::sync::lock;
 use crate::{Config, Fatal, RequestResult, Server};
 use api::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,

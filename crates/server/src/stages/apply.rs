@@ -16,10 +16,10 @@ use crate::shared::Shared;
 use crate::stages::driver::{Applied, Input};
 use crate::stages::inputs::{ApplyRequest, Results, SnapshotState};
 use crate::stages::snapshot;
-use crate::stages::stage::{Stage, lock};
+use crate::stages::stage::Stage;
 use crate::stages::store::StoreHandle;
 use crate::stages::wakeup::WakingSender;
-use crate::sync::{Mutex, Parker, Receiver};
+use crate::sync::{Mutex, Parker, Receiver, lock};
 use crate::{Error, Fatal, RequestResult, describe};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use apply::{ApplyError, LeaseEvent, Reply, StateMachine, StoreHandles};
@@ -28,8 +28,8 @@ use crossbeam_channel::TryRecvError;
 use member::{Cluster, format_id};
 use mvcc::Changes;
 use raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, Snapshot};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use wal::snap::Snapshotter;
@@ -427,7 +427,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 shared.tokens.revoke_all();
             });
             let StoreHandles { reader, flusher, compactor } = replaced?;
-            *shared.reader.write().unwrap_or_else(PoisonError::into_inner) = reader;
+            *shared.reader.write() = reader;
             Ok((flusher, compactor))
         })?;
         failpoint::hit("applyAfterOpenSnapshot");
@@ -480,11 +480,11 @@ impl<O: EventHandler> ApplyStage<O> {
         let alarms = self.machine.alarms().list(AlarmType::None as i32);
         if **self.shared.alarms() != *alarms {
             self.shared.metrics.add_alarms(&alarms);
-            let mut published = self.shared.alarms.write().unwrap_or_else(PoisonError::into_inner);
+            let mut published = self.shared.alarms.write();
             *published = Arc::<Vec<AlarmMember>>::new(alarms);
         }
         if *self.shared.cluster() != *self.machine.cluster() {
-            let mut published = self.shared.cluster.write().unwrap_or_else(PoisonError::into_inner);
+            let mut published = self.shared.cluster.write();
             let own = self.machine.cluster().member(self.shared.id);
             self.shared.learner.store(own.is_some_and(|own| own.is_learner), Ordering::Release);
             *published = Arc::new(self.machine.cluster().clone());

@@ -7,7 +7,7 @@ use crate::shared::Shared;
 use crate::stages::apply::EventHandler;
 use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::driver_loop::OutputHandler;
-use crate::stages::stage::lock;
+use crate::sync::lock;
 use crate::{RequestResult, watches};
 use go::format_duration;
 use mvcc::Changes;

@@ -252,7 +252,7 @@ mod tests {
     use crate::simulated::testing::{SingleMember, put};
     use crate::stages::channels::STORE_REQUESTS_MAX;
     use crate::stages::inputs::ApplyRequest;
-    use crate::stages::stage::lock;
+    use crate::sync::lock;
     use crate::{Config, Server};
     use mvcc::{KeyRange, Read as _};
 

@@ -27,8 +27,8 @@ pub use jwt_error::JwtError;
 pub(crate) use passwords::Passwords;
 use prost::Message as _;
 pub(crate) use root_password::RootPassword;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 pub(crate) use tokens::Tokens;
 use tokio::sync::oneshot;
 
@@ -181,7 +181,7 @@ impl Server {
 
 impl Shared {
     pub(crate) fn auth(&self) -> Arc<AuthStore> {
-        Arc::clone(&self.auth.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.auth.read())
     }
 
     /// See [`Server::identify_now`].
@@ -230,7 +230,7 @@ impl Shared {
     /// batch of entries has written, so that no client reads these keys with outdated permissions.
     pub(crate) fn publish_auth(&self, auth: &Arc<AuthStore>) {
         if !Arc::ptr_eq(&self.auth(), auth) {
-            *self.auth.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(auth);
+            *self.auth.write() = Arc::clone(auth);
             self.auth_revision.store(auth.revision(), Ordering::Release);
             self.is_auth_enabled.store(auth.is_enabled(), Ordering::Release);
         }

@@ -1,7 +1,7 @@
 //! [`Shards`]: a collection of authentication tokens that is split into shards. Each shard has its own lock, so that
 //! concurrent lookups seldom wait for each other.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 const SHARDS: usize = 32;
 /// Knuth's multiplier for hashes. The high bits of a product depend on more input bits than the low ones, so the shard
@@ -23,11 +23,11 @@ impl<T> Shards<T> {
     pub(super) fn lock(&self, random: Option<[u8; 8]>) -> MutexGuard<'_, T> {
         let mixed = u64::from_le_bytes(random.unwrap_or_default()).wrapping_mul(MULTIPLIER);
         let shard = usize::from(mixed.to_be_bytes()[0]) % SHARDS;
-        self.0[shard].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[shard].lock()
     }
 
     /// Returns all shards. The iterator locks them one by one, as it advances.
     pub(super) fn all(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
-        self.0.iter().map(|shard| shard.lock().unwrap_or_else(PoisonError::into_inner))
+        self.0.iter().map(|shard| shard.lock())
     }
 }

@@ -10,10 +10,11 @@
 //! - a token that was not used for its time to live is never valid again.
 
 use super::shards::Shards;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The number of letters in a token, before the dot and the log index at its end.
@@ -123,7 +124,7 @@ impl Tokens {
     }
 
     fn users(&self) -> MutexGuard<'_, FxHashMap<Arc<str>, Arc<User>>> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+        self.users.lock()
     }
 }
 

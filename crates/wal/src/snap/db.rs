@@ -6,10 +6,10 @@
 //! send a database with the same index at the same time.
 
 use super::{Error, Result, Snapshotter, hex16};
+use parking_lot::Mutex;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use vfs::{OpenMode, PeriodicSync};
 
 /// Number of transfers that this process has started. It makes the temporary names unique. It is global, because a
@@ -31,7 +31,7 @@ impl Snapshotter {
         let temporary = self.dir.join(format!("tmp.{index:016x}.{transfer}.snap.db"));
         let path = self.dir.join(db_name(index));
         let saved = self.receive(reader, &temporary, index).and_then(|bytes| {
-            let _lock = RENAME.lock().unwrap_or_else(PoisonError::into_inner);
+            let _lock = RENAME.lock();
             if self.fs.exists(&path)? {
                 // The earlier rename that created the existing file may have failed, or been interrupted, before it
                 // synced the directory.

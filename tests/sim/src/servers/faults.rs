@@ -258,7 +258,7 @@ impl World {
             self.report_stopped(n, 100);
         }
         // Results that were not delivered yet are lost.
-        self.results.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clear();
+        self.results.lock().clear();
         self.schedule(downtime, Event::Start(n));
     }
 }

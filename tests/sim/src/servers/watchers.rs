@@ -7,10 +7,11 @@ use super::requests::random_keys;
 use super::watches::{ItemChecker, ItemEffect};
 use super::world::{Event, World};
 use crate::rng::Rng;
+use parking_lot::{Mutex, MutexGuard};
 use server::simulated::Stage;
 use server::{WatchHandle, WatchItem, WatchOptions, WatchOutbox};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub(crate) struct Watcher {
     pub(crate) checker: ItemChecker,
@@ -34,7 +35,7 @@ struct Items(Arc<Mutex<VecDeque<WatchItem>>>);
 
 impl Items {
     fn lock(&self) -> MutexGuard<'_, VecDeque<WatchItem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -16,12 +16,13 @@ use crate::seeds::Simulated;
 use crate::trace::Trace;
 use crate::world::Outcome;
 use mvcc::View;
+use parking_lot::Mutex;
 use raftpb::Message;
 use server::RequestResult;
 use server::simulated::{Member, Stage};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) enum Event {
     /// A clock tick of a member. Like some other events, it contains the number of the member and the number of its
@@ -509,8 +510,7 @@ impl World {
 
     /// Delivers the responses of the members to their clients.
     pub(crate) fn take_results(&mut self) {
-        let results =
-            std::mem::take(&mut *self.results.lock().unwrap_or_else(PoisonError::into_inner));
+        let results = std::mem::take(&mut *self.results.lock());
         for (client, seq, result) in results {
             self.response_received(client, seq, result);
         }
@@ -524,7 +524,7 @@ impl World {
         let results = Arc::clone(&self.results);
         Box::new(move |outcome| {
             let result = (client, seq, outcome.answer);
-            results.lock().unwrap_or_else(PoisonError::into_inner).push(result);
+            results.lock().push(result);
         })
     }
 

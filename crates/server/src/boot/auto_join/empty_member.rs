@@ -17,11 +17,12 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use net::{Boxed, boxed};
+use parking_lot::Mutex;
 use peer::{ResponseBody, http_response};
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -86,7 +87,7 @@ impl EmptyMember {
 
     /// Returns the members that have recently tried to connect.
     pub(super) fn callers(&self) -> Vec<Caller> {
-        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut callers = self.callers.lock();
         callers.retain(|_, time| time.elapsed() < CALLER_TIMEOUT);
         callers.keys().cloned().collect()
     }
@@ -96,7 +97,7 @@ impl EmptyMember {
         let cluster_id = header("x-etcd-cluster-id").and_then(member::parse_id);
         let Some((cluster_id, urls)) = cluster_id.zip(header("x-peerurls")) else { return };
         let caller = Caller { cluster_id, urls: urls.split(',').map(str::to_owned).collect() };
-        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut callers = self.callers.lock();
         if callers.len() < CALLERS_MAX || callers.contains_key(&caller) {
             callers.insert(caller, Instant::now());
         }
