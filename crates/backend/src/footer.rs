@@ -26,9 +26,10 @@
 //! sorting.
 
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
-use crate::kv::{KeyValue, push_varint, varint};
+use crate::kv::KeyValue;
 use crate::record::RecordRef;
 use crate::{Error, Location, Result, Revision};
+use go::{push_varint, take_varint};
 use std::path::Path;
 use vfs::File;
 
@@ -419,8 +420,8 @@ impl Cursor {
     fn decode(&mut self) -> Option<()> {
         let bytes = &mut &self.entries.bytes[self.at..];
         let before = bytes.len();
-        let shared = usize::try_from(varint(bytes)?).ok()?;
-        let suffix_len = usize::try_from(varint(bytes)?).ok()?;
+        let shared = usize::try_from(take_varint(bytes)?).ok()?;
+        let suffix_len = usize::try_from(take_varint(bytes)?).ok()?;
         if shared > self.key.len() || suffix_len > bytes.len() {
             return None;
         }
@@ -428,22 +429,22 @@ impl Cursor {
         let (suffix, rest) = bytes.split_at(suffix_len);
         self.key.extend_from_slice(suffix);
         *bytes = rest;
-        self.revision.main = varint(bytes)?.cast_signed();
-        self.revision.sub = varint(bytes)?.cast_signed();
+        self.revision.main = take_varint(bytes)?.cast_signed();
+        self.revision.sub = take_varint(bytes)?.cast_signed();
         let (flags, rest) = bytes.split_first()?;
         *bytes = rest;
         self.tombstone = flags & TOMBSTONE != 0;
         (self.create_revision, self.version, self.lease) = (0, 0, 0);
         if !self.tombstone {
-            let age = varint(bytes)?.cast_signed();
+            let age = take_varint(bytes)?.cast_signed();
             self.create_revision = self.revision.main.wrapping_sub(age);
-            self.version = varint(bytes)?.cast_signed();
+            self.version = take_varint(bytes)?.cast_signed();
         }
         if flags & WITH_LEASE != 0 {
-            self.lease = varint(bytes)?.cast_signed();
+            self.lease = take_varint(bytes)?.cast_signed();
         }
-        let offset = u32::try_from(varint(bytes)?).ok()?;
-        let len = u32::try_from(varint(bytes)?).ok()?;
+        let offset = u32::try_from(take_varint(bytes)?).ok()?;
+        let len = u32::try_from(take_varint(bytes)?).ok()?;
         self.location = Location { segment: self.segment, offset, len };
         self.at += before - bytes.len();
         Some(())

@@ -9,6 +9,8 @@
 //! Encoding produces a canonical form: fields in ascending order, without those that are zero or empty. Decoding
 //! accepts any order and unknown fields, because values are also imported from database files of etcd.
 
+use go::{push_varint, take_varint};
+
 /// The fields of an `mvccpb.KeyValue`, borrowed from its encoded form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue<'a> {
@@ -33,11 +35,11 @@ impl<'a> KeyValue<'a> {
     pub fn parse(mut bytes: &'a [u8]) -> Option<Self> {
         let mut parsed = Self::default();
         while !bytes.is_empty() {
-            let tag = varint(&mut bytes)?;
+            let tag = take_varint(&mut bytes)?;
             let (field, wire) = (tag >> 3, tag & 7);
             match wire {
                 0 => {
-                    let number = varint(&mut bytes)?.cast_signed();
+                    let number = take_varint(&mut bytes)?.cast_signed();
                     match field {
                         2 => parsed.create_revision = number,
                         3 => parsed.mod_revision = number,
@@ -47,7 +49,7 @@ impl<'a> KeyValue<'a> {
                     }
                 }
                 2 => {
-                    let len = usize::try_from(varint(&mut bytes)?).ok()?;
+                    let len = usize::try_from(take_varint(&mut bytes)?).ok()?;
                     let data = bytes.get(..len)?;
                     bytes = &bytes[len..];
                     match field {
@@ -119,31 +121,6 @@ fn varint_len(value: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
-/// Decodes a varint and removes it from the start of `bytes`. Returns `None` if it is incomplete, or has more than the
-/// 10 bytes that a `u64` needs.
-#[inline]
-pub(crate) fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for group in 0..10 {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(byte & 0x7f) << (7 * group);
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-/// Appends a varint.
-pub(crate) fn push_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(u8::try_from(value & 0x7f).expect("seven bits") | 0x80);
-        value >>= 7;
-    }
-    out.push(u8::try_from(value).expect("less than 0x80"));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,7 +175,7 @@ mod tests {
             let mut bytes = Vec::new();
             push_varint(&mut bytes, value);
             let mut rest = &*bytes;
-            assert_eq!((varint(&mut rest), rest.len()), (Some(value), 0));
+            assert_eq!((take_varint(&mut rest), rest.len()), (Some(value), 0));
         }
     }
 }

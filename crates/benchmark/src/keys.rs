@@ -1,23 +1,20 @@
 //! Keys and values of the requests. They are the same in every run.
 
 use bytes::Bytes;
+use limits::SplitMix;
 
 /// A random number generator with a seed (SplitMix64, Steele, Lea, Flood 2014), so that both servers of a comparison
 /// receive the same load.
 #[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
+pub(crate) struct Rng(SplitMix);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix(seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = self.0;
-        word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word ^ (word >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number below `bound`, or 0 if `bound` is 0.

@@ -3,6 +3,8 @@
 //! The benchmarks need only one or two numbers of a response. Scanning for them takes a tenth of the time of decoding,
 //! which matters if the servers run on the same machine. The rest of the message is not validated.
 
+use go::take_varint;
+
 /// An iterator over the fields of a message, as pairs of field number and value. It stops at invalid bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Fields<'a>(&'a [u8]);
@@ -75,19 +77,6 @@ pub(crate) fn revision(response: &[u8]) -> i64 {
 const HEADER: u64 = 1;
 /// The field number of `revision` in `ResponseHeader`.
 const HEADER_REVISION: u64 = 3;
-
-fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, after) = rest.split_first()?;
-        *rest = after;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
 
 fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     let (taken, after) = rest.split_at_checked(length)?;

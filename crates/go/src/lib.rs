@@ -3,7 +3,7 @@
 //!
 //! This crate is in the lowest layer (F0) of `ARCHITECTURE.md`. Each module contains a part of a Go package: `sort.rs`
 //! of `sort`, `number.rs` and `quote.rs` of `strconv`, `duration.rs` of `time`, `error.rs` of `os`, `json.rs` of
-//! `encoding/json`, and `http.rs` of `net/http`.
+//! `encoding/json`, `varint.rs` of `encoding/binary`, and `http.rs` of `net/http`.
 
 mod duration;
 mod error;
@@ -13,6 +13,7 @@ mod json;
 mod number;
 mod quote;
 mod sort;
+mod varint;
 
 pub use duration::{format_duration, format_nanos, parse_duration};
 pub use error::{ParseError, error_text, io_error_text, path_error_text};
@@ -22,3 +23,4 @@ pub use json::{push_json_string, quote_json};
 pub use number::{parse_bool, parse_int, parse_uint};
 pub use quote::{quote, quote_char, unquote};
 pub use sort::sort;
+pub use varint::{push_varint, take_varint};

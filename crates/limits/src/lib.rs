@@ -1,5 +1,5 @@
-//! Limits of buffers, batches, caches, queues and times, which tests can change. All crates declare their limits with
-//! [`limit!`].
+//! Limits of buffers, batches, caches, queues and times, which tests can change. Declare a limit with [`limit!`] if a
+//! small value lets a test reach a rare path. Otherwise, use a plain constant.
 //!
 //! Code that runs only when a limit is reached is rarely tested if the limit is 4096 requests or five minutes. So tests
 //! lower the limits: a simulation uses its seed to choose a random value for each limit. Choosing such a value is
@@ -13,15 +13,16 @@
 //! 2. the value in the environment variable `QUORATE_LIMITS`, for servers that tests start. It contains a seed, names
 //!    with values, or both: `QUORATE_LIMITS=7,APPENDS_MAX=1`;
 //! 3. the value of release builds.
-//!
-//! [The list of all limits](../../../docs/limits.md) is generated from the declarations.
 
 #[cfg(debug_assertions)]
 mod overrides;
+mod split_mix;
 mod value;
 
 #[cfg(debug_assertions)]
 pub use overrides::{LimitGuard, draw};
+#[doc(hidden)]
+pub use split_mix::SplitMix;
 pub use value::Value;
 
 /// A limit that tests can change. [`limit!`] declares one.

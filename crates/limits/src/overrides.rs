@@ -4,6 +4,7 @@
 //! ([`Limit::set`] for a name, [`draw`] for a seed), or for a process with the environment variable `QUORATE_LIMITS`.
 //! The values of the thread take precedence over those of the process.
 
+use crate::SplitMix;
 use crate::{Limit, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -161,10 +162,7 @@ fn random_limit(seed: u64, name: &str, release_value: u64, random_min: u64) -> u
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ hash;
-    random = (random ^ (random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    random = (random ^ (random >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    random ^= random >> 31;
+    let random = SplitMix::mix(seed.wrapping_mul(SplitMix::GAMMA) ^ hash);
     let range = release_value.saturating_sub(random_min);
     let offset = match random % 3 {
         0 => return release_value,

@@ -6,8 +6,8 @@
 use crate::DEPTH_MAX;
 use crate::json_values::{StringError, decode_base64, parse_double, parse_integer, unquote};
 use crate::scan::{SyntaxError, is_space, value_end};
-use crate::wire::put_varint;
 use api::schema::{Field, Kind, MESSAGES, Message};
+use go::push_varint;
 
 /// Converts the JSON value at the start of `text` to a protobuf message of the type `schema`. Returns the encoded
 /// bytes, and the position in `text` after the value. A field with the value `null` counts as absent.
@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
                 let Some(number) = number else {
                     return self.invalid_value(token, "double", field);
                 };
-                put_varint(out, tag(1));
+                push_varint(out, tag(1));
                 out.extend(number.to_le_bytes());
                 return Ok(());
             }
@@ -285,10 +285,10 @@ impl<'a> Reader<'a> {
             Kind::Message(_) => unreachable!("messages were handled above"),
         };
         let Some(number) = number else { return self.invalid_value(token, type_name, field) };
-        put_varint(out, tag(0));
+        push_varint(out, tag(0));
         // Encode the low 64 bits of the `i128`. As protobuf requires, a negative number is then in two's complement.
         let bytes = number.to_le_bytes();
-        put_varint(out, u64::from_le_bytes(std::array::from_fn(|index| bytes[index])));
+        push_varint(out, u64::from_le_bytes(std::array::from_fn(|index| bytes[index])));
         Ok(())
     }
 
@@ -300,8 +300,8 @@ impl<'a> Reader<'a> {
 
 /// Appends a field: its tag, the length of `bytes`, and `bytes`.
 fn put_bytes(out: &mut Vec<u8>, tag: u64, bytes: &[u8]) {
-    put_varint(out, tag);
-    put_varint(out, bytes.len() as u64);
+    push_varint(out, tag);
+    push_varint(out, bytes.len() as u64);
     out.extend(bytes);
 }
 

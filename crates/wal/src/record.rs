@@ -220,7 +220,7 @@ impl Encoder {
             let after_crc = crc_at + CRC_BYTES_MAX;
             self.buffer.resize(after_crc, 0);
             self.buffer.push(0x1a);
-            wire::push_varint(&mut self.buffer, size as u64);
+            go::push_varint(&mut self.buffer, size as u64);
             let data_at = self.buffer.len();
             encode(&mut self.buffer);
             assert_eq!(self.buffer.len() - data_at, size, "the data has the given size");
@@ -232,7 +232,7 @@ impl Encoder {
                 self.buffer.truncate(self.buffer.len() - (CRC_BYTES_MAX - crc_bytes));
             }
         } else {
-            wire::push_varint(&mut self.buffer, u64::from(self.crc));
+            go::push_varint(&mut self.buffer, u64::from(self.crc));
         }
         let size = FrameSize::of_record((self.buffer.len() - record_at) as u64);
         self.buffer[frame_at..record_at].copy_from_slice(&size.encode().to_le_bytes());

@@ -18,18 +18,14 @@ pub(crate) enum VarintError {
 
 /// Decodes a varint. Returns the value and its size in bytes.
 pub(crate) fn varint(bytes: &[u8]) -> Result<(u64, usize), VarintError> {
-    let mut value = 0;
-    for (i, byte) in bytes.iter().enumerate() {
-        let bits = u64::from(byte & 0x7f);
-        if i == 9 && *byte > 1 {
-            return Err(VarintError::Bad);
-        }
-        value |= bits << (7 * i);
-        if byte & 0x80 == 0 {
-            return if i > 0 && bits == 0 { Err(VarintError::Bad) } else { Ok((value, i + 1)) };
-        }
+    let mut rest = bytes;
+    let error = if bytes.len() < 10 { VarintError::Short } else { VarintError::Bad };
+    let value = go::take_varint(&mut rest).ok_or(error)?;
+    let size = bytes.len() - rest.len();
+    match (size, bytes[size - 1]) {
+        (2.., 0) | (10, 2..) => Err(VarintError::Bad),
+        _ => Ok((value, size)),
     }
-    Err(VarintError::Short)
 }
 
 /// Encodes a varint. Returns a buffer and the number of used bytes.
@@ -45,11 +41,6 @@ pub(crate) fn encode_varint(mut value: u64) -> ([u8; 10], usize) {
             return (bytes, size);
         }
     }
-}
-
-pub(crate) fn push_varint(buffer: &mut Vec<u8>, value: u64) {
-    let (bytes, size) = encode_varint(value);
-    buffer.extend_from_slice(&bytes[..size]);
 }
 
 /// The value of a field: a number, or the range of its bytes.
@@ -119,7 +110,7 @@ mod tests {
         let numbers = (0..64).flat_map(around).chain([u64::MAX]);
         for number in numbers {
             let mut bytes = Vec::new();
-            push_varint(&mut bytes, number);
+            go::push_varint(&mut bytes, number);
             let size = bytes.len();
             assert_eq!(varint(&bytes), Ok((number, size)));
             assert_eq!(varint(&bytes[..size - 1]), Err(VarintError::Short), "{number}");

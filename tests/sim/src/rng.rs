@@ -1,19 +1,20 @@
 //! The random number generator: SplitMix64 (Steele, Lea, Flood 2014). A world uses no other source of randomness, so
 //! its seed determines everything.
 
+use limits::SplitMix;
+
 /// A sequence of random numbers.
 #[derive(Debug, Clone)]
-pub(crate) struct Rng(u64);
+pub(crate) struct Rng(SplitMix);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         // Similar seeds must result in different sequences.
-        Self(mix(seed ^ 0x51ab_0000_c1a5_7e25))
+        Self(SplitMix(mix(seed ^ 0x51ab_0000_c1a5_7e25)))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        self.0.next_u64()
     }
 
     /// Returns a number in `[0, bound)`.
@@ -44,8 +45,6 @@ impl Rng {
 }
 
 /// Mixes the bits of a number. Hashes use this function too.
-pub(crate) fn mix(mut z: u64) -> u64 {
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+pub(crate) fn mix(word: u64) -> u64 {
+    SplitMix::mix(word)
 }

@@ -22,9 +22,9 @@ pub fn encode(snapshot: &raftpb::Snapshot) -> Vec<u8> {
     let data = snapshot.encode_to_vec();
     let mut file = Vec::with_capacity(data.len() + 16);
     file.push(0x08);
-    wire::push_varint(&mut file, u64::from(crc32c::crc32c(&data)));
+    go::push_varint(&mut file, u64::from(crc32c::crc32c(&data)));
     file.push(0x12);
-    wire::push_varint(&mut file, data.len() as u64);
+    go::push_varint(&mut file, data.len() as u64);
     file.extend_from_slice(&data);
     file
 }

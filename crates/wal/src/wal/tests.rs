@@ -310,7 +310,7 @@ fn records_that_contradict_each_other_are_reported() {
     let push_empty_snapshot = |encoder: &mut Encoder| {
         // A record in protobuf: type 5 (snapshot), and the tag of the CRC. It has no data field.
         let mut record = vec![0x08, 5, 0x10];
-        crate::wire::push_varint(&mut record, u64::from(encoder.crc));
+        go::push_varint(&mut record, u64::from(encoder.crc));
         push_record(encoder, &record);
     };
     check(&push_empty_snapshot, "expected a snapshot, found no data");
