@@ -9,10 +9,10 @@ use crate::boot::bootstrap::Booted;
 use crate::guard::gate::Gate;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::ids::IdGenerator;
 use crate::requests::permitted_promotions::PermittedPromotions;
+use crate::requests::rejected_requests::RejectedRequests;
 use crate::requests::waiters::Waiters;
 use crate::shared::{Clock, LastSnapshot, PublishedRaftState, Shared};
 use crate::stages::apply::ApplyStage;
@@ -77,7 +77,7 @@ pub(crate) fn assemble<P: Peers>(
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
         // This member applied its own removal before this start. It rejects requests, but the other members may still
-        // have to learn from it that the removal is committed (`own_removal.rs`).
+        // have to learn from it that the removal is committed (`tasks/own_removal.rs`).
         shared.leave();
     }
     let peers = connect(&shared);

@@ -13,26 +13,19 @@
 
 mod assemble;
 mod background;
+mod backup;
 mod boot;
-mod compactor;
 mod config;
 mod corruption;
 pub mod describe;
 mod error;
 mod guard;
-mod headers;
-mod inline_task;
-// A small replacement for `join_all`, which waits for a few futures.
-mod join_all_small;
 mod leases;
 pub mod metrics;
-mod no_space;
 pub mod offline;
 mod old_names;
-mod own_removal;
 mod peer_api;
 mod peers;
-mod rejected_requests;
 mod requests;
 mod server;
 mod shared;
@@ -50,23 +43,23 @@ mod watches;
 
 // A member without data, before it decides whether to create a cluster or to join one.
 pub use boot::auto_join::EmptyMember;
-pub use compactor::AutoCompaction;
 pub use config::Config;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
-pub use headers::Headers;
-#[doc(hidden)]
-pub use inline_task::InlineTask;
 pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
 #[doc(hidden)]
 pub use requests::change_observer::AutomaticChange;
+pub use requests::headers::Headers;
+#[doc(hidden)]
+pub use stages::inline_task::InlineTask;
+pub use tasks::compactor::AutoCompaction;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
+pub use backup::image::ImageStream;
 pub use leases::batches::{RenewBatchRequest, RenewBatchResponse};
 pub use leases::requests::LeaseTimes;
-pub use requests::image::ImageStream;
 pub use requests::members::NOT_A_LEARNER;
 pub use requests::status::Status;
 pub use requests::waiters::{Outcome, RequestResult, Waiter};

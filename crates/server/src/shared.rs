@@ -5,11 +5,11 @@ use crate::Config;
 use crate::boot::dirs::Dirs;
 use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
-use crate::rejected_requests::RejectedRequests;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::change_observer;
 use crate::requests::ids::IdGenerator;
 use crate::requests::permitted_promotions::PermittedPromotions;
+use crate::requests::rejected_requests::RejectedRequests;
 use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
@@ -105,7 +105,7 @@ pub(crate) struct Shared {
     pub clock: Clock,
     /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,
-    /// Whether a voter has confirmed that this member was removed (`own_removal.rs`).
+    /// Whether a voter has confirmed that this member was removed (`tasks/own_removal.rs`).
     pub is_removal_confirmed: AtomicBool,
     /// The ids of the requests to remove this member, which wait for that confirmation.
     pub own_removals: Mutex<Vec<u64>>,
@@ -157,7 +157,7 @@ impl PublishedRaftState {
 
 impl Shared {
     /// Stops accepting requests because the member was removed from the cluster. The member exits later
-    /// ([`crate::own_removal`]).
+    /// ([`crate::tasks::own_removal`]).
     pub(crate) fn leave(&self) {
         self.waiters.reject_new();
         self.leaving.send_replace(true);

@@ -17,13 +17,14 @@ use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
+use crate::requests::no_space;
 use crate::server::Running;
 use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Server, guard, no_space, tasks, watches};
+use crate::{Config, Fatal, Server, guard, tasks, watches};
 use lineage::Record;
 use member::Version;
 use net::{Boxed, Dialer, Listener, boxed};
@@ -227,7 +228,7 @@ impl Server {
         }
         tasks.spawn(boxed(corruption::compare_history(server())));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
-        tasks.spawn(boxed(crate::own_removal::exit_after_removal(server())));
+        tasks.spawn(boxed(crate::tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
         tasks.spawn(boxed(no_space::raise_alarm(server())));
         tasks

@@ -11,9 +11,9 @@
 
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::peer_urls::{PeerUrlMatcher, is_same_text};
-use crate::join_all_small::join_all_small;
 use crate::peer_api::{Path, Versions};
-use crate::requests::older_members;
+use crate::peers::join_all_small::join_all_small;
+use crate::requests::etcd_3_4;
 use crate::{Config, Fatal};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;

@@ -6,6 +6,7 @@ pub(crate) mod checked;
 pub(crate) mod decisions;
 pub(crate) mod dirs;
 pub(crate) mod etcd_directory;
+pub(crate) mod failpoint_fs;
 pub(crate) mod force_new_cluster;
 pub(crate) mod history_file;
 pub(crate) mod initial_members;

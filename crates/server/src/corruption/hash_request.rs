@@ -5,8 +5,8 @@
 
 use super::{HashError, MemberHash, PeerHash};
 use crate::Server;
-use crate::join_all_small::join_all_small;
 use crate::peer_api::{HashKvRequest, HashKvResponse, Path};
+use crate::peers::join_all_small::join_all_small;
 use bytes::Bytes;
 use member::Member;
 use peer::identity::format_id;

@@ -13,8 +13,8 @@
 //! or has already compacted them, is skipped too. These revisions are not compared again later.
 
 use crate::Server;
-use crate::join_all_small::join_all_small;
 use crate::peer_api::{HistoryResponse, Path};
+use crate::peers::join_all_small::join_all_small;
 use mvcc::{PastHash, Read as _};
 use peer::PeerRequest;
 use peer::identity::format_id;

@@ -5,7 +5,7 @@
 use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, may_serve_clients};
 use crate::boot::bootstrap::Booted;
-use crate::join_all_small::join_all_small;
+use crate::peers::join_all_small::join_all_small;
 use crate::{Config, Fatal};
 use go::format_duration;
 use member::{Cluster, Member};

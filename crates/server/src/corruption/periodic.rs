@@ -1,5 +1,5 @@
 //! The periodic corruption checks, as in etcd: the leader requests hashes of the keys from all members, and raises the
-//! CORRUPT alarm if they differ. `corruption.rs` compares the hashes.
+//! CORRUPT alarm if they differ. `corruption/mod.rs` compares the hashes.
 
 use super::hash_request::request_hashes;
 use super::{CompactionHashes, find_corrupt_member};

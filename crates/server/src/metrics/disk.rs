@@ -5,7 +5,8 @@
 //! [`MeasuredFs`] forwards all calls unchanged to the machine's disk. The log, the snapshots and the store use it as
 //! their file system (`boot/dirs.rs`), so they need no code for these metrics.
 
-use super::{Counter, Histogram, Metrics, failpoint_fs, from_millis};
+use super::{Counter, Histogram, Metrics, from_millis};
+use crate::boot::failpoint_fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -47,7 +48,7 @@ pub(crate) enum Part {
 }
 
 /// Returns the machine's disk as a file system that records metrics for one part of a member. Tests can inject errors
-/// into this disk with fail points (`failpoint_fs.rs`).
+/// into this disk with fail points (`boot/failpoint_fs.rs`).
 pub(crate) fn measured(metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
     measured_disk(failpoint_fs::disk(), metrics, part)
 }

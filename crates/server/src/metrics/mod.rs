@@ -8,7 +8,6 @@
 //! as its log or its store.
 
 mod disk;
-mod failpoint_fs;
 mod instruments;
 mod old_names;
 mod peers;

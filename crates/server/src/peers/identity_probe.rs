@@ -1,8 +1,8 @@
 //! Finds out whether a URL leads to a certain member of this cluster.
 
 use crate::Server;
-use crate::join_all_small::join_all_small;
 use crate::peer_api::Path;
+use crate::peers::join_all_small::join_all_small;
 use peer::PeerUrl;
 use std::time::Duration;
 

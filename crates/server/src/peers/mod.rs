@@ -3,6 +3,7 @@
 //! `transport_handler.rs` passes received messages to the driver.
 
 mod identity_probe;
+pub(crate) mod join_all_small;
 pub(crate) mod network;
 pub(crate) mod transport_handler;
 

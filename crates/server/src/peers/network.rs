@@ -8,9 +8,9 @@
 //! Long work must run on the program's main tokio runtime, not on this thread.
 
 use crate::background::thread;
+use crate::backup::image;
 use crate::peers::Peers;
 use crate::peers::transport_handler::RaftHandler;
-use crate::requests::image;
 use crate::shared::Shared;
 use crate::sync::JoinHandle;
 use net::{ACCEPT_PAUSE, Dialer, Listener, boxed};

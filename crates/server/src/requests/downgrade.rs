@@ -7,7 +7,7 @@
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `server/etcdserver/version/manager.go`.
 
-use crate::requests::older_members::V3_5;
+use crate::requests::etcd_3_4::V3_5;
 use crate::{Error, Server};
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::DowngradeInfoSetRequest;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it.
 //!
-//! The mailbox accepts snapshot messages for any member. The simulated member (`simulated.rs`) takes them out, requests
+//! The mailbox accepts snapshot messages for any member. The simulated member (`simulated/mod.rs`) takes them out, requests
 //! an image of the store for each, and adds both to `ready_images`. `take_images` then drops the snapshots for members
 //! that are not in `MailboxState::peers`.
 

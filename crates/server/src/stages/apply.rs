@@ -272,7 +272,7 @@ impl<O: EventHandler> ApplyStage<O> {
             None => Ok(Reply::Done),
             Some(rejected) => Err(Error::from(*rejected)),
         };
-        // The reply to this member's own removal waits for another voter (`own_removal.rs`).
+        // The reply to this member's own removal waits for another voter (`tasks/own_removal.rs`).
         let own = self.shared.id;
         if !outcome.change.as_ref().is_some_and(|change| is_removal_of(change, own)) {
             applied.replies.push((outcome.id, reply));

@@ -176,7 +176,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
 
     fn member_removed(&mut self, id: u64) {
         if id == self.shared.id {
-            // Rejects new requests. The member stops later (`own_removal.rs`).
+            // Rejects new requests. The member stops later (`tasks/own_removal.rs`).
             self.shared.leave();
         } else {
             self.peers.remove(id);

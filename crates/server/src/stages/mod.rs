@@ -34,6 +34,7 @@ pub(crate) mod driver;
 pub(crate) mod driver_loop;
 pub(crate) mod group_commit;
 pub(crate) mod handlers;
+pub(crate) mod inline_task;
 pub(crate) mod inputs;
 pub(crate) mod log;
 pub(crate) mod log_retention;

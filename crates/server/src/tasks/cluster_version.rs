@@ -4,7 +4,7 @@
 //! Source: etcd `server/etcdserver/version/monitor.go`, `server.go` (`monitorClusterVersions`, `monitorDowngrade`).
 
 use crate::Server;
-use crate::requests::older_members;
+use crate::requests::etcd_3_4;
 use crate::requests::versions::members_versions;
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::ClusterVersionSetRequest;
@@ -29,7 +29,7 @@ pub(crate) async fn decide(server: Server) {
         // started, and raise the version again. `linearizable` waits until all committed entries are applied.
         if shared.leads() && server.linearizable().await.is_ok() {
             let versions = members_versions(&server).await;
-            let has_etcd_3_4 = older_members::any_older(&versions);
+            let has_etcd_3_4 = etcd_3_4::any_older(&versions);
             let lowest = member::min_server_version(versions);
             let cluster = shared.cluster();
             let version = cluster.version();
@@ -98,7 +98,7 @@ async fn set_version(server: &Server, version: Version, has_etcd_3_4: bool) {
     let cluster_version_set = Some(ClusterVersionSetRequest { ver: version.to_string() });
     let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
     let result = match has_etcd_3_4 {
-        true => older_members::propose_version(server, version),
+        true => etcd_3_4::propose_version(server, version),
         false => server.propose(request).await.map(drop),
     };
     if let Err(error) = result {

@@ -11,8 +11,8 @@
 //! - a `member update` is not undone while the member runs.
 
 use crate::boot::peer_urls::{PeerUrlMatcher, is_same_text};
-use crate::join_all_small::join_all_small;
 use crate::peer_api::Path;
+use crate::peers::join_all_small::join_all_small;
 use crate::peers::network::parse_urls;
 use crate::{AutomaticChange, Config, Server};
 use member::{Member, Version};

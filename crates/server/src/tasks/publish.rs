@@ -1,7 +1,7 @@
 //! The task that publishes the name and client URLs of a member through the log. The member serves clients only
 //! after that.
 
-use crate::requests::older_members;
+use crate::requests::etcd_3_4;
 use crate::shared::Shared;
 use crate::users::RootPassword;
 use crate::{Error, Server};
@@ -134,7 +134,7 @@ async fn propose_attributes(
         let request = attributes_request(&server.shared);
         return server.propose(request).await.map(|_| false);
     }
-    older_members::propose_attributes(server)?;
+    etcd_3_4::propose_attributes(server)?;
     let shared = &server.shared;
     // The form for etcd 3.4 is a request of the v2 API, which has no result. So wait for a read, which shows that the
     // member has caught up, and then until the entry is applied.

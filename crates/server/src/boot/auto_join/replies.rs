@@ -7,8 +7,8 @@ use super::search::Search;
 use crate::boot::decisions::{Decision, Findings, Reply};
 use crate::boot::join::JoinedCluster;
 use crate::boot::quorum_check::request_cluster;
-use crate::join_all_small::join_all_small;
 use crate::peer_api::Path;
+use crate::peers::join_all_small::join_all_small;
 use peer::{GetError, PeerUrl};
 use std::time::Duration;
 

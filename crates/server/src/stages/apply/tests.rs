@@ -289,7 +289,7 @@ fn only_requests_rejected_by_the_quota_wait_for_the_nospace_alarm() {
     single.settle();
     assert!(results[0].try_recv().is_err(), "the alarm is not active yet");
     assert!(matches!(results[1].try_recv(), Ok(Ok(Reply::DeleteRange(_)))));
-    // A running member makes this call after it has raised the alarm (`no_space.rs`). The test omits the alarm.
+    // A running member makes this call after it has raised the alarm (`requests/no_space.rs`). The test omits the alarm.
     single.member.shared().rejected_for_space.respond_to_all();
     assert_eq!(results[0].try_recv(), Ok(Err(api::Error::NoSpace.into())));
 }

@@ -5,7 +5,7 @@
 //! follower requests the leadership for itself, which also works if the leader runs etcd.
 //!
 //! If the transfer fails, the removal is proposed anyway. The removed leader then runs until the others know the commit
-//! (`crate::own_removal`).
+//! (`crate::tasks::own_removal`).
 
 use super::Driver;
 use super::waiting_request::Transfer;

@@ -4,9 +4,9 @@
 //! as in [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
 
 use crate::assemble::Parts;
+use crate::backup::image;
 use crate::boot::install;
 use crate::leases::expiry::expire_leases;
-use crate::requests::image;
 use crate::shared::Shared;
 use crate::stages::apply::ApplyStage;
 use crate::stages::driver::Input;

@@ -2,7 +2,9 @@
 //! the cluster, accelerate the first election, compact the store, and end requests that have timed out.
 
 pub(crate) mod cluster_version;
+pub(crate) mod compactor;
 pub(crate) mod moved_members;
+pub(crate) mod own_removal;
 #[cfg(test)]
 mod periods;
 pub(crate) mod publish;
@@ -10,10 +12,10 @@ mod timeouts;
 
 pub(crate) use timeouts::expire_waiters;
 
-use crate::compactor::{AutoCompaction, Compactor};
 use crate::stages::driver::Input;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::CompactionRequest;
+use compactor::{AutoCompaction, Compactor};
 use go::format_duration;
 use member::Cluster;
 use std::time::Duration;

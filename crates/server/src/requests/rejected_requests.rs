@@ -1,4 +1,4 @@
-//! The queue of requests that were rejected because the store is full. `no_space.rs` activates the NOSPACE alarm, and
+//! The queue of requests that were rejected because the store is full. `requests/no_space.rs` activates the NOSPACE alarm, and
 //! then sends the responses to these requests. So a client that receives the error normally finds the alarm active.
 
 use parking_lot::{Mutex, MutexGuard};

@@ -1,6 +1,6 @@
 //! Automatic compaction: which revision to compact, and when.
 //!
-//! The task `compact` in `tasks.rs` calls [`Compactor::step`] with the time and the current revision, and proposes the
+//! The task `compact` in `tasks/mod.rs` calls [`Compactor::step`] with the time and the current revision, and proposes the
 //! compaction that it returns. Only the leader compacts, but all members record revisions, so that a new leader can
 //! continue at once. A [`Compactor`] has no clock and no task.
 //!

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use vfs::{Error, File, Fs, OpenMode, Operation, OsFs, Result};
 
 /// Returns the real file system, with fail points if this build has them.
-pub(super) fn disk() -> Arc<dyn Fs> {
+pub(crate) fn disk() -> Arc<dyn Fs> {
     if failpoint::ENABLED { Arc::new(FailpointFs) } else { Arc::new(OsFs) }
 }
 
