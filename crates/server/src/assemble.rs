@@ -26,7 +26,7 @@ use crate::stages::snapshot::SnapshotWriter;
 use crate::stages::store::{ClosedStoreStage, StoreStage};
 use crate::stages::wakeup::WakingSender;
 use crate::sync::Mutex;
-use crate::users::{Passwords, Tokens};
+use crate::users::state::Users;
 use crate::watches::{self, HubStage, Watches};
 use api::etcdserverpb::AlarmType;
 use lease::Expiry;
@@ -72,7 +72,7 @@ pub(crate) fn assemble<P: Peers>(
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
     let ids = IdGenerator::new(booted.id, unix_millis);
     let (gate, guard) = Gate::open(&config, record, &booted.raw);
-    let shared = shared_state(config, &booted, guard, metrics, (clock, ids), (inbox, apply));
+    let shared = Shared::new(config, &booted, guard, metrics, (clock, ids), (inbox, apply));
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
@@ -123,73 +123,6 @@ pub(crate) fn assemble<P: Peers>(
         task_channels,
         peers,
         shared,
-    }
-}
-
-/// Creates the shared state from the content of the store.
-fn shared_state(
-    config: Config,
-    booted: &Booted,
-    guard: Guard,
-    metrics: Arc<Metrics>,
-    (clock, ids): (Clock, IdGenerator),
-    (inbox, apply): (Inbox, WakingSender<ApplyRequest>),
-) -> Shared {
-    let (id, machine) = (booted.id, &booted.restored.machine);
-    let mvcc = machine.mvcc();
-    // -1 means that no compaction is known to be complete. The apply stage continues a compaction that a stop or a
-    // crash has interrupted, and publishes its revision when it is complete.
-    let compacted = if mvcc.is_compacting() { -1 } else { mvcc.compact_revision() };
-    metrics.stages.set_threshold(config.warning_request);
-    let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
-    expiry.load(machine.lessor().list());
-    Shared {
-        id,
-        cluster_id: booted.cluster_id,
-        ids,
-        waiters: Waiters::new(Arc::clone(&metrics)),
-        apply_lag: ApplyLag::default(),
-        inbox,
-        apply,
-        views: booted.restored.views.clone(),
-        reader: RwLock::new(booted.restored.reader.clone()),
-        raft: Arc::new(PublishedRaftState::of(&booted.raw)),
-        applied: watch::Sender::new(booted.applied),
-        applied_bytes: AtomicU64::new(0),
-        last_snapshot: LastSnapshot::default(),
-        // The index of the last snapshot from a leader that was installed since this start; 0 means none.
-        installed: AtomicU64::new(0),
-        lead: watch::Sender::new(0),
-        leader_lost_at: Mutex::new(None),
-        // True if the first version of Quorate, which did not check permissions, may have applied writes that the other
-        // members rejected. Clients then wait until this member has compared its keys (`corruption/unchecked.rs`).
-        unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
-        ready: watch::Sender::new(false),
-        compacted: watch::Sender::new(compacted),
-        expiry: Mutex::new(expiry),
-        lease_audit: Arc::default(),
-        change_observer: std::sync::OnceLock::new(),
-        promotions: PermittedPromotions::default(),
-        learner: AtomicBool::new(machine.cluster().member(id).is_some_and(|own| own.is_learner)),
-        cluster: RwLock::new(Arc::new(machine.cluster().clone())),
-        alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
-        rejected_for_space: RejectedRequests::default(),
-        is_auth_enabled: AtomicBool::new(machine.auth().is_enabled()),
-        auth_revision: AtomicU64::new(machine.auth().revision()),
-        auth: RwLock::new(Arc::clone(machine.auth())),
-        tokens: Tokens::new(config.auth_token_ttl),
-        passwords: Passwords::default(),
-        guard: Mutex::new(guard),
-        guard_has_work: Notify::new(),
-        is_directory_closed: Mutex::new(false),
-        clock,
-        is_removal_confirmed: false.into(),
-        own_removals: Mutex::new(Vec::new()),
-        leaving: watch::Sender::new(false),
-        stopping: watch::Sender::new(false),
-        dirs: booted.dirs.clone(),
-        config,
-        metrics,
     }
 }
 

@@ -2,6 +2,7 @@
 //! creates it.
 
 use crate::Config;
+use crate::boot::bootstrap::Booted;
 use crate::boot::dirs::Dirs;
 use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
@@ -14,10 +15,10 @@ use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
-use crate::users::{Passwords, Tokens};
-use api::etcdserverpb::AlarmMember;
-use auth::AuthStore;
+use crate::users::state::Users;
+use api::etcdserverpb::{AlarmMember, AlarmType};
 use lease::Expiry;
+use lineage::Guard;
 use member::Cluster;
 use parking_lot::RwLock;
 use raft::{MemoryStorage, RawNode};
@@ -46,7 +47,7 @@ pub(crate) struct Shared {
     /// The source of read-only views of the keys. A new view shows the last applied state.
     pub views: mvcc::Views,
     /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
-    pub reader: RwLock<backend::Reader>,
+    reader: RwLock<backend::Reader>,
     pub raft: Arc<PublishedRaftState>,
     /// Index of the last entry that is applied and visible.
     pub applied: watch::Sender<u64>,
@@ -71,38 +72,28 @@ pub(crate) struct Shared {
     pub compacted: watch::Sender<i64>,
     /// The remaining times of leases, which only the leader measures. Lock it for one lookup at a time, because
     /// renewals wait for the lock.
-    pub expiry: Mutex<Expiry>,
+    expiry: Mutex<Expiry>,
     /// The keys and creators of revoked leases, for an audit log.
     pub lease_audit: Arc<LeaseAudit>,
     /// The audit log's callback for membership changes that no client has requested.
     pub change_observer: OnceLock<change_observer::Observer>,
     pub promotions: PermittedPromotions,
     /// The members, as last applied.
-    pub cluster: RwLock<Arc<Cluster>>,
+    cluster: RwLock<Arc<Cluster>>,
     /// Whether this member is a learner, as last applied.
     pub learner: AtomicBool,
     /// The active alarms, as last applied.
-    pub alarms: RwLock<Arc<Vec<AlarmMember>>>,
+    alarms: RwLock<Arc<Vec<AlarmMember>>>,
     /// Requests that were rejected because the store is full. They get their response once the NOSPACE alarm is active.
     pub rejected_for_space: RejectedRequests,
-    /// Whether authentication is enabled.
-    pub is_auth_enabled: AtomicBool,
-    /// The revision of `auth`, available without a lock. A read compares it with the revision at which its user was
-    /// identified, to find out whether users or roles have changed.
-    pub auth_revision: AtomicU64,
-    /// Users and roles, as last applied.
-    pub auth: RwLock<Arc<AuthStore>>,
-    /// The tokens of logged-in users.
-    pub tokens: Tokens,
-    /// The queue of password checks, and a cache of correct passwords.
-    pub passwords: Passwords,
+    pub users: Users,
     /// Decides with which peers the member exchanges raft messages.
-    pub guard: Mutex<lineage::Guard>,
+    pub guard: Mutex<Guard>,
     /// Wakes the task of the guard.
     pub guard_has_work: Notify,
     /// Whether the member has made its last change to the data directory. Locked while the guard's record is written.
     pub is_directory_closed: Mutex<bool>,
-    pub clock: Clock,
+    clock: Clock,
     /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,
     /// Whether a voter has confirmed that this member was removed (`tasks/own_removal.rs`).
@@ -156,6 +147,68 @@ impl PublishedRaftState {
 }
 
 impl Shared {
+    /// Creates the shared state from the content of the store.
+    pub(crate) fn new(
+        config: Config,
+        booted: &Booted,
+        guard: Guard,
+        metrics: Arc<Metrics>,
+        (clock, ids): (Clock, IdGenerator),
+        (inbox, apply): (Inbox, WakingSender<ApplyRequest>),
+    ) -> Self {
+        let (id, machine) = (booted.id, &booted.restored.machine);
+        let mvcc = machine.mvcc();
+        // -1 means that no compaction is known to be complete. The apply stage continues a compaction that a stop or a
+        // crash has interrupted, and publishes its revision when it is complete.
+        let compacted = if mvcc.is_compacting() { -1 } else { mvcc.compact_revision() };
+        metrics.stages.set_threshold(config.warning_request);
+        let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
+        expiry.load(machine.lessor().list());
+        Self {
+            id,
+            cluster_id: booted.cluster_id,
+            ids,
+            waiters: Waiters::new(Arc::clone(&metrics)),
+            apply_lag: ApplyLag::default(),
+            inbox,
+            apply,
+            views: booted.restored.views.clone(),
+            reader: RwLock::new(booted.restored.reader.clone()),
+            raft: Arc::new(PublishedRaftState::of(&booted.raw)),
+            applied: watch::Sender::new(booted.applied),
+            applied_bytes: AtomicU64::new(0),
+            last_snapshot: LastSnapshot::default(),
+            installed: AtomicU64::new(0),
+            lead: watch::Sender::new(0),
+            leader_lost_at: Mutex::new(None),
+            unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
+            ready: watch::Sender::new(false),
+            compacted: watch::Sender::new(compacted),
+            expiry: Mutex::new(expiry),
+            lease_audit: Arc::default(),
+            change_observer: std::sync::OnceLock::new(),
+            promotions: PermittedPromotions::default(),
+            learner: AtomicBool::new(
+                machine.cluster().member(id).is_some_and(|own| own.is_learner),
+            ),
+            cluster: RwLock::new(Arc::new(machine.cluster().clone())),
+            alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
+            rejected_for_space: RejectedRequests::default(),
+            users: Users::new(machine.auth(), config.auth_token_ttl),
+            guard: Mutex::new(guard),
+            guard_has_work: Notify::new(),
+            is_directory_closed: Mutex::new(false),
+            clock,
+            is_removal_confirmed: false.into(),
+            own_removals: Mutex::new(Vec::new()),
+            leaving: watch::Sender::new(false),
+            stopping: watch::Sender::new(false),
+            dirs: booted.dirs.clone(),
+            config,
+            metrics,
+        }
+    }
+
     /// Stops accepting requests because the member was removed from the cluster. The member exits later
     /// ([`crate::tasks::own_removal`]).
     pub(crate) fn leave(&self) {
@@ -204,6 +257,26 @@ impl Shared {
 
     pub(crate) fn alarms(&self) -> Arc<Vec<AlarmMember>> {
         Arc::clone(&self.alarms.read())
+    }
+
+    /// Publishes members and alarms, if they have changed.
+    pub(crate) fn publish_cluster(&self, machine: &apply::StateMachine) {
+        let alarms = machine.alarms().list(AlarmType::None as i32);
+        if **self.alarms() != *alarms {
+            self.metrics.add_alarms(&alarms);
+            let mut published = self.alarms.write();
+            *published = Arc::<Vec<AlarmMember>>::new(alarms);
+        }
+        if *self.cluster() != *machine.cluster() {
+            let mut published = self.cluster.write();
+            let own = machine.cluster().member(self.id);
+            self.learner.store(own.is_some_and(|own| own.is_learner), Ordering::Release);
+            *published = Arc::new(machine.cluster().clone());
+        }
+    }
+
+    pub(crate) fn replace_reader(&self, reader: backend::Reader) {
+        *self.reader.write() = reader;
     }
 
     /// Returns the size of the store's files in bytes.

@@ -374,7 +374,7 @@ impl<O: EventHandler> ApplyStage<O> {
         }
         shared.metrics.applied.set_totals(&self.machine.operations());
         let version_before = shared.cluster().version();
-        self.publish_cluster();
+        self.shared.publish_cluster(&self.machine);
         if self.machine.cluster().version() < version_before {
             // After a downgrade, the log still has the entry that set the higher version. A new member with the lower
             // etcd version would exit when it applies that entry. A snapshot replaces the entry.
@@ -422,12 +422,12 @@ impl<O: EventHandler> ApplyStage<O> {
         self.store.replace(&mut || {
             install::replace_store(dirs)?;
             let replaced = machine.replace_and_publish_auth(install::open_store(dirs)?, |auth| {
-                shared.publish_auth(auth);
+                shared.users.publish(auth);
                 // The snapshot does not show which users were deleted or have new passwords, so all must log in again.
-                shared.tokens.revoke_all();
+                shared.users.tokens.revoke_all();
             });
             let StoreHandles { reader, flusher, compactor } = replaced?;
-            *shared.reader.write() = reader;
+            shared.replace_reader(reader);
             Ok((flusher, compactor))
         })?;
         failpoint::hit("applyAfterOpenSnapshot");
@@ -439,7 +439,7 @@ impl<O: EventHandler> ApplyStage<O> {
         // The snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
         // compared with those of the other members (`corruption/unchecked.rs`).
         self.shared.unchecked.send_replace(self.machine.may_lack_permission_checks());
-        self.publish_cluster();
+        self.shared.publish_cluster(&self.machine);
         self.update_peers(&before);
         let mvcc = self.machine.mvcc();
         self.compacted = mvcc.compact_revision();
@@ -471,24 +471,8 @@ impl<O: EventHandler> ApplyStage<O> {
 
     /// Publishes users and roles, and updates the tokens.
     fn publish_auth(&mut self) {
-        self.shared.publish_auth(self.machine.auth());
-        self.shared.update_tokens(self.machine.take_token_events());
-    }
-
-    /// Publishes members and alarms, if they have changed.
-    fn publish_cluster(&self) {
-        let alarms = self.machine.alarms().list(AlarmType::None as i32);
-        if **self.shared.alarms() != *alarms {
-            self.shared.metrics.add_alarms(&alarms);
-            let mut published = self.shared.alarms.write();
-            *published = Arc::<Vec<AlarmMember>>::new(alarms);
-        }
-        if *self.shared.cluster() != *self.machine.cluster() {
-            let mut published = self.shared.cluster.write();
-            let own = self.machine.cluster().member(self.shared.id);
-            self.shared.learner.store(own.is_some_and(|own| own.is_learner), Ordering::Release);
-            *published = Arc::new(self.machine.cluster().clone());
-        }
+        self.shared.users.publish(self.machine.auth());
+        self.shared.users.update_tokens(self.machine.take_token_events(), || self.shared.now());
     }
 
     pub(crate) fn handle_request(&mut self, request: ApplyRequest) {

@@ -33,7 +33,7 @@ impl Server {
                     // which skips the thread with idle priority.
                     let sign = move || jwt.sign(&user, revision);
                     let signed =
-                        self.shared.passwords.run_in_turn(name, Duration::ZERO, sign).await?;
+                        self.shared.users.passwords.run_in_turn(name, Duration::ZERO, sign).await?;
                     // Compat: etcd's text.
                     let no_private_key = "auth: token signing attempted with verify-only key";
                     signed.ok_or_else(|| Error::Other(no_private_key.to_owned()))?
@@ -59,7 +59,7 @@ impl Server {
         };
         let request = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
         self.propose(request).await?;
-        let token = self.shared.tokens.find_by_prefix(&prefix);
+        let token = self.shared.users.tokens.find_by_prefix(&prefix);
         token.ok_or_else(|| api::Error::AuthFailed.into())
     }
 
@@ -71,7 +71,7 @@ impl Server {
         name: &str,
         password: &Arc<str>,
     ) -> Result<(), Error> {
-        let passwords = &self.shared.passwords;
+        let passwords = &self.shared.users.passwords;
         let hash = auth.user(name).filter(|_| auth.is_enabled()).map(|user| user.password.clone());
         let checked = match &hash {
             Some(hash) if passwords.is_verified(name, hash, password) => return Ok(()),
@@ -108,12 +108,15 @@ impl Server {
         let cost = self.config().bcrypt_cost;
         // All password changes wait in the same queue, which is that of the empty user name.
         let hash = move || auth::hash_password(&password, cost);
-        self.shared.passwords.run_in_turn("", IDLE_PROCESSOR_TIMEOUT.get(), hash).await?.map_err(
-            |_| {
+        self.shared
+            .users
+            .passwords
+            .run_in_turn("", IDLE_PROCESSOR_TIMEOUT.get(), hash)
+            .await?
+            .map_err(|_| {
                 // Compat: the text of Go's library.
                 Error::Other("bcrypt: password length exceeds 72 bytes".to_owned())
-            },
-        )
+            })
     }
 }
 
@@ -161,10 +164,11 @@ mod tests {
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
         // This work blocks the queue of root until `go` is dropped. So the login reads the old password hash, but
         // compares it only after the change.
-        let earlier = server.shared.passwords.run_in_turn(auth::ROOT, Duration::ZERO, move || {
-            // The sender is dropped, and nothing is sent.
-            let _ = wait.recv();
-        });
+        let earlier =
+            server.shared.users.passwords.run_in_turn(auth::ROOT, Duration::ZERO, move || {
+                // The sender is dropped, and nothing is sent.
+                let _ = wait.recv();
+            });
         let login = server.log_in(auth::ROOT, "word".to_owned());
         let change = async {
             let (name, hashed_password) = (auth::ROOT.to_owned(), hashed("next"));
@@ -219,7 +223,9 @@ mod tests {
         let hour = Duration::from_secs(3600);
         // This work occupies the idle-priority thread, so `hash_password` must wait for `idle_timeout`.
         let mut other =
-            Box::pin(server.shared.passwords.run_in_turn("ann", hour, move || wait.recv().is_ok()));
+            Box::pin(
+                server.shared.users.passwords.run_in_turn("ann", hour, move || wait.recv().is_ok()),
+            );
         assert!((&mut other).now_or_never().is_none());
         tokio::time::pause();
         assert_waits(idle_timeout, server.hash_password("word".to_owned())).await;

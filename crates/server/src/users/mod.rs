@@ -12,24 +12,21 @@ mod logins;
 mod passwords;
 mod root_password;
 mod shards;
+pub(crate) mod state;
 mod tokens;
 
 use crate::shared::Shared;
 use crate::stages::inputs::ApplyRequest;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
-use apply::TokenEvent;
 use auth::{AuthInfo, AuthStore};
 pub use auth_token::AuthToken;
 use bytes::Bytes;
 pub use jwt::{Jwt, JwtOptions};
 pub use jwt_error::JwtError;
-pub(crate) use passwords::Passwords;
 use prost::Message as _;
 pub(crate) use root_password::RootPassword;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-pub(crate) use tokens::Tokens;
 use tokio::sync::oneshot;
 
 /// The credentials of a request.
@@ -106,7 +103,7 @@ impl Server {
     /// Returns true if authentication is enabled.
     #[must_use]
     pub fn is_auth_enabled(&self) -> bool {
-        self.shared.is_auth_enabled.load(Ordering::Acquire)
+        self.shared.users.is_enabled()
     }
 
     /// Checks whether the result of a read may still be sent to a user. The user was identified before the read, and
@@ -128,8 +125,7 @@ impl Server {
     /// enabled. `RangeStream` calls it before each chunk, so that such a stream continues.
     #[must_use]
     pub fn is_auth_unchanged(&self, identity: &Identity) -> bool {
-        identity.revision == 0
-            || identity.revision == self.shared.auth_revision.load(Ordering::Acquire)
+        identity.revision == 0 || identity.revision == self.shared.users.revision()
     }
 
     /// Returns true if the user may read a range with the present permissions, which can differ from those at the time
@@ -181,7 +177,7 @@ impl Server {
 
 impl Shared {
     pub(crate) fn auth(&self) -> Arc<AuthStore> {
-        Arc::clone(&self.auth.read())
+        self.users.store()
     }
 
     /// See [`Server::identify_now`].
@@ -189,7 +185,7 @@ impl Shared {
         &self,
         credentials: &Credentials,
     ) -> Option<Result<Identity, Error>> {
-        if !self.is_auth_enabled.load(Ordering::Acquire) {
+        if !self.users.is_enabled() {
             return Some(Ok(Identity::default()));
         }
         let Some(token) = &credentials.token else {
@@ -203,7 +199,7 @@ impl Shared {
                 // Read the revision before looking up the token. If users or roles change between the two steps,
                 // later checks notice the outdated revision.
                 let revision = self.auth().revision();
-                let mut user = self.tokens.user(token, self.now());
+                let mut user = self.users.tokens.user(token, self.now());
                 if user.is_none()
                     && let Some(index) = login_index(token)
                 {
@@ -211,7 +207,7 @@ impl Shared {
                         return None;
                     }
                     // The login may have been applied since the first lookup.
-                    user = self.tokens.user(token, self.now());
+                    user = self.users.tokens.user(token, self.now());
                 }
                 user.map(|user| (user, revision))
             }
@@ -224,32 +220,6 @@ impl Shared {
             }
             None => Err(api::Error::InvalidAuthToken.into()),
         })
-    }
-
-    /// Publishes users and roles, as last applied. The caller must do this before it publishes the keys that the same
-    /// batch of entries has written, so that no client reads these keys with outdated permissions.
-    pub(crate) fn publish_auth(&self, auth: &Arc<AuthStore>) {
-        if !Arc::ptr_eq(&self.auth(), auth) {
-            *self.auth.write() = Arc::clone(auth);
-            self.auth_revision.store(auth.revision(), Ordering::Release);
-            self.is_auth_enabled.store(auth.is_enabled(), Ordering::Release);
-        }
-    }
-
-    /// Adds and removes tokens as recorded in the log. A revocation for one user also removes the cached password.
-    pub(crate) fn update_tokens(&self, events: Vec<TokenEvent>) {
-        for event in events {
-            match event {
-                TokenEvent::Assigned { username, token } => {
-                    self.tokens.assign(&token, &username, self.now());
-                }
-                TokenEvent::Revoked { username } => {
-                    self.tokens.revoke(&username);
-                    self.passwords.remove(&username);
-                }
-                TokenEvent::AllRevoked => self.tokens.revoke_all(),
-            }
-        }
     }
 }
 
@@ -389,7 +359,7 @@ mod tests {
                 single.propose(request).expect("authentication is disabled");
             }
             let shared = single.member.shared();
-            shared.tokens.assign("letters.1", "ann", shared.now());
+            shared.users.tokens.assign("letters.1", "ann", shared.now());
             let revision = shared.auth().revision();
             let expected = if client_cert_auth { ("bob", revision) } else { ("", 0) };
             assert_eq!(identify(&single, None), (expected.0.to_owned(), expected.1));

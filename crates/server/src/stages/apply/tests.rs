@@ -183,7 +183,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     assert!(single.is_connected_to(removed.id));
     let shared = Arc::clone(single.member.shared());
     // A simple auth token of the user `ann`, which the snapshot must revoke.
-    shared.tokens.assign("letters.1", "ann", shared.now());
+    shared.users.tokens.assign("letters.1", "ann", shared.now());
     let (reply, mut defragmented) = oneshot::channel();
     single.with_store(|store| store.defragment(reply));
     single.install(&database, metadata);
@@ -196,7 +196,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     assert_eq!(shared.auth().roles().collect::<Vec<_>>(), ["role"]);
     assert!(shared.cluster().member(learner.id).is_some_and(|member| member.is_learner));
     assert_eq!(
-        shared.tokens.user("letters.1", shared.now()),
+        shared.users.tokens.user("letters.1", shared.now()),
         None,
         "a snapshot revokes all tokens"
     );
@@ -228,8 +228,8 @@ fn a_restarted_member_loads_its_shared_state_from_the_store() {
     let mut single = SingleMember::start_on(disk, config);
     let shared = Arc::clone(single.member.shared());
     assert_eq!((*shared.compacted.borrow(), shared.auth().is_enabled()), (3, true));
-    assert!(shared.is_auth_enabled.load(Ordering::Acquire));
-    assert_eq!(shared.auth_revision.load(Ordering::Acquire), shared.auth().revision());
+    assert!(shared.users.is_enabled());
+    assert_eq!(shared.users.revision(), shared.auth().revision());
     assert_eq!(shared.alarms().iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(), [9]);
     // The lease was loaded too, so it expires.
     single.advance_clock(Duration::from_secs(100));
