@@ -147,7 +147,7 @@ impl View {
             let pin = state.reader.pin();
             if self.views.state().compact_revision != compact_revision {
                 // The pin keeps records readable only from the moment at which it was created. A compaction was
-                // published after `snapshot`, so the store's compactor may have removed records before that moment.
+                // published after `state`, so the store's compactor may have removed records before that moment.
                 // Retry with the new state.
                 continue;
             }
@@ -201,7 +201,7 @@ impl Liveness for LiveRevisions {
     }
 
     fn is_live(&self, key: &[u8], revision: Revision) -> bool {
-        // The index of this snapshot lacks the revisions that were written after it.
+        // The index of this state lacks the revisions that were written after it.
         if revision.main > self.state.revision {
             return true;
         }

@@ -438,7 +438,7 @@ fn a_deletion_is_kept_while_any_older_file_has_the_value() {
         }
     }
     let mut store = TestStore::new(OPTIONS);
-    // StoreFile 0 has the deleted value, but too little waste for a rewrite. StoreFile 1 has no unused records. Only
+    // Segment 0 has the deleted value, but too little waste for a rewrite. Segment 1 has no unused records. Only
     // segment 2, which has the deletion, is rewritten.
     assert_eq!([100, 900, 900].map(|bytes| store.put(bytes).segment), [0, 0, 1]);
     let key = KeyValue { key: b"k", ..KeyValue::default() }.encode();

@@ -91,7 +91,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// Sends nothing while the follower is paused, which means that the leader waits for the result of a snapshot or of
     /// earlier appends. An append without entries, which only transfers the commit index or probes the follower's log,
-    /// is sent only if `if_empty` is true.
+    /// is sent only if `if_empty` says so.
     pub(super) fn maybe_send_append(&mut self, id: u64, if_empty: IfEmpty) -> bool {
         let member = &self.tracker.progress[&id];
         if member.is_paused() {
