@@ -502,9 +502,8 @@ impl Rewrite {
     fn write_frame(&mut self) -> Attempt<()> {
         if self.frame.records() > 0 {
             let at = u32::try_from(self.written).expect("segments stay below 4 GiB");
-            let start = (self.name.first, at);
             // The argument 0 means that the frame declares no bytes of the file as synced.
-            let bytes = self.frame.finish(FrameKind::Copied, start, 0, self.position);
+            let bytes = self.frame.finish(FrameKind::Copied, self.name.first, at, 0, self.position);
             self.file.write_at(&bytes, self.written).map_err(Failure::NewFile)?;
             self.written += bytes.len() as u64;
             self.periodic_sync.add(&*self.file, bytes.len()).map_err(Failure::NewFile)?;

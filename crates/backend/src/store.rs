@@ -218,8 +218,13 @@ impl Store {
         let records = frame.records();
         // The checkpoint is the first frame of its segment, so there are no synced frames before it.
         let synced_bytes = 0;
-        let start = self.frame_start();
-        let bytes = frame.finish(FrameKind::Checkpoint, start, synced_bytes, self.position);
+        let bytes = frame.finish(
+            FrameKind::Checkpoint,
+            self.segment,
+            self.offset,
+            synced_bytes,
+            self.position,
+        );
         self.push(FrameKind::Checkpoint, records, bytes);
         self.full_bytes = full_bytes(self.segment_bytes, self.offset);
     }
@@ -230,12 +235,8 @@ impl Store {
         // The frame records the synced length of its segment. With it, `open` distinguishes damage to synced data from
         // a write that a power failure has interrupted.
         let synced_bytes = self.shared.durable_in(self.segment);
-        let bytes = self.frame.finish(kind, self.frame_start(), synced_bytes, self.position);
+        let bytes = self.frame.finish(kind, self.segment, self.offset, synced_bytes, self.position);
         self.push(kind, records, bytes);
-    }
-
-    fn frame_start(&self) -> (u32, u32) {
-        (self.segment, self.offset)
     }
 
     /// Adds a finished frame with `records` records to the overlay, and advances `offset` past it.

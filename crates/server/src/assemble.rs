@@ -9,32 +9,22 @@ use crate::boot::bootstrap::Booted;
 use crate::guard::gate::Gate;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::requests::apply_lag::ApplyLag;
 use crate::requests::ids::IdGenerator;
-use crate::requests::permitted_promotions::PermittedPromotions;
-use crate::requests::rejected_requests::RejectedRequests;
-use crate::requests::waiters::Waiters;
-use crate::shared::{Clock, LastSnapshot, PublishedRaftState, Shared};
+use crate::shared::{Clock, Shared};
 use crate::stages::apply::ApplyStage;
 use crate::stages::channels::{self, DriverChannels, Senders, StageReceivers, TaskChannels};
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::{DriverLoop, Stages};
 use crate::stages::handlers::{ApplyEventHandler, DriverOutputHandler};
-use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::log::LogStage;
 use crate::stages::snapshot::SnapshotWriter;
 use crate::stages::store::{ClosedStoreStage, StoreStage};
-use crate::stages::wakeup::WakingSender;
 use crate::sync::Mutex;
-use crate::users::state::Users;
 use crate::watches::{self, HubStage, Watches};
-use api::etcdserverpb::AlarmType;
-use lease::Expiry;
-use lineage::{Guard, Record};
+use lineage::Record;
 use member::Member;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, RwLock};
-use tokio::sync::{Notify, watch};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The stages of a member, their channels, and the state that they share.
 pub(crate) struct Parts<P: Peers> {

@@ -186,7 +186,7 @@ impl Shared {
             compacted: watch::Sender::new(compacted),
             expiry: Mutex::new(expiry),
             lease_audit: Arc::default(),
-            change_observer: std::sync::OnceLock::new(),
+            change_observer: OnceLock::new(),
             promotions: PermittedPromotions::default(),
             learner: AtomicBool::new(
                 machine.cluster().member(id).is_some_and(|own| own.is_learner),
@@ -325,6 +325,17 @@ impl Shared {
             #[cfg(any(test, feature = "stages"))]
             Clock::Simulated(millis) => Duration::from_millis(millis.load(Ordering::Relaxed)),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn advance_clock(&self, millis: u64) {
+        let Clock::Simulated(clock) = &self.clock else { panic!("the clock is not simulated") };
+        clock.fetch_add(millis, Ordering::Relaxed);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_cluster(&self, cluster: Cluster) {
+        *self.cluster.write() = Arc::new(cluster);
     }
 
     /// Waits until the entry with this index is applied and visible. The wait continues after the member has stopped,

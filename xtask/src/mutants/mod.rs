@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use tree::Tree;
 
 /// The crates in which a user would notice a mistake.
-const CRATES: [&str; 22] = [
+const CRATES: [&str; 23] = [
     "lease",
     "lineage",
     "wal",

@@ -314,7 +314,7 @@ mod tests {
             })
         };
         let programs = [program("quorate", "bin", false), program("t", "test", true)];
-        let programs = Programs::from_messages(&programs).unwrap();
+        let programs = Programs::from_messages(&programs);
         let mutant = |number: u64| Mutant {
             number,
             name: number.to_string(),

@@ -158,8 +158,8 @@ fn a_record_whose_key_is_not_a_revision_is_reported() {
     // This record replaces the first one and has the same size: a header of 12 bytes, the key and the value.
     let (_, record_bytes) = frame.push(Kind::Revision, b"key", &[0; 885]);
     assert_eq!(record_bytes, 900);
-    let start = (0, u32::try_from(FIRST_FRAME).unwrap());
-    let frame = frame.finish(FrameKind::Commit, start, 0, RaftPosition::default());
+    let start = u32::try_from(FIRST_FRAME).unwrap();
+    let frame = frame.finish(FrameKind::Commit, 0, start, 0, RaftPosition::default());
     let file = store.fs.open(&Name::new(0).path(Path::new("/store")), OpenMode::Write).unwrap();
     file.write_at(&frame, FIRST_FRAME as u64).unwrap();
     let result = store.opened.compactor.step(&UnusedRevisions(&store.unused), 10_000);

@@ -200,7 +200,7 @@ fn readers_see_complete_transactions_during_compactions() {
     let reads = shared.reads.into_inner();
     let compacted = shared.compacted.into_inner();
     let rewrites = shared.rewrites.into_inner();
-    let hashes = shared.hashes.into_inner().unwrap().len();
+    let hashes = shared.hashes.into_inner().len();
     testkit::figures::note(
         "mvcc-threads",
         format!(

@@ -82,7 +82,7 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
 ///   because initial members have one before they start. The version rises only after all of them have started.
 pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> bool {
     // `is_decided` checks that the version is above `member::MIN_VERSION`.
-    let all_have_started = cluster_version.as_ref().is_some_and(older_members::is_decided);
+    let all_have_started = cluster_version.as_ref().is_some_and(etcd_3_4::is_decided);
     // `is_started` only checks that the member has a name.
     !member.client_urls.is_empty() || (member.is_started() && all_have_started)
 }

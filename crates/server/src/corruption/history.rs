@@ -113,7 +113,6 @@ impl Progress {
 mod tests {
     use super::*;
     use crate::peer_api::mock::{MockMember, padded_json};
-    use crate::test_clock::assert_waits;
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_the_hash_of_changes_is_limited() {

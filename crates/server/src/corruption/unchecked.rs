@@ -122,7 +122,6 @@ mod tests {
     use crate::simulated::testing::put;
     use crate::stages::channels::APPLY_REQUESTS_MAX;
     use crate::sync::lock;
-    use crate::test_clock::assert_waits;
     use futures_util::FutureExt as _;
     use std::collections::VecDeque;
     use std::sync::mpsc::sync_channel;

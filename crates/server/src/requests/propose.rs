@@ -133,8 +133,7 @@ impl Shared {
     /// Registers a waiter for the request `id`, and then passes `input` to the driver. If either step fails, the waiter
     /// receives the error at once.
     pub(crate) fn register(&self, id: u64, kind: RequestKind, input: Input, waiter: Waiter) {
-        let now_and_timeout = (self.now(), self.config.request_timeout());
-        if self.waiters.register(id, kind, now_and_timeout, waiter)
+        if self.waiters.register(id, kind, self.now(), self.config.request_timeout(), waiter)
             && let Err(error) = self.send_to_driver(input)
         {
             self.waiters.complete(|| self.now(), [(id, Err(error))]);

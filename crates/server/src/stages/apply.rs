@@ -21,7 +21,6 @@ use crate::stages::store::StoreHandle;
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, Parker, Receiver, lock};
 use crate::{Error, Fatal, RequestResult, describe};
-use api::etcdserverpb::{AlarmMember, AlarmType};
 use apply::{ApplyError, LeaseEvent, Reply, StateMachine, StoreHandles};
 use backend::THOROUGH_PERCENT;
 use crossbeam_channel::TryRecvError;
@@ -89,7 +88,9 @@ pub(crate) struct ApplyStage<O> {
 /// processes other requests and compactions.
 pub(crate) fn run<O: EventHandler + Send>(
     stage: &Mutex<ApplyStage<O>>,
-    (applies, requests, nudges): (&Receiver<Message>, &Receiver<ApplyRequest>, &Receiver<()>),
+    applies: &Receiver<Message>,
+    requests: &Receiver<ApplyRequest>,
+    nudges: &Receiver<()>,
     parker: &Parker,
 ) -> Result<(), Fatal> {
     let pause = lock(stage).shared.config.compaction_pause;

@@ -85,7 +85,9 @@ impl LogStage {
 /// Runs the log stage on its own thread until the driver exits.
 pub(crate) fn run(
     log: &Mutex<LogStage>,
-    (appends, snapshots, nudges): (&Receiver<Message>, &Receiver<WalSnapshot>, &Receiver<()>),
+    appends: &Receiver<Message>,
+    snapshots: &Receiver<WalSnapshot>,
+    nudges: &Receiver<()>,
     parker: &Parker,
 ) -> Result<(), Fatal> {
     let mut group_commit = GroupCommitDelay::default();

@@ -111,7 +111,6 @@ mod tests {
     use super::*;
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::SingleMember;
-    use crate::test_clock::assert_waits;
     use crate::{Config, Error};
     use api::membershippb::DowngradeInfoSetRequest;
     use apply::Op;

@@ -169,7 +169,6 @@ mod tests {
     use crate::Config;
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::SingleMember;
-    use crate::test_clock::assert_waits;
     use api::membershippb::ClusterVersionSetRequest;
     use apply::Op;
 

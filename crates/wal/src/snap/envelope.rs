@@ -11,7 +11,7 @@
 //! snapshots has that CRC.
 
 use super::{Error, Result};
-use crate::wire::{self, Fields, Value};
+use crate::wire::{Fields, Value};
 use bytes::Bytes;
 use prost::Message;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use quorate_console_tests::{Browser, Console, free_url};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn read_head(reader: &mut BufReader<&TcpStream>) -> io::Result<Vec<String>> {
 }
 
 /// Forwards a request below `/quorate/` with the upstream's address as `Host`. Buffers the response unless it forbids that.
-fn forward(mut browser: &TcpStream, upstream: &str, timeouts: &Sender<()>) -> io::Result<()> {
+fn forward(mut browser: &TcpStream, upstream: &str, timeouts: &SyncSender<()>) -> io::Result<()> {
     let mut request = BufReader::new(browser);
     let mut head = read_head(&mut request)?;
     if !head.first().is_some_and(|line| line.contains(" /quorate/")) {
@@ -38,7 +38,7 @@ fn forward(mut browser: &TcpStream, upstream: &str, timeouts: &Sender<()>) -> io
     if io::copy(&mut response, &mut browser)
         .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     {
-        timeouts.send(()).map_err(io::Error::other)?;
+        timeouts.try_send(()).map_err(io::Error::other)?;
     }
     Ok(())
 }
@@ -48,7 +48,7 @@ fn the_console_works_behind_a_proxy() {
     let mut console = Console::start();
     let url = free_url();
     let listener = TcpListener::bind(url.replace("http://", "")).expect("the port is free");
-    let (upstream, (timeouts, timed_out)) = (console.url.replace("http://", ""), channel());
+    let (upstream, (timeouts, timed_out)) = (console.url.replace("http://", ""), sync_channel(1));
     thread::spawn(move || {
         for connection in listener.incoming().flatten() {
             let (upstream, timeouts) = (upstream.clone(), timeouts.clone());

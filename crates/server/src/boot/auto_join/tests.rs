@@ -82,8 +82,7 @@ async fn failure_details(others: &str) -> String {
 
 /// Replaces the members that a server knows. Its raft configuration does not change.
 fn set_members(server: &Server, members: Vec<Member>) {
-    let mut cluster = server.shared.cluster.write().expect("the lock is not poisoned");
-    *cluster = Arc::new(Cluster::with_members(members));
+    server.shared.set_cluster(Cluster::with_members(members));
 }
 
 #[tokio::test]

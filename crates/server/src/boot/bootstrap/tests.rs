@@ -16,7 +16,7 @@ use mvcc::{RangeQuery, Read as _};
 use raftpb::{Snapshot, SnapshotMetadata};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::sync_channel;
 use testkit::Logs;
 use tracing::Level;
@@ -172,10 +172,7 @@ fn settle(member: &mut Member) -> Result<(), Fatal> {
 fn stop(mut member: Member) {
     let shared = Arc::clone(member.shared());
     while member.store_synced() < member.applied() {
-        let crate::shared::Clock::Simulated(millis) = &shared.clock else {
-            unreachable!("the member was started with a simulated clock")
-        };
-        millis.fetch_add(100, Ordering::Relaxed);
+        shared.advance_clock(100);
         member.run(Stage::Store).expect("the disk works");
     }
 }

@@ -9,6 +9,7 @@ use crate::Config;
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use crate::simulated::{Change, Stage};
 use crate::stages::channels::APPLY_REQUESTS_MAX;
+use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmRequest, AuthRoleAddRequest, CompactionRequest, DeleteRangeRequest, InternalRaftRequest,

@@ -80,8 +80,13 @@ impl RunningMember {
         );
         let mut threads = vec![watches::spawn(hub), reporter.thread("raft", || block_on(driver))];
         let store = parts.store.expect("the store stage has not been taken");
-        let receivers = (parts.receivers, task_channels.store.clone());
-        threads.extend(start(&reporter, stages, store, receivers));
+        threads.extend(start(
+            &reporter,
+            stages,
+            store,
+            parts.receivers,
+            task_channels.store.clone(),
+        ));
         let snapshot_writer = parts.snapshot_writer;
         Self { shared, watches, task_channels, snapshot_writer, failure, threads }
     }
