@@ -55,13 +55,7 @@ async fn slow_reads_are_counted_once_in_each_request_timeout() {
         single.advance_clock(pause);
         // The start and the timeout of the read, which has therefore already expired.
         let (now, limit) = (server.shared.now(), Duration::ZERO);
-        assert!(server.shared.waiters.register(
-            id,
-            RequestKind::Read,
-            now,
-            timeout,
-            Box::new(drop)
-        ));
+        assert!(server.shared.waiters.register(id, RequestKind::Read, now, limit, Box::new(drop)));
         let next_check = timeout(request_timeout * 3 / 2, &mut task).await;
         assert!(next_check.is_err(), "the task does not end");
         assert_eq!(server.metrics().reads_slow.get(), count, "read {id}");
