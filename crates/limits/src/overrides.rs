@@ -8,7 +8,6 @@ use crate::SplitMix;
 use crate::{Limit, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::io::Write as _;
 use std::sync::LazyLock;
 
 /// Values that replace those of release builds, for a thread or for the process.
@@ -52,21 +51,6 @@ static PROCESS_OVERRIDES: LazyLock<Overrides> = LazyLock::new(|| {
     Overrides::parse(&text).unwrap_or_else(|error| panic!("QUORATE_LIMITS: {error}"))
 });
 
-/// The name of a limit and an offset that is added to it, from a variable such as `QUORATE_WRONG_LIMIT=APPENDS_MAX+1`.
-/// `cargo xtask limits` changes each limit in this way, and checks that a test then fails.
-static LIMIT_MUTATION: LazyLock<Option<(String, i64)>> = LazyLock::new(|| {
-    let text = std::env::var("QUORATE_WRONG_LIMIT").ok()?;
-    let (name, offset) = text.split_at(text.find(['+', '-'])?);
-    Some((name.to_owned(), offset.parse().ok()?))
-});
-
-/// The file named by `QUORATE_LIMITS_SET_BY`. Each call of [`Limit::set`] appends a line with the limit, the test
-/// executable and the test. `cargo xtask limits` reads the file to find the tests of each limit.
-static LIMIT_TESTS_FILE: LazyLock<Option<std::fs::File>> = LazyLock::new(|| {
-    let path = std::env::var_os("QUORATE_LIMITS_SET_BY")?;
-    std::fs::OpenOptions::new().append(true).create(true).open(path).ok()
-});
-
 thread_local! {
     /// Whether [`THREAD_OVERRIDES`] may have values. Most calls of [`Limit::get`] read only this flag.
     static HAS_THREAD_OVERRIDES: Cell<bool> = const { Cell::new(false) };
@@ -88,35 +72,15 @@ impl<T: Value> Limit<T> {
         };
         let thread_value =
             if HAS_THREAD_OVERRIDES.get() { THREAD_OVERRIDES.with_borrow(find) } else { None };
-        let chosen =
-            thread_value.or_else(|| find(&PROCESS_OVERRIDES)).map_or(self.value, T::from_number);
-        match &*LIMIT_MUTATION {
-            Some((name, offset)) if name == self.name => {
-                T::from_number(chosen.to_number().saturating_add_signed(*offset))
-            }
-            _ => chosen,
-        }
+        thread_value.or_else(|| find(&PROCESS_OVERRIDES)).map_or(self.value, T::from_number)
     }
 
     /// Sets the limit for the calling thread, until the returned guard is dropped.
     #[must_use = "the limit returns to its former value when the guard is dropped"]
     pub fn set(self, value: T) -> LimitGuard {
-        self.record_test();
         change_thread_overrides(|overrides| {
             overrides.named.insert(self.name.to_owned(), value.to_number());
         })
-    }
-
-    /// Appends a line to `LIMIT_TESTS_FILE`, if there is one. The name of the calling test is the name of its thread.
-    fn record_test(self) {
-        if let Some(mut file) = LIMIT_TESTS_FILE.as_ref()
-            && let Ok(program) = std::env::current_exe()
-            && let Some(test) = std::thread::current().name()
-        {
-            let line = format!("{}\t{}\t{test}\n", self.name, program.display());
-            file.write_all(line.as_bytes())
-                .expect("the file for QUORATE_LIMITS_SET_BY is writable");
-        }
     }
 }
 
