@@ -11,9 +11,8 @@
 
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::peer_urls::{PeerUrlMatcher, is_same_text};
-use crate::peer_api::{Path, Versions};
+use crate::peer_api::{Path, Versions, is_decided};
 use crate::peers::join_all_small::join_all_small;
-use crate::requests::etcd_3_4;
 use crate::{Config, Fatal};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -81,8 +80,7 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
 /// - The member has a name, and the cluster's version is above `member::MIN_VERSION`. The name alone is not enough,
 ///   because initial members have one before they start. The version rises only after all of them have started.
 pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> bool {
-    // `is_decided` checks that the version is above `member::MIN_VERSION`.
-    let all_have_started = cluster_version.as_ref().is_some_and(etcd_3_4::is_decided);
+    let all_have_started = cluster_version.as_ref().is_some_and(is_decided);
     // `is_started` only checks that the member has a name.
     !member.client_urls.is_empty() || (member.is_started() && all_have_started)
 }

@@ -22,6 +22,7 @@
 //! Source: the options `etcd_version_field` in etcd `api/etcdserverpb/raft_internal.proto` and `rpc.proto`;
 //! etcd 3.4 `etcdserver/apply_v2.go`.
 
+use crate::peer_api::is_decided;
 use crate::requests::versions;
 use crate::stages::driver::Input;
 use crate::{Error, Server};
@@ -103,12 +104,6 @@ impl Server {
         let request = V2Request { id, method: "PUT".to_owned(), path, value };
         self.send_to_driver(Input::Propose { id, data: request.encode_to_vec().into() })
     }
-}
-
-/// Returns true if the cluster's version is based on the versions of all members. Until all have reported theirs, a new
-/// cluster has the version `member::MIN_VERSION`.
-pub(crate) fn is_decided(cluster_version: &Version) -> bool {
-    *cluster_version > member::MIN_VERSION
 }
 
 /// Returns true if one of the known versions is below 3.5.
