@@ -42,12 +42,20 @@ impl Client {
     /// transactions, and the call can take longer than the client's default timeout. `Config::timeout` changes it.
     ///
     /// # Errors
-    /// Returns an error with the code `Aborted` if another client has changed a key during the call, unless
-    /// `busy_keys` selects another treatment. Can also return any error of a transaction.
+    /// Returns an error with the code `Aborted` if another client has changed a key during the call. Can also
+    /// return any error of a transaction.
     ///
     /// An undo is not atomic: keys that were restored before an error or a timeout stay restored. If there are any, an
     /// error message from the server contains the number of these keys.
     pub async fn undo(&self, request: &pb::UndoRequest) -> Result<pb::UndoResponse> {
+        self.caller().unary(UNDO, request).await
+    }
+
+    /// Like [`Client::undo`], with options for locks and busy keys. The response names the keys that were left out.
+    ///
+    /// # Errors
+    /// Those of [`Client::undo`].
+    pub async fn undo_with(&self, request: &pb::FullUndoRequest) -> Result<pb::FullUndoResponse> {
         self.caller().unary(UNDO, request).await
     }
 }

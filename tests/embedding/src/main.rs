@@ -6,6 +6,7 @@
 #![allow(deprecated, reason = "programs can still use the old names")]
 
 mod member;
+mod messages;
 mod peer;
 mod raft;
 mod server;
@@ -21,6 +22,7 @@ type Outcome = Result<(), Box<dyn Error>>;
 async fn main() -> Outcome {
     let folder = std::env::args().nth(1).ok_or("give me an empty folder")?;
     let folder = Path::new(&folder);
+    messages::run();
     raft::run()?;
     wal::run(folder)?;
     peer::run().await?;

@@ -8,7 +8,7 @@ use crate::key_text::message_text;
 use crate::output::{EntryList, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
-    ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
+    FullUndoRequest, FullUndoResponse, ListRequest, ListResponse, SearchRequest, SearchResponse,
 };
 use bytes::Bytes;
 use client::{Client, Code, Error, prefix_end};
@@ -78,7 +78,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         (false, false) => BusyKeys::Fail,
     };
     let (busy_keys, include_locks) = (busy_keys.into(), call.switch("include-locks"));
-    let request = UndoRequest {
+    let request = FullUndoRequest {
         key,
         range_end,
         revision,
@@ -98,9 +98,10 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
     let alternative = "`revert` restores a single key";
-    let undone =
-        at_any_member(&client, time_limit, alternative, async |client| client.undo(&request).await);
-    let response: UndoResponse = undone.await?;
+    let undone = at_any_member(&client, time_limit, alternative, async |client| {
+        client.undo_with(&request).await
+    });
+    let response: FullUndoResponse = undone.await?;
     call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
     // The undo has succeeded, so a failure of these reads is no error.
     if request.range_end.is_empty()
@@ -128,8 +129,8 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
 /// Returns a note if the undo of a single key makes it permanent, or if the user has probably meant a prefix.
 async fn single_key_note(
     client: &Client,
-    request: &UndoRequest,
-    response: &UndoResponse,
+    request: &FullUndoRequest,
+    response: &FullUndoResponse,
 ) -> Result<Option<&'static str>, Error> {
     let get = |revision| client.get(&request.key[..]).revision(revision);
     match (get(request.revision).await?.kvs.pop(), get(0).await?.kvs.pop()) {

@@ -4,7 +4,7 @@
 use super::{Json, Printable, Rows, TextOutput, Value, align};
 use crate::key_text::key_text;
 use api::etcdserverpb::ResponseHeader;
-use api::quoratepb::{KeyEntry, UndoResponse};
+use api::quoratepb::{FullUndoResponse, KeyEntry};
 use cli::size;
 
 /// The response of `ls` and `search`.
@@ -65,7 +65,7 @@ impl Printable for EntryList {
 /// The response of `undo`.
 #[derive(Debug)]
 pub(crate) struct UndoneChanges {
-    pub(crate) response: UndoResponse,
+    pub(crate) response: FullUndoResponse,
     /// The revision to restore: `undo` resets the keys to their state at this revision.
     pub(crate) revision: i64,
     /// Whether the changes were only computed, and not applied.
@@ -74,7 +74,7 @@ pub(crate) struct UndoneChanges {
 
 impl Printable for UndoneChanges {
     fn simple(&self, out: &mut TextOutput) {
-        let UndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
+        let FullUndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
         for change in changes {
             let action = if change.deleted { "DELETE" } else { "PUT" };
             out.line(format_args!("{action:<7} {}", key_text(&change.key)));

@@ -16,7 +16,7 @@ use api::etcdserverpb::{
     LeaseRevokeRequest, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest, MoveLeaderRequest, RangeRequest, ResponseHeader,
 };
-use api::quoratepb::{HistoryRequest, ListRequest, SearchRequest, UndoRequest};
+use api::quoratepb::{FullUndoRequest, HistoryRequest, ListRequest, SearchRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use prost::Message;
@@ -341,7 +341,7 @@ fn read_range(method: Method, request: &[u8]) -> Option<(Bytes, Bytes)> {
         Method::ExploreHistory => (decode::<HistoryRequest>(request).key, Bytes::new()),
         // An undo reads the earlier values of this range. The transactions that restore them have their own lines.
         Method::ExploreUndo => {
-            let request: UndoRequest = decode(request);
+            let request: FullUndoRequest = decode(request);
             (request.key, request.range_end)
         }
         _ => return None,

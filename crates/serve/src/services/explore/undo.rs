@@ -15,7 +15,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use api::quoratepb::undo_request::BusyKeys;
-use api::quoratepb::{KeyEntry, SkippedKeys, UndoRequest, UndoResponse};
+use api::quoratepb::{FullUndoRequest, FullUndoResponse, KeyEntry, SkippedKeys};
 use auth::AuthStore;
 use bytes::Bytes;
 use client::concurrency::steps::entry_key;
@@ -44,8 +44,8 @@ const SKIPPED_KEYS_MAX: usize = 100;
 
 pub(crate) async fn undo(
     call: Call<'_>,
-    request: UndoRequest,
-) -> Result<BudgetedResponse<UndoResponse>, Status> {
+    request: FullUndoRequest,
+) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
     if request.key.is_empty() {
         return Err(api::Error::EmptyKey.into());
     }
@@ -60,7 +60,7 @@ pub(crate) async fn undo(
         server.auth().check_write(user, &request.key, &request.range_end)?;
     }
     let share = reader.resources.reserve_if_large(UNDO_BYTES, &reader.connection).await?;
-    let (response, dry_run) = (UndoResponse::default(), request.dry_run);
+    let (response, dry_run) = (FullUndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();
     let call = Call::admit(&resources, call.caller(), Method::Txn).await?;
@@ -92,14 +92,14 @@ struct Undo<'a> {
     is_range: bool,
     policy: Policy,
     /// The changes that were made so far or, in a dry run, that would be made.
-    response: UndoResponse,
+    response: FullUndoResponse,
     /// Estimated bytes of the entries for all changes so far, including those that did not fit into
-    /// [`UndoResponse::changes`].
+    /// [`FullUndoResponse::changes`].
     changes_bytes: u64,
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, view: View, request: UndoRequest) -> Result<(), Status> {
+    async fn run(&mut self, view: View, request: FullUndoRequest) -> Result<(), Status> {
         let config = self.call.server().config();
         let keys_max = config.max_txn_ops.max(1);
         let bytes_max = config.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
@@ -107,7 +107,7 @@ impl Undo<'_> {
         let mut header = self.call.server().headers().at(view.revision());
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
-            let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
+            let FullUndoRequest { key, range_end, revision, unchanged_since, .. } = request;
             let changed = (busy_keys == BusyKeys::Fail)
                 .then(|| view.changed_after(KeyRange::new(&key, &range_end), busy_after));
             if let Some(key) = changed.flatten() {
@@ -287,7 +287,7 @@ impl Undo<'_> {
     /// Adds the number of keys that were already restored to an error's message, unless that number is 0. The number
     /// omits the keys of the failed transaction, which may still be applied if the error is a timeout.
     fn with_restored_count(&self, status: Status) -> Status {
-        let UndoResponse { puts, deletes, .. } = self.response;
+        let FullUndoResponse { puts, deletes, .. } = self.response;
         if self.dry_run || puts + deletes == 0 {
             return status;
         }
@@ -459,7 +459,7 @@ mod tests {
         let call = member.call(&caller, Method::ExploreUndo).await;
         let reader = Reader::new(call, false).await.expect("there is no authentication");
         // Pretend that earlier transactions have restored 8 keys.
-        let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
+        let response = FullUndoResponse { puts: 7, deletes: 1, ..FullUndoResponse::default() };
         let policy =
             Policy { revision: 1, busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
         let mut undo = Undo {
@@ -511,7 +511,7 @@ mod tests {
         member.put("a", 1).await;
         let budget = member.resources().budget();
         let (free, key) = (budget.free(), "a".into());
-        let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
+        let request = FullUndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
         let call = member.call(&caller, Method::ExploreUndo).await;
         let _response = undo(call, request).await.expect("the dry run succeeds");
         assert_eq!(free - budget.free(), 2 * UNDO_BYTES, "records and their encoding");
