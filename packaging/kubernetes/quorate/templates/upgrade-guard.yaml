@@ -6,9 +6,9 @@
 {{- if and (eq $guard "policy") (not $hasPolicies) }}
 {{- fail "upgradeGuard=policy requires Kubernetes 1.30 or later: use upgradeGuard=auto" }}
 {{- end }}
-{{- if or (eq $guard "policy") (and (eq $guard "auto") $hasPolicies (include "quorate.isOffline" .)) }}
+{{- if eq $guard "policy" }}
 {{- $policy := printf "%s.%s.upgrade-guard" $name .Release.Namespace }}
-# Pauses an upgrade while a member is not ready. It needs rights for the whole cluster; upgradeGuard=none omits it.
+# Pauses an upgrade while a member is not ready. It needs rights for the whole cluster.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

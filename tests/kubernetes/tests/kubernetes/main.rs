@@ -69,6 +69,18 @@ fn the_chart_is_valid() {
     }
 }
 
+/// `helm template` knows neither the version of the cluster nor the rights of the user.
+#[test]
+fn rendered_objects_need_only_a_namespace_of_the_oldest_release() {
+    let Some(tools) = tools() else { return };
+    for object in objects(&tools, &render(&tools, &[], &[])) {
+        assert_eq!(object["metadata"]["namespace"], NAMESPACE, "{object}");
+        assert_eq!(faults(&tools, RELEASES[0], &object), [""; 0]);
+    }
+    let guarded = objects(&tools, &render(&tools, &["upgradeGuard=policy"], &[]));
+    object(&guarded, "ValidatingAdmissionPolicy", "quorate.default.upgrade-guard");
+}
+
 #[test]
 fn faults_in_manifests_are_found() {
     let Some(tools) = tools() else { return };
