@@ -128,7 +128,7 @@ impl fmt::Display for Path {
 
 /// Returns true if the cluster's version is based on the versions of all members. Until all have reported theirs, a new
 /// cluster has the version `member::MIN_VERSION`.
-pub(crate) fn is_decided(cluster_version: &Version) -> bool {
+pub(crate) fn is_decided(cluster_version: &member::Version) -> bool {
     *cluster_version > member::MIN_VERSION
 }
 
