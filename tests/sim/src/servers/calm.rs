@@ -12,8 +12,9 @@ use crate::seeds::Simulated;
 use crate::world::Outcome;
 
 const CLIENTS: usize = 24;
-/// The time for elections and transfers that the last faults have started.
-const SETTLING: Millis = 2_000;
+/// The time until the last faults have no effect. A pause postpones a member's next tick by up to 5 s, even if the
+/// recovery ends the pause earlier. An election can follow.
+const SETTLING: Millis = 7_000;
 /// The time in which clients send requests.
 const LOAD: Millis = 200;
 
