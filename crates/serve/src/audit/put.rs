@@ -32,7 +32,7 @@ impl<'a> UserAndKey<'a> {
         const USERNAME: [u8; 1] = [0x12];
         let (put, rest) = split_field(entry, PUT)?;
         let (header, _) = split_field(rest, HEADER)?;
-        let mut after_id = header.strip_prefix(&ID)?;
+        let mut after_id = strip_tag(header, ID)?;
         decode_varint(&mut after_id).ok()?;
         // Empty fields are omitted.
         let user = split_field(after_id, USERNAME).map_or(&b""[..], |(user, _)| user);
@@ -44,9 +44,16 @@ impl<'a> UserAndKey<'a> {
 /// Splits a message into the content of its first field and the remaining fields. `tag` must be the tag of a
 /// length-delimited field. Returns `None` if the message does not start with `tag`, or if the field is incomplete.
 fn split_field<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<(&[u8], &[u8])> {
-    let mut message = message.strip_prefix(&tag)?;
+    let mut message = strip_tag(message, tag)?;
     let len = decode_varint(&mut message).ok()?;
     message.split_at_checked(usize::try_from(len).ok()?)
+}
+
+/// Like `strip_prefix`, which the compiler does not always inline.
+#[inline]
+fn strip_tag<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<&[u8]> {
+    let (first, rest) = message.split_first_chunk()?;
+    (*first == tag).then_some(rest)
 }
 
 impl AuditedClient {
