@@ -93,16 +93,20 @@ fn a_compaction_pauses_after_a_few_steps() {
 fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
     let _limit = COMPACTION_STEPS_MAX.set(1);
     let mut single = SingleMember::start(Config { compaction_batch: 1, ..Config::default() });
+    // Raft only accepts a snapshot that is ahead of the member.
+    let mut leader = SingleMember::start(Config::default());
     for value in ["a", "b", "c", "d", "e"] {
         single.put("key", value);
+        leader.put("key", value);
+        leader.put("other", value);
     }
-    let (mut image, term) = single.member.with_machine(|machine| (machine.image(), machine.term()));
+    let (mut image, term) = leader.member.with_machine(|machine| (machine.image(), machine.term()));
     let mut database = Vec::new();
     bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
         .expect("the image is valid");
     let metadata = SnapshotMetadata {
         conf_state: None,
-        index: Some(single.member.applied()),
+        index: Some(leader.member.applied()),
         term: Some(term),
     };
 
