@@ -181,9 +181,14 @@ fn is_quorate(name: &str) -> bool {
 pub(crate) fn program(name: &String) -> Result<Program> {
     match name.strip_prefix("etcd-") {
         _ if is_quorate(name) => Ok(subject()),
-        Some(version) if !name.contains('/') => Program::etcd(version).with_context(|| {
-            format!("--program {name}: this release is not installed; `cargo xtask peers` installs some releases")
-        }),
+        Some(version) if !name.contains('/') => {
+            // `Program::etcd` would report a skipped test, but this is an error of the user.
+            let path = format!("{}/../../target/peers/{name}/etcd", env!("CARGO_MANIFEST_DIR"));
+            let path = std::fs::canonicalize(path).with_context(|| {
+                format!("--program {name}: this release is not installed; `cargo xtask peers` installs some releases")
+            })?;
+            Ok(Program { path, name: format!("etcd {version}") })
+        }
         _ => {
             let path = PathBuf::from(name);
             let path = path.canonicalize().with_context(|| format!("--program {name}"))?;
