@@ -306,7 +306,7 @@ impl Shared {
         (expiry, now)
     }
 
-    /// Waits until the member's clock shows `time`. A simulated clock wakes nobody: whoever advances it polls again.
+    /// Waits until the member's clock shows `time`. A simulation must poll again after it advances the clock.
     pub(crate) async fn sleep_until(&self, time: Duration) {
         match &self.clock {
             Clock::Since(_) => tokio::time::sleep(time.saturating_sub(self.now())).await,
