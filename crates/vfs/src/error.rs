@@ -41,6 +41,13 @@ impl Error {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
+    /// Returns true if the disk cannot read the data, for example because a sector is bad.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        const EIO: i32 = 5;
+        self.operation == Operation::Read && self.source.raw_os_error() == Some(EIO)
+    }
+
     /// Returns true if another handle has the lock of the file.
     #[must_use]
     pub fn is_locked(&self) -> bool {

@@ -10,11 +10,14 @@
 //!
 //! When a member starts, it calls [`valid_snapshot_entries`], which lists the snapshots that the log records. The
 //! member selects the newest one that it can use, and passes it to [`Wal::open`]. If a crash has left the end of the
-//! log incomplete ([`Error::Torn`]), the member calls [`repair`] and opens the log again.
+//! log incomplete ([`Error::Torn`]), the member calls [`repair`] and opens the log again. After other
+//! damage, `remains.rs` finds out which part of the log is still certain.
 
 mod error;
+mod pieces;
 mod read;
 mod record;
+mod remains;
 mod repair;
 mod replay;
 mod scan;
@@ -25,7 +28,11 @@ mod wal;
 mod wire;
 
 pub use error::{Error, Result};
+#[doc(hidden)]
+pub use pieces::{Gap, Piece, read_pieces};
 pub use read::{exists, purge, read_all, read_from, valid_snapshot_entries, verify};
+#[doc(hidden)]
+pub use remains::{Remains, replace, set_aside};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
 pub use wal::{Locked, Options, SEGMENT_BYTES, Wal};

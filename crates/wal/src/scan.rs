@@ -135,7 +135,11 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns a corruption error at the start of the next frame.
-    fn corrupt_next_frame(&self, expected: impl Into<String>, found: impl Into<String>) -> Error {
+    pub(crate) fn corrupt_next_frame(
+        &self,
+        expected: impl Into<String>,
+        found: impl Into<String>,
+    ) -> Error {
         let path = self.source().path.clone();
         let (expected, found) = (expected.into(), found.into());
         Error::Corrupt { path, offset: self.offset, expected, found }
@@ -289,7 +293,7 @@ impl<'a> Scan<'a> {
 }
 
 /// Result of checking a frame.
-enum FrameCheck {
+pub(crate) enum FrameCheck {
     Valid(Header, Bytes),
     /// Part of a record. The remainder is missing or was never written.
     Incomplete(&'static str),
@@ -302,7 +306,12 @@ enum FrameCheck {
 
 /// Checks the bytes of a frame after its length field. `bytes` is shorter than the frame if the file ends early.
 /// `offset` is the position of the length field in the file.
-fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u32>) -> FrameCheck {
+pub(crate) fn check_frame(
+    bytes: &[u8],
+    offset: u64,
+    size: FrameSize,
+    running_crc: Option<u32>,
+) -> FrameCheck {
     let corrupt_frame = |expected: &str, found: &str| FrameCheck::Corrupt {
         expected: expected.to_owned(),
         found: found.to_owned(),

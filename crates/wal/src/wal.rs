@@ -103,9 +103,17 @@ pub struct Locked {
     dir: PathBuf,
     start: Snapshot,
     segments: Vec<Segment>,
+    synced: u64,
 }
 
 impl Locked {
+    /// Declares that the log was synced up to this entry. An earlier end is then corrupt, unless only zeros follow it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn synced_to(self, synced: u64) -> Self {
+        Self { synced, ..self }
+    }
+
     /// Reads the log and opens it for appending, like [`Wal::open`]. Returns the log, its contents, and the index up to
     /// which entries can lack their data. If the entries have more than `REPLAYED_BYTES_MAX` bytes of data, the oldest
     /// ones lose their data to save memory. This affects only entries up to `applied`, which the caller has already
@@ -114,17 +122,27 @@ impl Locked {
     /// # Errors
     /// The same as [`Wal::open`], except [`Error::Locked`].
     pub fn read(self, options: Options, applied: u64) -> Result<(Wal, Contents, u64)> {
-        let Self { fs, dir, start, segments } = self;
+        let Self { fs, dir, start, segments, synced } = self;
         let mut scan = Scan::new(segment::sources(&dir, &segments))?;
         let mut replay = Replay::new(&start).applied(applied);
-        replay.read(&mut scan)?;
+        let read = replay.read(&mut scan);
+        let tail = &segments[segments.len() - 1];
+        let is_cut = match &read {
+            Ok(()) => has_trailing_data(&*tail.file, scan.offset())?,
+            Err(error) => matches!(error, Error::Torn { .. }),
+        };
+        if is_cut && replay.last_index < synced {
+            return Err(
+                scan.corrupt_next_frame(format!("entries up to {synced}"), "an incomplete record")
+            );
+        }
+        read?;
         let (offset, crc, last_index) = (scan.offset(), scan.crc(), replay.last_index);
         let data_missing_to = replay.data_missing_to();
         let contents = replay.finish()?;
         let last_entry = contents.entries.last().filter(|entry| entry.index() == last_index);
         let last_term = last_entry.map_or(0, Entry::term);
-        let tail = &segments[segments.len() - 1];
-        if has_trailing_data(&*tail.file, offset)? {
+        if is_cut {
             let path = tail.name.path(&dir);
             tracing::warn!(path = %path.display(), offset, "found data after the end of the log");
             keep_copy(&*fs, &dir, &path, &*tail.file)?;
@@ -223,7 +241,7 @@ impl Wal {
             segment::lock(&*file, &path)?;
             segments.push(Segment { name, file });
         }
-        Ok(Locked { fs, dir: dir.to_owned(), start: start.clone(), segments })
+        Ok(Locked { fs, dir: dir.to_owned(), start: start.clone(), segments, synced: 0 })
     }
 
     /// Appends entries, and then the hard state unless it is empty, in one write. Syncs if there are entries, or if
