@@ -136,7 +136,8 @@ impl Opened {
         // `empty_member` is `Some` only if `auto_join` is set and the member has no data. While the member starts,
         // `empty_member` reports to the peers that the member has no data.
         let empty_member = EmptyMember::of(&config).await?;
-        let start = Server::start_with(config, empty_member.clone());
+        let repairs = Arc::default();
+        let start = Server::start_observed(config, empty_member.clone(), Arc::clone(&repairs));
         let server = reject_peers_until_started(&ports.peers, empty_member.as_ref(), start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
         if let Some(audit) = &audit {

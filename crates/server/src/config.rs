@@ -33,6 +33,8 @@ pub struct Config {
     /// Whether a member with data continues without the other members of its cluster. It keeps only the entries that it
     /// knows to be committed. For a cluster that has lost its quorum permanently.
     pub force_new_cluster: bool,
+    /// The repairs that the member makes by itself.
+    pub repair: RepairMode,
     /// The URLs that other members use to reach this member when it enters the cluster. A membership change can replace
     /// them later.
     pub advertise_peer_urls: Vec<String>,
@@ -125,6 +127,18 @@ pub struct Config {
     pub warning_request: Duration,
 }
 
+/// The values of `--repair`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RepairMode {
+    /// All repairs. A member that has lost votes or entries replaces itself by one with a new id.
+    All,
+    /// Only repairs that do not change the list of members.
+    KeepId,
+    /// Damage is only reported.
+    Off,
+}
+
 impl Config {
     /// Returns the timeout of a request inside the member: 5 s for queues, processor and disk, plus two election
     /// timeouts for a possible change of the leader.
@@ -158,6 +172,7 @@ impl Default for Config {
             new_cluster: true,
             auto_join: false,
             force_new_cluster: false,
+            repair: RepairMode::All,
             advertise_peer_urls: url(),
             local_address: None,
             peer_tls: TlsOptions::default(),

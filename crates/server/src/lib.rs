@@ -26,6 +26,7 @@ pub mod offline;
 mod old_names;
 mod peer_api;
 mod peers;
+mod repair;
 mod requests;
 mod server;
 mod shared;
@@ -43,13 +44,15 @@ mod watches;
 
 // A member without data, before it decides whether to create a cluster or to join one.
 pub use boot::auto_join::EmptyMember;
-pub use config::Config;
+pub use config::{Config, RepairMode};
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
 pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
+#[doc(hidden)]
+pub use repair::findings::{Part as DamagedPart, RepairStatus, Repairs};
 #[doc(hidden)]
 pub use requests::change_observer::AutomaticChange;
 pub use requests::headers::Headers;

@@ -1,14 +1,14 @@
 //! [`Server`], the handle of a running member: all requests to the member are methods of this type. `start.rs` creates
 //! it.
 
-use crate::Fatal;
 use crate::leases::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{JoinHandle, Mutex, lock};
 use crate::watches::Watches;
-use net::{Boxed, boxed};
+use crate::{Fatal, Repairs};
+use net::{Boxed, Dialer, boxed};
 use peer::Transport;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -20,6 +20,8 @@ use tokio::task::JoinSet;
 pub struct Server {
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Transport,
+    /// Connects to members without the transport, which rejects those that have not started.
+    pub(crate) dialer: Dialer,
     /// The runtime of the transport.
     pub(crate) peer_runtime: Handle,
     pub(crate) watches: Watches,
@@ -72,6 +74,13 @@ impl Server {
                 return Arc::new(Fatal::Ended { stage: "every thread" });
             }
         }
+    }
+
+    /// Returns the member's damage and repairs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repairs(&self) -> &Arc<Repairs> {
+        &self.shared.dirs.repairs
     }
 
     /// The old name of [`Server::failure`].

@@ -24,7 +24,7 @@ use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Server, guard, tasks, watches};
+use crate::{Config, Fatal, Repairs, Server, guard, tasks, watches};
 use lineage::Record;
 use member::Version;
 use net::{Boxed, Dialer, Listener, boxed};
@@ -55,10 +55,24 @@ impl Server {
         config: Config,
         empty: Option<EmptyMember>,
     ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(config, empty))
+        Self::start_observed(config, empty, Arc::default())
     }
 
-    async fn start_inner(config: Config, empty: Option<EmptyMember>) -> Result<Server, Fatal> {
+    /// Like [`Server::start_with`]. `repairs` shows the damage for whose repair the start waits.
+    #[doc(hidden)]
+    pub fn start_observed(
+        config: Config,
+        empty: Option<EmptyMember>,
+        repairs: Arc<Repairs>,
+    ) -> Boxed<'static, Result<Server, Fatal>> {
+        boxed(Self::start_inner(config, empty, repairs))
+    }
+
+    async fn start_inner(
+        config: Config,
+        empty: Option<EmptyMember>,
+        repairs: Arc<Repairs>,
+    ) -> Result<Server, Fatal> {
         let root_password =
             config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
         let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
@@ -67,7 +81,7 @@ impl Server {
         })?;
         let dialer = dialer.with_local_address(config.local_address);
         let metrics = Arc::<Metrics>::default();
-        let dirs = Dirs::new(&config, &metrics);
+        let dirs = Dirs { repairs, ..Dirs::new(&config, &metrics) };
         let is_restart = tokio::task::spawn_blocking({
             let (config, dirs) = (config.clone(), dirs.clone());
             move || check_for_log(&config, &dirs)
@@ -130,7 +144,7 @@ impl Server {
         let clock = Clock::Since(Instant::now());
         let raft_thread = RaftThread::start();
         let parts = assemble(config, booted, metrics, (clock, unix_millis), |shared| {
-            let transport = network::transport(&raft_thread.runtime, shared, dialer);
+            let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
         let Parts {
@@ -164,6 +178,7 @@ impl Server {
         let server = Server {
             shared: Arc::clone(&shared),
             transport,
+            dialer,
             peer_runtime: raft_thread.runtime,
             watches,
             renewals: Arc::new(renewals),

@@ -9,7 +9,7 @@ use crate::table::Flag;
 use crate::values::{convert, duration, nanos, number, urls};
 use member::InitialCluster;
 use net::{Address, TlsOptions};
-use server::{AutoCompaction, Config};
+use server::{AutoCompaction, Config, RepairMode};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -65,6 +65,15 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         initial_cluster_token: raw.get(Flag::InitialClusterToken).to_owned(),
         new_cluster,
         auto_join,
+        repair: match raw.get(Flag::Repair) {
+            "all" => RepairMode::All,
+            "keep-id" => RepairMode::KeepId,
+            "off" => RepairMode::Off,
+            other => {
+                let text = format!("--repair: {} is not all, keep-id or off", go::quote(other));
+                return Err(verification_error(Flag::Repair, &text));
+            }
+        },
         force_new_cluster: raw.is_on(Flag::ForceNewCluster),
         advertise_peer_urls,
         local_address,

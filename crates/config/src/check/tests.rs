@@ -203,6 +203,8 @@ fn all_flags_are_applied() {
     sets("--max-request-bytes=5", &|c| c.max_request_bytes = 5);
     sets("--initial-cluster-state=existing", &|c| c.new_cluster = false);
     sets("--initial-cluster-state=auto", &|c| c.auto_join = true);
+    sets("--repair=keep-id", &|c| c.repair = server::RepairMode::KeepId);
+    sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
     sets("--force-new-cluster", &|c| c.force_new_cluster = true);
     sets("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());
     sets("--advertise-client-urls=http://a:1", &|c| {

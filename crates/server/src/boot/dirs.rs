@@ -1,7 +1,7 @@
 //! The directories of a member.
 
-use crate::Config;
 use crate::metrics::{Metrics, Part, measured};
+use crate::{Config, Repairs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use vfs::{Fs, OsFs};
@@ -32,6 +32,8 @@ pub(crate) struct Dirs {
     pub new_store: PathBuf,
     /// The replaced store, until it is removed.
     pub old_store: PathBuf,
+    /// Receives the damage that is found in these directories.
+    pub repairs: Arc<Repairs>,
     pub wal_options: wal::Options,
     pub store_options: backend::Options,
 }
@@ -51,6 +53,7 @@ impl Dirs {
             store: member.join("store"),
             new_store: member.join("store.new"),
             old_store: member.join("store.old"),
+            repairs: Arc::default(),
             wal_options: wal::Options { sync: !config.unsafe_no_fsync, ..wal::Options::default() },
             store_options: backend::Options::default(),
         }

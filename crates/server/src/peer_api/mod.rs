@@ -41,6 +41,7 @@ const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
 const PROMOTE_PREFIX: &str = "/members/promote/";
 const PROMOTING_PREFIX: &str = "/quorate/promoting/";
+const TICKET_PREFIX: &str = "/quorate/ticket/";
 const REACHES_PREFIX: &str = "/quorate/reaches/";
 
 /// The paths of all requests.
@@ -66,6 +67,8 @@ pub(crate) enum Path {
     MemberId,
     /// Whether the member reaches the one with this id at a stored URL. Only Quorate supports this request.
     Reaches(u64),
+    /// Whether the member has sent a request for data with this ticket. Only Quorate supports this request.
+    Ticket(u64),
     /// Renews many leases. Only members that run Quorate support this request.
     RenewMany,
     /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
@@ -107,6 +110,7 @@ impl Path {
             .or_else(promote)
             .or_else(history)
             .or_else(|| id_after(PROMOTING_PREFIX).map(Path::Promoting))
+            .or_else(|| id_after(TICKET_PREFIX).map(Path::Ticket))
             .or_else(|| id_after(REACHES_PREFIX).map(Path::Reaches))
     }
 }
@@ -116,6 +120,7 @@ impl fmt::Display for Path {
         match self {
             Path::Promote(id) => write!(f, "{PROMOTE_PREFIX}{id}"),
             Path::Promoting(id) => write!(f, "{PROMOTING_PREFIX}{id:x}"),
+            Path::Ticket(ticket) => write!(f, "{TICKET_PREFIX}{ticket:x}"),
             Path::Reaches(id) => write!(f, "{REACHES_PREFIX}{id:x}"),
             Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {

@@ -70,6 +70,9 @@ async fn respond(
         Path::Promoting(id) => {
             get_only(&request, || json(server.shared.promotions.is_forwarding(id).to_string()))
         }
+        Path::Ticket(ticket) => {
+            get_only(&request, || json((ticket == server.repairs().ticket).to_string()))
+        }
         Path::MemberId => get_only(&request, || {
             http_response(StatusCode::OK, "text/plain", member::format_id(server.id()))
         }),

@@ -1,0 +1,133 @@
+//! [`Repairs`], the one place that receives "this is damaged". It has no I/O, so any thread can report to it.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use tokio::sync::Notify;
+
+/// The part of a member's data that is damaged. It determines the repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[non_exhaustive]
+pub enum Part {
+    /// Records of the store. The member repairs them while it runs.
+    Records = 0,
+    /// A snapshot file, or a file of the log.
+    Log = 1,
+    /// The store, in a way that only a whole copy from a peer repairs.
+    Store = 2,
+    /// The files are intact, but a majority has other keys, users or leases. The member must not serve them.
+    State = 3,
+    /// Votes or entries that the member has acknowledged. It must not use its id again.
+    Promises = 4,
+}
+
+impl Part {
+    /// All parts.
+    pub const ALL: &[Self] = &[Self::Records, Self::Log, Self::Store, Self::State, Self::Promises];
+
+    /// Returns the name in log lines and metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Records => "records",
+            Self::Log => "log",
+            Self::Store => "store",
+            Self::State => "state",
+            Self::Promises => "promises",
+        }
+    }
+}
+
+/// The damage of a member, and its repairs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairStatus {
+    /// The first finding for each part that is not repaired yet. It names files and offsets, and no keys.
+    pub damage: BTreeMap<Part, String>,
+    /// The number of completed repairs in this data directory.
+    pub repaired: BTreeMap<Part, u64>,
+    /// The reason why a repair cannot proceed.
+    pub waits_for: Option<String>,
+    /// Whether the member has reached its limit of repairs for a day.
+    pub is_exhausted: bool,
+    /// The members that have contradicted this one, with [`Part::State`].
+    pub(crate) majority: Vec<u64>,
+}
+
+/// The findings of one member. It exists before the member has started, because most repairs are a part of the start.
+#[derive(Debug)]
+pub struct Repairs {
+    status: Mutex<RepairStatus>,
+    changed: Notify,
+    /// A secret in this member's requests for data. The peer has it confirmed at the member's stored URL, so other
+    /// programs that reach a peer port cannot read keys.
+    pub(crate) ticket: u64,
+}
+
+impl Default for Repairs {
+    fn default() -> Self {
+        let ticket = getrandom::u64().expect("the system has a source of random numbers");
+        Self { status: Mutex::default(), changed: Notify::new(), ticket }
+    }
+}
+
+impl Repairs {
+    /// Returns the present state.
+    #[must_use]
+    pub fn status(&self) -> RepairStatus {
+        self.status.lock().clone()
+    }
+
+    /// Waits until the state satisfies a condition.
+    pub async fn wait_for(&self, condition: impl Fn(&RepairStatus) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if condition(&self.status.lock()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn has(&self, part: Part) -> bool {
+        self.status.lock().damage.contains_key(&part)
+    }
+
+    /// Reports damage. Further reports for the same part have no effect until it is repaired.
+    pub(crate) fn report(&self, part: Part, finding: &str) {
+        if !self.has(part) {
+            tracing::error!(part = part.name(), finding, "found damage");
+            self.update(|status| _ = status.damage.insert(part, finding.to_owned()));
+        }
+    }
+
+    /// Reports that the members in `majority` have another state than this one.
+    pub(crate) fn report_difference(&self, finding: &str, majority: Vec<u64>) {
+        self.update(|status| status.majority = majority);
+        self.report(Part::State, finding);
+    }
+
+    /// Reports that all known damage of a part is gone. `source` says where the intact data came from.
+    pub(crate) fn repaired(&self, part: Part, source: &str) {
+        self.update(|status| {
+            if status.damage.remove(&part).is_some() {
+                tracing::warn!(part = part.name(), source, "repaired the damage");
+                *status.repaired.entry(part).or_default() += 1;
+                (status.waits_for, status.is_exhausted) = (None, false);
+            }
+        });
+    }
+
+    /// Reports why a repair cannot proceed, with the remedy. Logs the reason if it is new.
+    pub(crate) fn waits(&self, reason: &str) {
+        self.update(|status| {
+            if status.waits_for.replace(reason.to_owned()).as_deref() != Some(reason) {
+                tracing::error!(reason, "the repair waits");
+            }
+        });
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut RepairStatus)) {
+        change(&mut self.status.lock());
+        self.changed.notify_waiters();
+    }
+}
