@@ -170,6 +170,12 @@ impl Reader {
         self.shared.add_unused(locations);
     }
 
+    /// Reports that the file at `path` has damage at `offset`, which the page cache can hide.
+    #[doc(hidden)]
+    pub fn report_damage(&self, path: &std::path::Path, offset: u64) {
+        tracing::warn!(path = %path.display(), offset, "a segment is damaged");
+    }
+
     /// Returns the current content of the store, which stays readable until the pin is dropped.
     #[must_use]
     pub fn pin(&self) -> Pin {
