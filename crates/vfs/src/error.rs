@@ -3,6 +3,7 @@
 //! It can be cloned, because the write-ahead log and the store return their first error again from
 //! every later call.
 
+use nix::libc::EIO;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,6 @@ impl Error {
     /// Returns true if the disk cannot read the data, for example because a sector is bad.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
-        const EIO: i32 = 5;
         self.operation == Operation::Read && self.source.raw_os_error() == Some(EIO)
     }
 

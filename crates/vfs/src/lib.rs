@@ -59,6 +59,20 @@ pub trait Fs: Send + Sync + std::fmt::Debug {
     /// The error of the system, such as [`Error::is_not_found`].
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>>;
 
+    /// Opens a file for reads that bypass the page cache, to check the content of the disk without evicting cached data.
+    /// Where the system or the file system cannot do this, the reads use the cache.
+    ///
+    /// # Errors
+    /// The same as [`Fs::open`].
+    fn open_uncached(&self, path: &Path) -> Result<Box<dyn File>> {
+        self.open(path, OpenMode::Read)
+    }
+
+    /// Returns the number of bytes that can still be written to the disk of a directory, or `None` if it is unknown.
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Creates a directory and its missing parents with mode 0700, and syncs their directory entries.
     ///
     /// # Errors

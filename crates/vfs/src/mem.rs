@@ -13,7 +13,7 @@
 //! - If the entry of a directory is lost, so are all files in the directory, even if they were synced.
 //! - A sector is never partially written. The format of the write-ahead log also assumes this.
 //!
-//! Time and bit rot are not simulated; a test can flip bits with [`File::write_at`]. The `seed` argument of `crash`
+//! Time is not simulated. A test can flip bits with [`MemFs::damage`]. The `seed` argument of `crash`
 //! determines all random choices.
 
 mod disk;
@@ -21,7 +21,9 @@ mod random;
 
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
 pub use disk::FileAccess;
-use disk::{Change, DirNode, Disk, EntryChange, Fault, FileNode, Node, NodeId, ROOT, names};
+use disk::{
+    Change, DirNode, Disk, EntryChange, Fault, FileNode, Node, NodeId, ROOT, names, sectors,
+};
 use random::Random;
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +45,7 @@ impl MemFs {
     pub fn new() -> Self {
         let mut nodes = BTreeMap::new();
         nodes.insert(ROOT, Node::Dir(DirNode::default()));
-        Self::with_nodes(nodes, ROOT + 1)
+        Self::with_nodes(nodes, ROOT + 1, false)
     }
 
     /// Returns the number of *counted* operations so far. These are the ones that can change the state after a crash:
@@ -94,6 +96,35 @@ impl MemFs {
         disk.file(id).unreadable = true;
     }
 
+    /// Makes reads of the sector at `offset` fail with [`Error::is_unreadable`], until the sector is written or
+    /// truncated. The sector stays bad after a crash or a rename. Does nothing beyond the end of the file.
+    ///
+    /// # Panics
+    /// If there is no such file.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) {
+        let mut disk = self.lock();
+        let id = disk.find(path).expect("the file exists");
+        if to_usize(offset) < disk.file(id).live.len() {
+            disk.file(id).bad_sectors.insert(to_usize(offset) / SECTOR_BYTES);
+        }
+    }
+
+    /// Overwrites the durable and the live content at `offset`, and syncs nothing. Ignores bytes beyond the end.
+    ///
+    /// # Panics
+    /// If there is no such file.
+    pub fn damage(&self, path: &Path, offset: u64, bytes: &[u8]) {
+        let mut disk = self.lock();
+        let id = disk.find(path).expect("the file exists");
+        disk.file(id).damage(to_usize(offset), bytes);
+    }
+
+    /// Sets whether the disk is full. If so, creating a file or directory and extending a file fail with
+    /// [`Error::is_no_space`], also after a crash.
+    pub fn set_full(&self, full: bool) {
+        self.lock().full = full;
+    }
+
     /// Makes all later attempts to lock a file fail, as on a network file system without locks.
     pub fn fail_locks(&self) {
         self.lock().supports_locks = false;
@@ -119,7 +150,7 @@ impl MemFs {
             .iter()
             .map(|(id, node)| (*id, node.after_crash(survival_per_256, &mut random)))
             .collect();
-        Self::with_nodes(nodes, disk.next)
+        Self::with_nodes(nodes, disk.next, disk.full)
     }
 
     /// Returns an independent copy of the live state, with everything synced and no locks.
@@ -127,12 +158,12 @@ impl MemFs {
     pub fn duplicate(&self) -> Self {
         let disk = self.lock();
         let nodes = disk.nodes.iter().map(|(id, node)| (*id, node.synced_copy())).collect();
-        Self::with_nodes(nodes, disk.next)
+        Self::with_nodes(nodes, disk.next, disk.full)
     }
 
-    fn with_nodes(nodes: BTreeMap<NodeId, Node>, next: NodeId) -> Self {
+    fn with_nodes(nodes: BTreeMap<NodeId, Node>, next: NodeId, full: bool) -> Self {
         let (operations, fault, supports_locks, recording) = (0, Fault::None, true, None);
-        let disk = Disk { nodes, next, operations, fault, supports_locks, recording };
+        let disk = Disk { nodes, next, operations, fault, supports_locks, full, recording };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
@@ -168,6 +199,7 @@ impl Fs for MemFs {
             }
             (Some(id), _) => id,
             (None, _) => {
+                disk.check_space(Operation::Open, path)?;
                 disk.count_or_fail(Operation::Open, path)?;
                 let id = disk.add(Node::File(FileNode::default()));
                 disk.dir(dir).change(EntryChange::Link(name, id));
@@ -184,6 +216,10 @@ impl Fs for MemFs {
         }))
     }
 
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        self.lock().full.then_some(0)
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         let mut disk = self.lock();
         let mut dir = ROOT;
@@ -195,6 +231,7 @@ impl Fs for MemFs {
                     return Err(Error::new(Operation::CreateDir, path, kind.into()));
                 }
                 None => {
+                    disk.check_space(Operation::CreateDir, path)?;
                     disk.count_or_fail(Operation::CreateDir, path)?;
                     let id = disk.add(Node::Dir(DirNode::default()));
                     disk.dir(dir).change(EntryChange::Link(name, id));
@@ -309,6 +346,9 @@ impl MemFile {
         let (offset, bytes) = offset_and_bytes;
         self.record_access(operation, offset, bytes);
         let mut disk = self.fs.lock();
+        if offset + bytes > disk.file(self.id).live.len() {
+            disk.check_space(operation, &self.path)?;
+        }
         let result = disk.count_or_fail(operation, &self.path);
         match (result.is_ok(), change, &disk.fault) {
             (true, change, _) => disk.file(self.id).change(change),
@@ -350,6 +390,9 @@ impl File for MemFile {
         let live = &file.live;
         let from = to_usize(offset).min(live.len());
         let read = buffer.len().min(live.len() - from);
+        if read > 0 && file.bad_sectors.range(sectors(from, read)).next().is_some() {
+            return Err(Error::new(Operation::Read, &self.path, nix::errno::Errno::EIO.into()));
+        }
         buffer[..read].copy_from_slice(&live[from..from + read]);
         Ok(read)
     }

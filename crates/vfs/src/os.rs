@@ -7,6 +7,7 @@
 //! - Syncs use the standard library, which calls `F_FULLFSYNC` on macOS. There, `fsync` leaves data in the disk's cache.
 //! - A system call is repeated only if it was interrupted or has transferred only a part of the data.
 
+mod direct;
 mod free;
 #[cfg(target_os = "linux")]
 mod linux;
@@ -41,6 +42,17 @@ impl Fs for OsFs {
         }
         let file = options.open(path).map_err(|e| Error::new(Operation::Open, path, e))?;
         Ok(Box::new(OsFile::new(file, path)))
+    }
+
+    fn open_uncached(&self, path: &Path) -> Result<Box<dyn File>> {
+        let file = fs::File::open(path).map_err(|e| Error::new(Operation::Open, path, e))?;
+        let mut file = OsFile::new(file, path);
+        file.direct = direct::reopen(&file.file, path);
+        Ok(Box::new(file))
+    }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        fs::File::open(dir).and_then(|dir| free::free_bytes(&dir)).ok()
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
@@ -114,6 +126,8 @@ fn offset_of(bytes: u64) -> libc::off_t {
 #[derive(Debug)]
 struct OsFile {
     file: fs::File,
+    /// The same file, for reads that bypass the page cache.
+    direct: Option<fs::File>,
     /// The name by which the file was opened, for errors. The file can have been renamed since.
     path: PathBuf,
     /// The lock that this handle holds, which `drop` must release.
@@ -156,7 +170,15 @@ fn may_reserve(missing: u64, free_bytes: u64) -> bool {
 
 impl OsFile {
     fn new(file: fs::File, path: &Path) -> Self {
-        Self { file, path: path.to_owned(), lock: OnceLock::new() }
+        Self { file, direct: None, path: path.to_owned(), lock: OnceLock::new() }
+    }
+
+    /// Reads at least one byte, unless the file ends.
+    fn read_some(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let direct = self.direct.as_ref().map(|file| direct::read_at(file, buffer, offset));
+        direct
+            .filter(|read| !matches!(read, Err(e) if e.kind() == io::ErrorKind::InvalidInput))
+            .unwrap_or_else(|| self.file.read_at(buffer, offset))
     }
 
     /// Locks the file with `flock`, where open file description locks are not supported.
@@ -203,7 +225,7 @@ impl File for OsFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            match self.file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            match self.read_some(&mut buffer[filled..], offset + filled as u64) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -322,6 +344,13 @@ mod tests {
         let _copy = first.file.try_clone().unwrap();
         drop(first);
         OsFs.open(&path, OpenMode::Write).unwrap().try_lock().unwrap();
+    }
+
+    #[test]
+    fn free_space_is_known_for_existing_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(OsFs.free_bytes(dir.path()).unwrap() > 0);
+        assert_eq!(OsFs.free_bytes(&dir.path().join("missing")), None);
     }
 
     #[test]

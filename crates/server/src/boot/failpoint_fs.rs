@@ -52,6 +52,14 @@ impl Fs for FailpointFs {
         Ok(Box::new(FailpointFile { file: OsFs.open(path, mode)?, path: path.into() }))
     }
 
+    fn open_uncached(&self, path: &Path) -> Result<Box<dyn File>> {
+        OsFs.open_uncached(path)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        OsFs.free_bytes(dir)
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         if !OsFs.exists(path)? {
             check("diskWrite", Operation::CreateDir, path)?;

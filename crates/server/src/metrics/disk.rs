@@ -144,6 +144,14 @@ impl Fs for MeasuredFs {
         Ok(Box::new(MeasuredFile { file, metrics: Arc::clone(&self.metrics), kind }))
     }
 
+    fn open_uncached(&self, path: &Path) -> Result<Box<dyn File>> {
+        self.inner.open_uncached(path)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        self.inner.free_bytes(dir)
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         self.inner.create_dir_all(path)
     }

@@ -9,7 +9,7 @@
 use super::SECTOR_BYTES;
 use super::random::Random;
 use crate::{Error, Operation, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
@@ -28,6 +28,8 @@ pub(super) struct Disk {
     pub(super) fault: Fault,
     /// Whether the file system supports locks. If not, all attempts to lock a file fail.
     pub(super) supports_locks: bool,
+    /// Whether operations that need more space fail.
+    pub(super) full: bool,
     /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }
@@ -87,6 +89,14 @@ impl Disk {
         };
         if fails {
             return Err(Error::new(operation, path, io::Error::new(kind, "planned disk failure")));
+        }
+        Ok(())
+    }
+
+    /// Returns an error if the disk is full.
+    pub(super) fn check_space(&self, operation: Operation, path: &Path) -> Result<()> {
+        if self.full {
+            return Err(Error::new(operation, path, io::ErrorKind::StorageFull.into()));
         }
         Ok(())
     }
@@ -167,7 +177,7 @@ impl Node {
 
     pub(super) fn synced_copy(&self) -> Self {
         match self {
-            Self::File(file) => Self::File(FileNode::synced(file.live.clone())),
+            Self::File(file) => Self::File(file.synced_with(file.live.clone())),
             Self::Dir(dir) => Self::Dir(DirNode::synced(dir.live.clone())),
         }
     }
@@ -181,6 +191,8 @@ pub(super) struct FileNode {
     pub(super) locked: bool,
     /// Makes all reads of this file fail.
     pub(super) unreadable: bool,
+    /// Numbers of the sectors that cannot be read.
+    pub(super) bad_sectors: BTreeSet<usize>,
 }
 
 #[derive(Debug)]
@@ -191,8 +203,26 @@ pub(super) enum Change {
 }
 
 impl FileNode {
-    pub(super) fn synced(content: Vec<u8>) -> Self {
-        Self { durable: content.clone(), live: content, ..Self::default() }
+    /// Returns a synced file with `content`, and with the bad sectors of this one.
+    fn synced_with(&self, content: Vec<u8>) -> Self {
+        let bad_sectors = self.bad_sectors.range(sectors(0, content.len())).copied().collect();
+        Self { durable: content.clone(), live: content, bad_sectors, ..Self::default() }
+    }
+
+    /// Overwrites existing bytes in all states of the file, so that neither a sync nor a crash restores them.
+    pub(super) fn damage(&mut self, offset: usize, bytes: &[u8]) {
+        let overwrite = |start: usize, content: &mut [u8]| {
+            for at in start.max(offset)..(start + content.len()).min(offset + bytes.len()) {
+                content[at - start] = bytes[at - offset];
+            }
+        };
+        overwrite(0, &mut self.durable);
+        overwrite(0, &mut self.live);
+        for change in &mut self.pending {
+            if let Change::Write(start, content) = change {
+                overwrite(*start, content);
+            }
+        }
     }
 
     pub(super) fn change(&mut self, change: Change) {
@@ -200,6 +230,10 @@ impl FileNode {
         if matches!(&change, Change::Write(_, bytes) if bytes.is_empty()) {
             return;
         }
+        self.bad_sectors.retain(|sector| match &change {
+            Change::Write(offset, bytes) => !sectors(*offset, bytes.len()).contains(sector),
+            Change::SetLen(len) => (sector + 1) * SECTOR_BYTES <= *len || *len >= self.live.len(),
+        });
         change.apply(&mut self.live);
         self.pending.push(change);
     }
@@ -222,9 +256,7 @@ impl FileNode {
                 Change::SetLen(len) if random.happens(chance) => on_disk.resize(*len, 0),
                 Change::SetLen(_) => {}
                 Change::Write(offset, bytes) => {
-                    let first = offset / SECTOR_BYTES;
-                    let end = (offset + bytes.len()).div_ceil(SECTOR_BYTES);
-                    for at in (first..end).map(|sector| sector * SECTOR_BYTES) {
+                    for at in sectors(*offset, bytes.len()).map(|sector| sector * SECTOR_BYTES) {
                         if random.happens(chance) {
                             write(
                                 &mut on_disk,
@@ -236,7 +268,7 @@ impl FileNode {
                 }
             }
         }
-        Self::synced(on_disk)
+        self.synced_with(on_disk)
     }
 }
 
@@ -247,6 +279,11 @@ impl Change {
             Self::SetLen(len) => content.resize(*len, 0),
         }
     }
+}
+
+/// Returns the numbers of the sectors that contain the `len` bytes at `offset`.
+pub(super) fn sectors(offset: usize, len: usize) -> std::ops::Range<usize> {
+    offset / SECTOR_BYTES..(offset + len).div_ceil(SECTOR_BYTES)
 }
 
 fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {

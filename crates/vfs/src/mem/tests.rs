@@ -150,3 +150,52 @@ fn a_freed_file_is_empty_after_its_removal() {
     let left = (0..50).filter_map(|seed| contents(&fs.crash(seed), "/a/f"));
     assert!(left.inspect(|left| assert_eq!(left, b"abcd")).count() > 0);
 }
+
+#[test]
+fn a_bad_sector_is_unreadable_until_it_is_written_or_truncated() {
+    let (fs, old, new) = (MemFs::new(), Path::new("/old"), Path::new("/new"));
+    let file = fs.open(old, OpenMode::Create).unwrap();
+    file.write_at(&[7; 2000], 0).unwrap();
+    file.sync_data().unwrap();
+    fs.make_unreadable(old, 600);
+    fs.make_unreadable(old, 1999);
+    fs.rename(old, new).unwrap();
+    let file = fs.crash(1).open(new, OpenMode::Write).unwrap();
+    let fails = |at| file.read_at(&mut [0; 2], at).is_err_and(|error| error.is_unreadable());
+    assert_eq!([510, 511, 1023, 1024, 1600].map(fails), [false, true, true, false, true]);
+    file.write_at(&[1], 512).unwrap();
+    assert_eq!([511, 1600].map(fails), [false, true]);
+    file.set_len(1700).unwrap();
+    assert!(!fails(1600));
+}
+
+#[test]
+fn damage_is_durable_and_syncs_nothing() {
+    let (fs, path) = (MemFs::new(), Path::new("/f"));
+    let file = fs.open(path, OpenMode::Create).unwrap();
+    file.write_at(b"ab", 0).unwrap();
+    file.sync_data().unwrap();
+    fs.sync_dir(Path::new("/")).unwrap();
+    file.write_at(b"cd", 2).unwrap();
+    fs.damage(path, 1, b"XY");
+    assert_eq!(fs.read(path).unwrap(), b"aXYd");
+    let states: std::collections::BTreeSet<_> =
+        (0..30).map(|seed| fs.crash(seed).read(path).unwrap()).collect();
+    assert_eq!(states, [b"aX".to_vec(), b"aXYd".to_vec()].into());
+}
+
+#[test]
+fn a_full_disk_rejects_only_what_needs_space() {
+    let fs = MemFs::new();
+    let file = fs.open(Path::new("/f"), OpenMode::Create).unwrap();
+    file.allocate(10).unwrap();
+    fs.set_full(true);
+    assert_eq!(fs.free_bytes(Path::new("/")), Some(0));
+    file.write_at(&[1; 10], 0).unwrap();
+    assert!(file.append(&[1]).unwrap_err().is_no_space());
+    assert!(file.allocate(11).unwrap_err().is_no_space());
+    assert!(fs.open(Path::new("/g"), OpenMode::Create).unwrap_err().is_no_space());
+    assert!(fs.crash(1).create_dir_all(Path::new("/d")).unwrap_err().is_no_space());
+    fs.set_full(false);
+    file.append(&[1]).unwrap();
+}
