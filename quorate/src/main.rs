@@ -19,12 +19,12 @@ use serve::config::{
 };
 use serve::limits::raise_open_files;
 use serve::log::{self, Severity};
-use serve::member::Opened;
+use serve::member::{Opened, StartError};
 use server::{Fatal, Server};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A put allocates memory some dozens of times on one thread, and another thread releases that memory. mimalloc
 /// is used because the allocator of the C library was measured to need a fifth of the processor time of a put.
@@ -94,7 +94,7 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
     let memory_locked = if settings.lock_memory { system::lock_memory() } else { Ok(()) };
     let result = memory_locked.and_then(|()| {
         let runtime = tokio::runtime::Runtime::new().context("starting threads")?;
-        let result = runtime.block_on(run(&raw, settings));
+        let result = runtime.block_on(run_with_repairs(&raw, settings));
         // Do not wait for DNS lookups, which can take seconds. All other work is complete.
         runtime.shutdown_background();
         result
@@ -107,9 +107,15 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
         }
         Ok(StopReason::Removed) => ExitCode::SUCCESS,
         Ok(StopReason::Failed(failure)) => {
-            exit_with_error("the member has failed", &log::error_text(&*failure))
+            exit_with_error("the member has failed", &failure.with_remedy())
         }
-        Err(error) => exit_with_error(START_FAILED_MESSAGE, &log::error_text(&*error)),
+        Err(error) => {
+            let text = match (error.downcast_ref::<Fatal>(), error.downcast_ref()) {
+                (Some(fatal), _) | (_, Some(StartError::Member(fatal))) => fatal.with_remedy(),
+                _ => log::error_text(&*error),
+            };
+            exit_with_error(START_FAILED_MESSAGE, &text)
+        }
     }
 }
 
@@ -181,7 +187,23 @@ enum StopReason {
 }
 
 /// Runs the server until the process receives a signal, or the member stops.
-async fn run(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> {
+async fn run_with_repairs(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> {
+    let mut signals = None;
+    loop {
+        if let Some(reason) = run(raw, settings.clone(), &mut signals).await? {
+            return Ok(reason);
+        }
+        tracing::info!("restarting the member to repair it");
+    }
+}
+
+/// Starts and stops the member once. Returns `None` if its next start repairs damage. `signals` keeps a signal that
+/// arrives between the two.
+async fn run(
+    raw: &RawSettings,
+    settings: ServerSettings,
+    signals: &mut Option<(Signal, Signal)>,
+) -> Result<Option<StopReason>> {
     let is_initialized = Server::is_initialized(&settings.config)?;
     let settings_line = report::SettingsLine::new(raw, &settings, is_initialized);
     let (peer_urls, client_urls) = (settings.peer_urls.clone(), settings.client_urls.clone());
@@ -192,12 +214,12 @@ async fn run(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> 
     // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
     // process would ignore a signal that has no handler. A supervisor may also send a signal as soon as the server
     // reports that it is ready.
-    let (mut interrupted, mut terminated) =
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let (interrupted, terminated) =
+        signals.get_or_insert((signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?));
     let mut member = tokio::select! {
         started = open_ports.start() => started?,
-        _ = interrupted.recv() => return Ok(StopReason::Signal(SignalKind::interrupt())),
-        _ = terminated.recv() => return Ok(StopReason::Signal(SignalKind::terminate())),
+        _ = interrupted.recv() => return Ok(Some(StopReason::Signal(SignalKind::interrupt()))),
+        _ = terminated.recv() => return Ok(Some(StopReason::Signal(SignalKind::terminate()))),
     };
     let server = member.server().clone();
     report::log_started(raw, &server, &peer_urls, &client_urls);
@@ -218,16 +240,18 @@ async fn run(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> 
         _ = interrupted.recv() => { received_signal = Some(SignalKind::interrupt()); None }
         _ = terminated.recv() => { received_signal = Some(SignalKind::terminate()); None }
         () = server.stopping() => None,
+        () = server.repairs().wait_for(|status| status.needs_restart) => None,
         failure = server.failure() => Some(failure),
     };
     report::log_stopping(&server, received_signal);
     let peer_addresses = member.peer_addresses().to_vec();
     member.stop().await;
     report::log_stopped(&server, &peer_addresses);
-    match failure {
-        None => Ok(received_signal.map_or(StopReason::Removed, StopReason::Signal)),
-        Some(failure) => Ok(StopReason::Failed(failure)),
-    }
+    Ok(match (received_signal, failure) {
+        (Some(signal), _) => Some(StopReason::Signal(signal)),
+        _ if server.repairs().status().needs_restart => None,
+        (_, failure) => Some(failure.map_or(StopReason::Removed, StopReason::Failed)),
+    })
 }
 
 /// Returns the output of `--version`. Compat: scripts read the first line, and expect etcd's order of the lines.

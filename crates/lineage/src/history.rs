@@ -72,6 +72,12 @@ pub enum Relation {
 }
 
 impl History {
+    /// Returns true if the latest `--force-new-cluster` has removed this member.
+    #[must_use]
+    pub fn has_expelled(&self, id: u64) -> bool {
+        self.expelled.contains(&id)
+    }
+
     /// Compares two histories.
     #[must_use]
     pub fn relation(&self, other: &Self) -> Relation {

@@ -50,6 +50,6 @@ pub use serve::{
     open_files_max,
 };
 pub use settings::{Settings, TIMEOUT_MIN};
-pub use standalone_request::{GetError, MemberResponse, get, request_once};
+pub use standalone_request::{GetError, MemberResponse, download, get, request_once};
 pub use transport::Transport;
 pub use url::{PeerUrl, UrlError};

@@ -4,11 +4,15 @@
 use crate::connection::dial;
 use crate::local::CLUSTER_ID;
 use crate::peer_request::{PeerRequest, PeerResponse};
+use crate::raft::SnapshotBody;
+use crate::request_body::snapshot_body;
 use crate::settings::Settings;
 use crate::url::PeerUrl;
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use go::error_text;
 use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Response, StatusCode, header};
 use identity::{format_id, parse_id};
@@ -92,13 +96,52 @@ fn send<'a>(
 async fn send_unboxed(
     dialer: &Dialer,
     url: &PeerUrl,
-    mut headers: HeaderMap,
+    headers: HeaderMap,
     request: &PeerRequest,
     timeout: Duration,
 ) -> Result<Response<Bytes>, GetError> {
+    let exchange = async {
+        let (response, _connection) = start(dialer, url, headers, request, timeout).await?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, request.answer_bytes_max).collect().await;
+        let body = body.map_err(|error| GetError::Failed(error_text(&*error)))?.to_bytes();
+        Ok(Response::from_parts(head, body))
+    };
+    let result = tokio::time::timeout(timeout, exchange).await;
+    result.map_err(|_| GetError::Timeout(timeout))?
+}
+
+/// Sends a request on a new connection, and returns a body of any length, which fails after `timeout` without data.
+///
+/// # Errors
+/// [`GetError`], except `Status`.
+#[doc(hidden)]
+pub async fn download(
+    dialer: &Dialer,
+    url: &PeerUrl,
+    request: &PeerRequest,
+    timeout: Duration,
+) -> Result<(StatusCode, SnapshotBody), GetError> {
+    let started =
+        tokio::time::timeout(timeout, start(dialer, url, HeaderMap::new(), request, timeout)).await;
+    let (response, connection) = started.map_err(|_| GetError::Timeout(timeout))??;
+    let (head, body) = response.into_parts();
+    let keep_open = move |_: &_| {
+        let _connection = &connection;
+    };
+    Ok((head.status, Box::pin(snapshot_body(Bytes::new(), body, timeout).inspect(keep_open))))
+}
+
+/// Connects and sends the request. Dropping the second value closes the connection.
+async fn start(
+    dialer: &Dialer,
+    url: &PeerUrl,
+    mut headers: HeaderMap,
+    request: &PeerRequest,
+    timeout: Duration,
+) -> Result<(Response<Incoming>, impl Send + use<>), GetError> {
     let failed = |error: &dyn std::error::Error| GetError::Failed(error_text(error));
     headers.insert(header::HOST, url.host_header());
-    let bytes_max = request.answer_bytes_max;
     let request = request.to_http(headers).map_err(GetError::Failed)?;
     let settings = Settings {
         dial_timeout: timeout,
@@ -106,17 +149,9 @@ async fn send_unboxed(
         // This only fills the remaining fields, which `dial` does not use. `dialer` determines the TLS settings.
         ..Settings::plain(Duration::ZERO)
     };
-    let exchange = async {
-        let (mut sender, _connection) =
-            dial(&settings, url).await.map_err(|error| failed(&error))?;
-        let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await;
-        let body = body.map_err(|error| failed(&*error))?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    let result = tokio::time::timeout(timeout, exchange).await;
-    result.map_err(|_| GetError::Timeout(timeout))?
+    let (mut sender, connection) = dial(&settings, url).await.map_err(|error| failed(&error))?;
+    let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+    Ok((response, (sender, connection)))
 }
 
 #[cfg(test)]

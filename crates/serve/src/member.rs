@@ -12,7 +12,7 @@ use crate::http::console_port::ConsolePort;
 use crate::http::{Access, Http};
 use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
-use crate::ports::{ClientPort, Ports, reject_peers_until_started};
+use crate::ports::{ClientPort, Ports, serve_peers_until_started};
 use crate::spans::{Exporter, Tracing};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
@@ -138,7 +138,8 @@ impl Opened {
         let empty_member = EmptyMember::of(&config).await?;
         let repairs = Arc::default();
         let start = Server::start_observed(config, empty_member.clone(), Arc::clone(&repairs));
-        let server = reject_peers_until_started(&ports.peers, empty_member.as_ref(), start).await?;
+        let server =
+            serve_peers_until_started(&ports.peers, empty_member.as_ref(), &repairs, start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
         if let Some(audit) = &audit {
             metrics.add_audit_log(Arc::clone(audit));

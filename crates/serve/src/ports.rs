@@ -10,11 +10,12 @@ use net::{
     ACCEPT_PAUSE, Acceptor, Endpoint, Error, Listener, PortKind, Security, SocketOptions,
     TlsOptions, self_signed,
 };
-use server::EmptyMember;
+use server::{EmptyMember, Repairs};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
+use tokio::task::JoinSet;
 
 /// The open ports of a server.
 #[derive(Debug)]
@@ -138,7 +139,18 @@ pub async fn reject_peers_until_started<T>(
     empty_member: Option<&EmptyMember>,
     start: impl Future<Output = T>,
 ) -> T {
-    let rejecting_all = join_all(peers.iter().map(|port| reject_peers(port, empty_member)));
+    serve_peers_until_started(peers, empty_member, &Arc::default(), start).await
+}
+
+/// Like [`reject_peers_until_started`]. A member that repairs itself also confirms its requests for data.
+pub(crate) async fn serve_peers_until_started<T>(
+    peers: &[Listener],
+    empty_member: Option<&EmptyMember>,
+    repairs: &Arc<Repairs>,
+    start: impl Future<Output = T>,
+) -> T {
+    let rejecting_all =
+        join_all(peers.iter().map(|port| reject_peers(port, empty_member, repairs)));
     let mut start = pin!(start);
     tokio::select! {
         started = &mut start => started,
@@ -147,13 +159,22 @@ pub async fn reject_peers_until_started<T>(
     }
 }
 
+/// Maximum number of connections of peers that a member serves at the same time while its start repairs it.
+const REPAIR_CONNECTIONS_MAX: usize = 64;
+
 /// Accepts and closes connections, until the future is dropped. `empty_member`, if any, serves each connection first.
-async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>) {
+async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>, repairs: &Arc<Repairs>) {
+    let mut connections = JoinSet::new();
     loop {
         match port.accept().await {
             Ok(incoming) => {
                 if let Some(empty_member) = empty_member {
                     tokio::spawn(empty_member.clone().respond(incoming));
+                } else if !repairs.status().damage.is_empty() {
+                    while connections.try_join_next().is_some() {}
+                    if connections.len() < REPAIR_CONNECTIONS_MAX {
+                        connections.spawn(Arc::clone(repairs).respond(incoming));
+                    }
                 }
             }
             Err(error) => {

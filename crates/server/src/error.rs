@@ -81,7 +81,7 @@ pub enum Fatal {
         "{path}: {reason}. If the cluster has other members, replace this one: `etcdctl member \
          remove`, `etcdctl member add`, then start it with an empty data directory and \
          --initial-cluster-state=existing. If it is the only member, restore a copy of its whole \
-         data directory"
+         data directory or a backup, or copy what can be read with `quorateutl salvage`"
     )]
     Lost {
         /// The path of the missing or mismatched part.

@@ -26,6 +26,7 @@ pub mod offline;
 mod old_names;
 mod peer_api;
 mod peers;
+mod remedies;
 mod repair;
 mod requests;
 mod server;

@@ -121,13 +121,14 @@ impl Server {
         self.transport.stop().await;
         self.watches.stop();
         drop((stop, stop_raft_thread, store));
-        let shared = Arc::clone(&self.shared);
+        let (shared, failure) = (Arc::clone(&self.shared), self.failure.borrow().clone());
         let joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
                 if thread.join().is_err() {
                     tracing::error!("a thread of the member panicked");
                 }
             }
+            shared.prepare_repair(failure.as_deref());
             shared.close_directory();
         });
         // An error means that the runtime is shutting down, or that the closure has panicked. Both are ignored.

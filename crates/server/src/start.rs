@@ -6,7 +6,6 @@
 use crate::assemble::{Parts, assemble};
 use crate::boot::auto_join::{self, EmptyMember};
 use crate::boot::bootstrap::{Booted, check_for_log, has_log};
-use crate::boot::checked::boot;
 use crate::boot::dirs::Dirs;
 use crate::boot::join::{self, JoinedCluster};
 use crate::boot::quorum_check;
@@ -17,6 +16,7 @@ use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
+use crate::repair::{self, at_start::Opening, journal, network::Ports};
 use crate::requests::no_space;
 use crate::server::Running;
 use crate::shared::Clock;
@@ -55,23 +55,25 @@ impl Server {
         config: Config,
         empty: Option<EmptyMember>,
     ) -> Boxed<'static, Result<Server, Fatal>> {
-        Self::start_observed(config, empty, Arc::default())
+        boxed(Self::start_inner(config, empty, Arc::default(), Ports::Closed))
     }
 
-    /// Like [`Server::start_with`]. `repairs` shows the damage for whose repair the start waits.
+    /// Like [`Server::start_with`]. The start waits for repairs that need other members, so the caller must serve the
+    /// peer port with [`Repairs::respond`].
     #[doc(hidden)]
     pub fn start_observed(
         config: Config,
         empty: Option<EmptyMember>,
         repairs: Arc<Repairs>,
     ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(config, empty, repairs))
+        boxed(Self::start_inner(config, empty, repairs, Ports::Served))
     }
 
     async fn start_inner(
         config: Config,
         empty: Option<EmptyMember>,
         repairs: Arc<Repairs>,
+        ports: Ports,
     ) -> Result<Server, Fatal> {
         let root_password =
             config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
@@ -84,7 +86,14 @@ impl Server {
         let dirs = Dirs { repairs, ..Dirs::new(&config, &metrics) };
         let is_restart = tokio::task::spawn_blocking({
             let (config, dirs) = (config.clone(), dirs.clone());
-            move || check_for_log(&config, &dirs)
+            move || {
+                journal::load(&dirs);
+                if dirs.repairs.status().plan.is_admitted() {
+                    Ok(true)
+                } else {
+                    check_for_log(&config, &dirs)
+                }
+            }
         });
         // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
         let is_restart = is_restart.await.map_err(Fatal::ended("start"))??;
@@ -108,12 +117,9 @@ impl Server {
         if config.force_new_cluster && joined.is_none() && empty.is_none() {
             quorum_check::check_force(&config, &dirs, &dialer, random).await?;
         }
-        let booted = tokio::task::spawn_blocking({
-            let config = config.clone();
-            move || boot(&config, dirs, joined, random)
-        });
-        let (booted, record) = booted.await.map_err(Fatal::ended("start"))??;
-        if is_restart && config.check_at_start {
+        let opening = Opening::new(config.clone(), dirs, joined, random);
+        let (booted, record) = repair::network::open(opening, &config, &dialer, ports).await?;
+        if is_restart && booted.durable > 0 && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;
         }
@@ -201,6 +207,9 @@ impl Server {
         let (guarding, guard_reporter) =
             (guard::task::run(server.clone_for_task()), reporter.clone());
         tasks.spawn(boxed(async move { guard_reporter.report("history", Err(guarding.await)) }));
+        let (repairing, repair_reporter) =
+            (repair::running::run(server.clone_for_task()), reporter.clone());
+        tasks.spawn(boxed(async move { repair_reporter.report("repair", Err(repairing.await)) }));
         // The first version of the Quorate server did not check permissions. A store that it wrote is "unchecked": it
         // can contain writes that the other members rejected. So the keys of such a store are compared with theirs
         // (`corruption/unchecked.rs`). If they differ, the error stops the member. "keys" names this task in the log.

@@ -32,7 +32,7 @@ pub use error::{Error, Result};
 pub use pieces::{Gap, Piece, read_pieces};
 pub use read::{exists, purge, read_all, read_from, valid_snapshot_entries, verify};
 #[doc(hidden)]
-pub use remains::{Remains, replace, set_aside};
+pub use remains::{Remains, is_from_restore, replace, set_aside};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
 pub use wal::{Locked, Options, SEGMENT_BYTES, Wal};

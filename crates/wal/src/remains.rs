@@ -114,9 +114,11 @@ impl Remains {
         // If the log lacks the last entry of a snapshot, the snapshot came from a leader and has replaced the log.
         if let Some(snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() <= self.commit)
             && snapshot.index() > self.start
-            && self.term_at(snapshot.index()) != Some(snapshot.term())
+            && (self.term_at(snapshot.index()) != Some(snapshot.term())
+                || is_from_restore(&snapshot))
         {
-            (self.start, self.entries) = (snapshot.index(), Vec::new());
+            let later = self.entries_after(snapshot.index(), snapshot.term()).to_vec();
+            (self.start, self.entries) = (snapshot.index(), later);
         }
     }
 
@@ -149,6 +151,13 @@ impl Remains {
     fn restart_after(&mut self, index: u64) {
         (self.start, self.entries, self.may_lack_entries) = (index, Vec::new(), false);
     }
+}
+
+/// Returns true if a snapshot may have data that the entries before it lack. A restore writes its snapshot in term 1,
+/// before the first election.
+#[must_use]
+pub fn is_from_restore(snapshot: &Snapshot) -> bool {
+    snapshot.term() == 1
 }
 
 /// Replaces the log in `dir` by one that starts at `snapshot`. The old segments get the suffix `.broken`.

@@ -219,6 +219,14 @@ pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message:
     }
 }
 
+/// Returns the current state for a member that repairs its store.
+pub(crate) async fn image_for_repair(
+    shared: &Shared,
+) -> Result<(SnapshotState, ImageStream), String> {
+    let (state, image) = request_image(shared).await?;
+    Ok((state, image.with_stall_timeout(BACKUP_STALL_TIMEOUT.get())))
+}
+
 /// Replaces the snapshot in a message with this state.
 pub(crate) fn replace_snapshot(message: &mut Message, state: SnapshotState) {
     let metadata = SnapshotMetadata {

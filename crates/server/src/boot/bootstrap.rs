@@ -263,6 +263,10 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop((wal, restored));
         return restart_with_incomplete_store(config, disk, store_end, start.index());
     }
+    if store_end < snapshot.restored_at {
+        let reason = "it lacks the data of the backup from which it was restored".to_owned();
+        return Err(Fatal::Lost { path: disk.dirs.store, reason });
+    }
     let log_end = contents.entries.last().map_or(start.index(), Entry::index);
     if store_end > log_end {
         // The log lacks entries that the store has: it was lost, or replaced by an older copy.
@@ -325,16 +329,24 @@ struct LogStart {
     members: Option<Bytes>,
     /// Raft's log, which starts with the snapshot.
     storage: MemoryStorage,
+    /// The index of the snapshot that a restore has written. The entries before it do not contain the backup's data.
+    restored_at: u64,
 }
 
 /// Loads the newest intact snapshot up to the index `index_max`.
 fn load_snapshot(disk: &Disk, index_max: u64) -> Result<LogStart, Fatal> {
     let wal_dir = &disk.dirs.wal;
     let mut records = wal::valid_snapshot_entries(&*disk.dirs.fs, wal_dir)?;
+    let restored_at = records
+        .iter()
+        .find(|record| wal::is_from_restore(record))
+        .map_or(0, |record| record.index());
     records.retain(|record| record.index() <= index_max);
     let snapshot = match disk.snapshotter.load_newest_available(&records) {
         Ok(snapshot) => snapshot,
-        Err(wal::snap::Error::NoSnapshot { .. }) => return Ok(LogStart::default()),
+        Err(wal::snap::Error::NoSnapshot { .. }) => {
+            return Ok(LogStart { restored_at, ..LogStart::default() });
+        }
         Err(error) => return Err(error.into()),
     };
     let position = (snapshot.index(), snapshot.term());
@@ -343,7 +355,7 @@ fn load_snapshot(disk: &Disk, index_max: u64) -> Result<LogStart, Fatal> {
     let mut storage = MemoryStorage::new();
     let result = storage.apply_snapshot(snapshot);
     result.map_err(Fatal::lost(wal_dir))?;
-    Ok(LogStart { record, members, storage })
+    Ok(LogStart { record, members, storage, restored_at })
 }
 
 /// The opened files of a restarted member.
@@ -374,7 +386,8 @@ fn open_log_and_store(
     let store_index = store.store.consistent_index();
     let newer = etcd_directory::find_newer(dirs, store_index, start.index())?;
     let store_end = newer.as_ref().map_or(store_index, |database| database.index);
-    let (wal, contents, data_missing_to) = read_log(dirs, start, locked, store_end)?;
+    let (wal, contents, data_missing_to) =
+        read_log(dirs, start, locked.synced_to(store_index), store_end)?;
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
         let log = etcd_directory::Log { start: start.index(), members, entries: &contents.entries };

@@ -279,18 +279,22 @@ impl Start<'_> {
             }
     }
 
+    /// Tells an operator how to replace the member `id`.
+    pub(crate) fn replacement_commands(&self, id: u64) -> String {
+        if self.config.auto_join {
+            return "start it with an empty data directory".to_owned();
+        }
+        let (name, peer_urls) = (&self.config.name, self.config.advertise_peer_urls.join(","));
+        format!(
+            "replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then \
+             start it with an empty data directory and --initial-cluster-state=existing"
+        )
+    }
+
     /// Returns the error with which the member `id` stops.
     pub(crate) fn refusal(&self, id: u64, exit: Exit) -> Fatal {
-        let Config { name, data_dir, auto_join, .. } = self.config;
-        let (dir, peer_urls) = (data_dir.display(), self.config.advertise_peer_urls.join(","));
-        let replace = if *auto_join {
-            "start it with an empty data directory".to_owned()
-        } else {
-            format!(
-                "replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then \
-                 start it with an empty data directory and --initial-cluster-state=existing"
-            )
-        };
+        let Config { data_dir, auto_join, .. } = self.config;
+        let (dir, replace) = (data_dir.display(), self.replacement_commands(id));
         let lost = format!(
             "member {id:x} has already been bootstrapped, but {dir} lacks votes or entries that it has acknowledged"
         );
@@ -365,7 +369,11 @@ impl KnownCluster {
                 .is_some_and(|other| self.has_other_history_than(&other.history))
     }
 
-    fn has_other_history_than(&self, history: &History) -> bool {
+    pub(crate) fn has_member(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    pub(crate) fn has_other_history_than(&self, history: &History) -> bool {
         self.identity
             .as_ref()
             .is_some_and(|own| own.history.relation(history) == Relation::Different)

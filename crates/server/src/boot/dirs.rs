@@ -2,7 +2,7 @@
 
 use crate::metrics::{Metrics, Part, measured};
 use crate::{Config, Repairs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use vfs::{Fs, OsFs};
 
@@ -39,6 +39,11 @@ pub(crate) struct Dirs {
 }
 
 impl Dirs {
+    /// Returns the directory `member`.
+    pub(crate) fn member(&self) -> &Path {
+        self.history.parent().expect("the file is in a directory")
+    }
+
     /// Returns the directories of a member on the machine's disk.
     pub(crate) fn new(config: &Config, metrics: &Arc<Metrics>) -> Self {
         let member = config.data_dir.join("member");

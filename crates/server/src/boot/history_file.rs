@@ -15,6 +15,7 @@ use vfs::{Fs, OpenMode};
 pub(crate) fn read(fs: &dyn Fs, path: &Path) -> Result<Option<Record>, Fatal> {
     let bytes = match fs.read(path) {
         Err(error) if error.is_not_found() => return Ok(None),
+        Err(error) if error.is_unreadable() => Vec::new(),
         bytes => bytes.map_err(Fatal::disk(path))?,
     };
     let record = Record::from_file(&bytes);
@@ -24,16 +25,20 @@ pub(crate) fn read(fs: &dyn Fs, path: &Path) -> Result<Option<Record>, Fatal> {
     Ok(record)
 }
 
-/// Replaces the file. A crash leaves the old or the new record.
 pub(crate) fn write(dirs: &Dirs, record: &Record) -> Result<(), Fatal> {
-    let (fs, temporary) = (&dirs.history_fs, dirs.history.with_added_extension("tmp"));
+    replace_file(&*dirs.history_fs, &dirs.history, &record.to_file())
+}
+
+/// Replaces a small file. A crash leaves the old or the new content.
+pub(crate) fn replace_file(fs: &dyn Fs, path: &Path, content: &[u8]) -> Result<(), Fatal> {
+    let temporary = path.with_added_extension("tmp");
     let write = || {
         let file = fs.open(&temporary, OpenMode::Truncate)?;
-        file.write_at(&record.to_file(), 0)?;
+        file.write_at(content, 0)?;
         file.sync_data()?;
-        fs.rename(&temporary, &dirs.history)
+        fs.rename(&temporary, path)
     };
-    write().map_err(Fatal::disk(&dirs.history))
+    write().map_err(Fatal::disk(path))
 }
 
 /// Returns the origin of a log that starts with this restored store. It omits the buckets that the restore writes,

@@ -117,7 +117,7 @@ pub(crate) struct JoinedCluster {
     pub cluster_id: u64,
     /// The cluster's version, if it has one.
     pub version: Option<Version>,
-    members: Vec<Member>,
+    pub members: Vec<Member>,
 }
 
 impl JoinedCluster {

@@ -73,7 +73,7 @@ pub(crate) async fn check_force(
 }
 
 /// Lets a member make a linearizable read. Its id of the leader would be no proof, because it can be outdated.
-async fn confirm_quorum(dialer: &Dialer, url: &str, timeout: Duration) -> Option<()> {
+pub(crate) async fn confirm_quorum(dialer: &Dialer, url: &str, timeout: Duration) -> Option<()> {
     let (url, path) = (PeerUrl::parse(url).ok()?, Path::DowngradeEnabled.to_string());
     let read = || peer::get(dialer, &url, &path, timeout, MEMBERS_REPLY_BYTES_MAX.get());
     let reply = match read().await {

@@ -3,7 +3,7 @@
 //! The store is written after the log, and never gets ahead of it. So a log that ends earlier lacks entries that this
 //! member has acknowledged, and perhaps votes.
 //! - If the cluster has other members, this member must not continue: it could help to elect a leader that lacks
-//!   committed entries. Its start fails with instructions to replace it. With `--force-new-cluster`, it continues
+//!   committed entries. It needs a new id (`repair/new_id.rs`). With `--force-new-cluster`, it continues
 //!   without the others.
 //! - If it is the only member, no other copy has more than its store, which lacks at most the last writes before the
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
@@ -12,6 +12,7 @@ use crate::boot::dirs::Dirs;
 use crate::boot::peer_urls::is_same_text;
 use crate::{Config, Fatal};
 use apply::StateMachine;
+use lineage::Position;
 use member::{Cluster, Member};
 use raftpb::{HardState, Snapshot, SnapshotMetadata};
 use std::path::Path;
@@ -42,22 +43,30 @@ pub(crate) fn continue_log(
         "the log lacks entries that the store has: continuing from the store; writes that were \
          acknowledged just before the member stopped may be lost"
     );
-    let cluster = machine.cluster();
-    let conf_state = Some(cluster.conf_state());
-    let log_term = wal.hard_state().term();
-    let term = machine.term().max(log_term).max(1) + SKIPPED_TERMS;
-    let (index, entry_term) = (Some(index), Some(machine.term()));
-    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term: entry_term };
+    let term = machine.term().max(wal.hard_state().term()).max(1) + SKIPPED_TERMS;
+    let applied = Position { term: machine.term(), index };
+    wal.save_snapshot(&save_snapshot_file(snapshotter, machine.cluster(), applied)?)?;
+    wal.save(&HardState { term: Some(term), vote: None, commit: Some(index) }, &[])?;
+    Ok(wal.close()?)
+}
+
+/// Writes the snapshot file for a store with these members, and returns the snapshot's record for the log.
+pub(crate) fn save_snapshot_file(
+    snapshotter: &Snapshotter,
+    cluster: &Cluster,
+    applied: Position,
+) -> Result<raftpb::wal::Snapshot, Fatal> {
+    let (index, term, conf_state) =
+        (Some(applied.index), Some(applied.term), Some(cluster.conf_state()));
+    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
     let data = Some(member::v2_store_json(cluster).into());
     snapshotter.save_snap(&Snapshot { data, metadata: Some(metadata) })?;
-    wal.save_snapshot(&raftpb::wal::Snapshot { index, term: entry_term, conf_state })?;
-    wal.save(&HardState { term: Some(term), vote: None, commit: index }, &[])?;
-    Ok(wal.close()?)
+    Ok(raftpb::wal::Snapshot { index, term, conf_state })
 }
 
 /// Number of terms that a member skips when it continues without its log. If the lost log is put back, its
 /// entries then cannot be mistaken for those that the store has applied since.
-const SKIPPED_TERMS: u64 = 1000;
+pub(crate) const SKIPPED_TERMS: u64 = 1000;
 
 /// Returns true if the terms of two consecutive entries show that the member lost its log after the first of them, and
 /// continued without it.

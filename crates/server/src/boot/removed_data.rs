@@ -1,5 +1,5 @@
 //! Sets the data of a removed or rolled-back member aside when it stops: its directories get the suffix `.removed`. This
-//! applies only to a member that can join a cluster by itself (`auto_join`). At its next start, the member has no data,
+//! applies only to a member that can join a cluster by itself (`auto_join`, or a repair). At its next start, the member has no data,
 //! and joins the cluster again.
 //!
 //! In Kubernetes, this is needed after a cluster was scaled down and up again: the pod returns with its old volume.
@@ -21,10 +21,7 @@ use vfs::{Fs, Operation, Result};
 /// number, as in `member.removed-2`. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data is
 /// not renamed either. Errors are logged.
 pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
-    let log = config.wal_dir.as_deref();
-    let renamed = number_previous(fs, config)
-        .and_then(|()| log.map_or(Ok(()), |log| rename(fs, log, &temporary_path(log))));
-    if let Err(error) = renamed.and_then(|()| rename_all(fs, config)) {
+    if let Err(error) = try_set_aside(fs, config) {
         tracing::error!(
             path = %error.path.display(),
             error = go::error_text(&error),
@@ -32,6 +29,13 @@ pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
             "cannot set the data of the removed member aside; delete it to let the member join again"
         );
     }
+}
+
+/// Like [`set_aside`], but returns the error.
+pub(crate) fn try_set_aside(fs: &dyn Fs, config: &Config) -> Result<()> {
+    number_previous(fs, config)?;
+    config.wal_dir.as_deref().map_or(Ok(()), |log| rename(fs, log, &temporary_path(log)))?;
+    rename_all(fs, config)
 }
 
 /// Returns true if the member has data that was set aside.

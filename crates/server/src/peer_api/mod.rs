@@ -10,6 +10,7 @@
 //! `server/lease/leasehttp/http.go`.
 
 mod bodies;
+mod image;
 mod leader;
 #[cfg(test)]
 pub(crate) mod mock;
@@ -78,13 +79,17 @@ pub(crate) enum Path {
     Join,
     /// Returns the id of the cluster that a member without data would create.
     NewCluster,
+    /// The whole store, for a damaged member. Only Quorate supports this request.
+    Image,
+    /// The id of a member that waits for a new one. Only such a member supports this request.
+    LostId,
     /// The token and the history of the cluster. Only members that run Quorate support this request.
     Identity,
 }
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 11] = [
+    const FIXED: [(&str, Path); 13] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -95,6 +100,8 @@ impl Path {
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),
         (NEW_CLUSTER_PATH, Path::NewCluster),
+        ("/quorate/image", Path::Image),
+        ("/quorate/lost-id", Path::LostId),
         ("/quorate/identity", Path::Identity),
     ];
 

@@ -83,10 +83,11 @@ async fn respond(
         Path::Join if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
+        Path::Image => super::image::respond(server, request).await,
         Path::Join => leader::admit(server, request).await,
         // With this path, a starting member finds out whether the other members have no data either, so that they can
         // create a cluster. Only a member without data serves it (`boot/auto_join/empty_member.rs`).
-        Path::NewCluster => http_error(StatusCode::NOT_FOUND, "404 page not found"),
+        Path::NewCluster | Path::LostId => http_error(StatusCode::NOT_FOUND, "404 page not found"),
     }
 }
 

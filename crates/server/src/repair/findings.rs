@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// The part of a member's data that is damaged. It determines the repair.
+/// The part of a member's data that is damaged. Later parts need larger repairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[non_exhaustive]
 pub enum Part {
@@ -51,7 +51,55 @@ pub struct RepairStatus {
     pub is_exhausted: bool,
     /// The members that have contradicted this one, with [`Part::State`].
     pub(crate) majority: Vec<u64>,
+    /// Whether the member should be stopped and started again, because its start repairs the damage.
+    pub needs_restart: bool,
+    /// The member's id, while it waits for a new one.
+    pub(crate) lost_id: Option<u64>,
+    pub(crate) plan: Plan,
 }
+
+/// The state of the repairs that span several processes.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Plan {
+    /// The Unix times of the latest whole stores and new ids, in seconds.
+    #[prost(uint64, repeated, tag = "1")]
+    pub replaced_at: Vec<u64>,
+    /// Whether damage in the store has stopped the member.
+    #[prost(bool, tag = "2")]
+    pub is_store_unusable: bool,
+    #[prost(message, optional, tag = "3")]
+    pub replacement: Option<Replacement>,
+    /// Whether the member is a learner that replaces a voter.
+    #[prost(bool, tag = "4")]
+    pub must_promote: bool,
+}
+
+impl Plan {
+    /// Returns true if the cluster has given this member a new id, with which it has not started yet.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.replacement.as_ref().is_some_and(|replacement| replacement.is_admitted)
+    }
+}
+
+/// A request for a new id that the cluster may have received.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Replacement {
+    #[prost(fixed64, tag = "1")]
+    pub old_id: u64,
+    #[prost(fixed64, tag = "2")]
+    pub cluster_id: u64,
+    /// The URLs of the other members.
+    #[prost(string, repeated, tag = "3")]
+    pub peer_urls: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub is_voter: bool,
+    #[prost(bool, tag = "5")]
+    pub is_admitted: bool,
+}
+
+/// Maximum number of whole stores and new ids in a day. A failing disk would otherwise load the cluster forever.
+const REPLACEMENTS_MAX: usize = 3;
+const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 /// The findings of one member. It exists before the member has started, because most repairs are a part of the start.
 #[derive(Debug)]
@@ -115,6 +163,27 @@ impl Repairs {
                 (status.waits_for, status.is_exhausted) = (None, false);
             }
         });
+    }
+
+    /// Returns true if the member may get a whole store or a new id at the Unix time `now`.
+    pub(crate) fn may_replace_data(&self, now: u64) -> bool {
+        self.update(|status| {
+            // The clock may have been set back.
+            status.plan.replaced_at.retain(|time| time.abs_diff(now) < DAY_SECONDS);
+            status.is_exhausted = status.plan.replaced_at.len() >= REPLACEMENTS_MAX;
+        });
+        !self.status().is_exhausted
+    }
+
+    /// Reports that the member has a new store and a new log.
+    pub(crate) fn replaced_data(&self, source: &str, now: u64) {
+        self.update(|status| {
+            status.plan.replaced_at.push(now);
+            status.waits_for = None;
+        });
+        for part in [Part::Records, Part::Log, Part::Store, Part::State] {
+            self.repaired(part, source);
+        }
     }
 
     /// Reports why a repair cannot proceed, with the remedy. Logs the reason if it is new.

@@ -31,14 +31,17 @@ use tokio::sync::{mpsc, oneshot};
 
 mod history;
 mod members;
+mod repairs;
 mod starts;
 mod task_set;
 #[cfg(test)]
 pub(crate) mod testing;
 
 pub use crate::boot::decisions::{Decision, Findings, KnownCluster, Reply as StartReply, Start};
+pub use crate::repair::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 use members::Mailbox;
 pub use members::{Change, JoinResponse};
+pub use repairs::Starting;
 pub use starts::{Disk, Launch};
 
 /// A unit of a member's work that the caller schedules. It is not the trait `Stage` of the module `stages`.

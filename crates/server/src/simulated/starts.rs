@@ -4,6 +4,7 @@ use super::Member;
 use super::members::{JoinResponse, Mailbox};
 use crate::assemble::assemble;
 use crate::boot::auto_join::findings_on_disk;
+use crate::boot::bootstrap::Booted;
 use crate::boot::checked::boot;
 use crate::boot::decisions::{Findings, KnownCluster, Start};
 use crate::boot::dirs::Dirs;
@@ -14,6 +15,7 @@ use crate::metrics::Metrics;
 use crate::offline::{Restore, write_member};
 use crate::shared::Clock;
 use crate::{Config, Fatal};
+use lineage::Record;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,6 +74,15 @@ impl Member {
     ) -> Result<Self, Fatal> {
         let metrics = Arc::default();
         let booted = boot(&config, Self::dirs(&config, disk, &metrics), joined, launch.random)?;
+        Ok(Self::assembled(config, booted, metrics, launch))
+    }
+
+    pub(super) fn assembled(
+        config: Config,
+        booted: (Booted, Record),
+        metrics: Arc<Metrics>,
+        launch: Launch,
+    ) -> Self {
         let mailbox = Mailbox::default();
         // All stages run on one thread, which cannot wait for space in a queue. So the queues get more capacity than a
         // simulation can fill. This requires debug assertions: without them, limits are constants.
@@ -84,7 +95,7 @@ impl Member {
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
         let clock = (Clock::Simulated(launch.clock), launch.unix_millis);
-        Ok(Self::from_parts(assemble(config, booted, metrics, clock, |_shared| mailbox)))
+        Self::from_parts(assemble(config, booted, metrics, clock, |_shared| mailbox))
     }
 
     pub(super) fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {

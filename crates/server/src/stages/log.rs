@@ -1,7 +1,6 @@
 //! The log stage: writes entries and snapshots to the log, and reports to the driver which appends are durable. It has
 //! its own thread ([`run`]), but if the member has no peers, the driver's thread runs it.
 
-use crate::Fatal;
 use crate::metrics::Metrics;
 use crate::stages::driver::{Input, must_sync};
 use crate::stages::group_commit::GroupCommitDelay;
@@ -10,6 +9,7 @@ use crate::stages::snapshot::save_snap;
 use crate::stages::stage::Stage;
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, Parker, Receiver, lock};
+use crate::{DamagedPart, Fatal, Repairs};
 use crossbeam_channel::TryRecvError;
 use raftpb::{HardState, Message, Snapshot};
 use std::sync::Arc;
@@ -64,6 +64,14 @@ impl Stage for LogStage {
 }
 
 impl LogStage {
+    /// Starts a new segment if the log is damaged. It repeats the vote and the last index, which the damage may hide.
+    pub(crate) fn end_damaged_segment(&mut self, repairs: &Repairs) -> Result<(), Fatal> {
+        if repairs.has(DamagedPart::Log) {
+            self.stage.wal_mut().cut()?;
+        }
+        Ok(())
+    }
+
     /// Records a snapshot that this member has made.
     pub(crate) fn record(&mut self, snapshot: WalSnapshot) -> Result<(), Fatal> {
         let WalSnapshot { record, lock_to, done } = snapshot;

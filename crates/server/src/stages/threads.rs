@@ -15,7 +15,7 @@ use crate::stages::inputs::StoreRequest;
 use crate::stages::log::{self, LogStage};
 use crate::stages::store::{self, StoreStage};
 use crate::stages::wakeup::WakingSender;
-use crate::sync::{JoinHandle, Mutex};
+use crate::sync::{JoinHandle, Mutex, lock};
 use net::boxed;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -39,8 +39,10 @@ pub(crate) fn start(
     let Stages { log, apply } = stages;
     let StageReceivers { appends, wal_snapshots, log_nudges, log_parker, .. } = receivers;
     let durable = Arc::clone(&store.durable);
+    let repairs = Arc::clone(&reporter.shared.dirs.repairs);
     let wal_thread = reporter.thread("wal", move || {
         log::run(&log, &appends, &wal_snapshots, &log_nudges, &log_parker)?;
+        lock(&log).end_damaged_segment(&repairs)?;
         if let Some(last_index) = close_log(log)? {
             // Closing has synced the log, so the store may now write all entries.
             durable.store(last_index, Ordering::Release);
@@ -129,7 +131,8 @@ impl FailureReporter {
                 error = go::error_text(&error),
                 "the member stops because of a fatal error"
             );
-            self.failure.send_replace(Some(Arc::new(error)));
+            // Later errors are usually consequences of the first.
+            self.failure.send_modify(|first| _ = first.get_or_insert(Arc::new(error)));
         }
     }
 }

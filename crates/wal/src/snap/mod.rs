@@ -13,7 +13,7 @@
 //! of the log.
 //!
 //! Some rules are stricter than etcd's: files with other names are ignored instead of being tried as snapshots, a file
-//! must contain the snapshot that its name describes, the envelope is decoded strictly, and a disk error is reported
+//! must contain the snapshot that its name describes, the envelope is decoded strictly, and a disk error other than an unreadable sector is reported
 //! and not treated as a corrupt file.
 
 mod db;
@@ -189,7 +189,8 @@ impl Snapshotter {
             match read(&*self.fs, &path) {
                 Ok(snapshot) if matches(term, index) => return Ok(snapshot),
                 Ok(_) => {}
-                Err(error @ Error::Corrupt { .. }) => {
+                Err(Error::Disk(error)) if !error.is_unreadable() => return Err(error.into()),
+                Err(error) => {
                     tracing::warn!(
                         error = go::error_text(&error),
                         "renaming an unreadable snapshot file to .broken"
@@ -197,7 +198,6 @@ impl Snapshotter {
                     let broken = self.dir.join(format!("{name}.broken"));
                     self.fs.rename(&path, &unused_name(&*self.fs, &broken)?)?;
                 }
-                Err(error) => return Err(error),
             }
         }
         Err(Error::NoSnapshot { dir: self.dir.clone() })

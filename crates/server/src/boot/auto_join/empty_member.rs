@@ -10,6 +10,7 @@ use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::removed_data;
 use crate::peer_api::Path;
+use crate::repair::journal;
 use crate::{Config, Fatal};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -109,32 +110,40 @@ impl EmptyMember {
         boxed(async move {
             // If there are too many connections, close this one.
             let Ok(_permit) = self.connections.try_acquire() else { return };
-            let served = async {
-                let stream = incoming.open().await?;
-                let service = service_fn(|request| ready(self.response(&request)));
-                let mut connection = http1::Builder::new();
-                let connection = connection.keep_alive(false).title_case_headers(true);
-                connection
-                    .serve_connection(TokioIo::new(stream), service)
-                    .await
-                    .map_err(io::Error::other)
-            };
-            // Errors are normal: running members also connect to send raft messages, and those requests fail.
-            let _ = timeout(REQUEST_TIMEOUT, served).await;
+            serve_one_request(incoming, |request| self.response(request)).await;
         })
     }
 
-    fn response(&self, request: &Request<Incoming>) -> Result<Response<ResponseBody>, io::Error> {
+    fn response(&self, request: &Request<Incoming>) -> Option<Response<ResponseBody>> {
         if request.method() != Method::GET
             || Path::parse(request.uri().path()) != Some(Path::NewCluster)
         {
             self.record_caller(request.headers());
-            // After an error of the service, hyper closes the connection without a response.
-            return Err(io::ErrorKind::ConnectionRefused.into());
+            return None;
         }
         let id = self.findings().offer().map(member::format_id).unwrap_or_default();
-        Ok(http_response(StatusCode::OK, "text/plain", id))
+        Some(http_response(StatusCode::OK, "text/plain", id))
     }
+}
+
+/// Serves a connection to the peer port of a member that has not started. Without a response, only closes it.
+pub(crate) async fn serve_one_request(
+    incoming: net::Incoming,
+    respond: impl Fn(&Request<Incoming>) -> Option<Response<ResponseBody>>,
+) {
+    let served = async {
+        let stream = incoming.open().await?;
+        let service = service_fn(|request| {
+            ready(
+                respond(&request).ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused)),
+            )
+        });
+        let mut connection = http1::Builder::new();
+        let connection = connection.keep_alive(false).title_case_headers(true);
+        connection.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+    };
+    // Errors are normal: running members also connect to send raft messages, and those requests fail.
+    let _ = timeout(REQUEST_TIMEOUT, served).await;
 }
 
 /// A running member that has tried to connect to this one.
@@ -146,7 +155,8 @@ pub(super) struct Caller {
 
 /// Returns the findings that need no request, or `None` if the member has data.
 pub(crate) fn findings_on_disk(config: &Config, dirs: &Dirs) -> Result<Option<Findings>, Fatal> {
-    if !is_empty(config, dirs)? {
+    journal::load(dirs);
+    if dirs.repairs.status().plan.is_admitted() || !is_empty(config, dirs)? {
         return Ok(None);
     }
     let has_set_aside_data =

@@ -29,10 +29,11 @@ mod waiting;
 pub use empty_member::EmptyMember;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use empty_member::findings_on_disk;
+pub(crate) use empty_member::serve_one_request;
 pub(crate) use promotion::promote_itself;
 
 use crate::Config;
-use crate::boot::decisions::{Findings, Start};
+use crate::boot::decisions::{Findings, KnownCluster, Start};
 use crate::boot::join::JoinedCluster;
 use net::Dialer;
 use search::Search;
@@ -61,6 +62,23 @@ pub(crate) async fn find_cluster(
             Err(obstacle) => log.record(&obstacle),
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Has the leader replace this member by a learner. Returns the new id and the new members.
+pub(crate) async fn request_admission(
+    config: &Config,
+    dialer: &Dialer,
+    reports: &[KnownCluster],
+) -> Result<(u64, KnownCluster), String> {
+    let search = Search { start: Start { config }, dialer };
+    let never_started = false;
+    match admission::request(&search, &Vec::from_iter(reports), never_started).await {
+        Ok(joined) => {
+            Ok((joined.id, KnownCluster { members: joined.members, ..reports[0].clone() }))
+        }
+        Err(admission::Refusal::NoLeader) => Err("the cluster has no leader".to_owned()),
+        Err(admission::Refusal::Other(reason)) => Err(reason),
     }
 }
 

@@ -1,0 +1,60 @@
+//! `POST /quorate/image`: sends the store to a member whose own store is damaged (`repair/whole_store.rs`).
+
+use super::request_body;
+use crate::Server;
+use crate::backup::image::image_for_repair;
+use crate::repair::neighbours::{ImageRefusal, ImageRequest};
+use crate::repair::whole_store::head;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
+use hyper::{Method, Request, Response, StatusCode};
+use peer::{ResponseBody, http_error, method_not_allowed};
+use prost::Message as _;
+
+/// Maximum size of the request in bytes. It has a few numbers.
+const REQUEST_BYTES_MAX: usize = 1024;
+
+pub(super) async fn respond(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
+    if request.method() != Method::POST {
+        return method_not_allowed("POST");
+    }
+    let too_large = (StatusCode::BAD_REQUEST, request_body::UNREADABLE);
+    let request = match request_body::read(request.into_body(), REQUEST_BYTES_MAX, too_large).await
+    {
+        Ok(body) => ImageRequest::decode(body).unwrap_or_default(),
+        Err(failure) => return failure,
+    };
+    if !server.is_ticket_of(request.id, request.ticket).await {
+        return http_error(
+            StatusCode::FORBIDDEN,
+            "the sender has not confirmed the request at its peer URL",
+        );
+    }
+    let image = match server.shared.check_image_request(&request) {
+        Ok(()) => image_for_repair(&server.shared).await,
+        Err(ImageRefusal::Other(reason)) => Err(reason),
+        Err(_) => return http_error(StatusCode::CONFLICT, ImageRefusal::HAS_FORGOTTEN),
+    };
+    let (state, image) = match image {
+        Ok(image) => image,
+        Err(reason) => return http_error(StatusCode::SERVICE_UNAVAILABLE, &reason),
+    };
+    tracing::info!(
+        to = member::format_id(request.id),
+        bytes = image.bytes,
+        "sending the store to a damaged member"
+    );
+    let head = head(image.bytes, &state);
+    let rest = stream::unfold(Some((image, crc32c::crc32c(&head))), |state| async {
+        let (mut image, crc) = state?;
+        Some(match image.next().await {
+            Some(Ok(part)) => (Ok(part.clone()), Some((image, crc32c::crc32c_append(crc, &part)))),
+            Some(Err(error)) => (Err(error), None),
+            None => (Ok(Bytes::copy_from_slice(&crc.to_le_bytes())), None),
+        })
+    });
+    let parts = stream::iter([Ok(Bytes::from(head))]).chain(rest);
+    Response::new(ResponseBody::new(StreamBody::new(parts.map(|part| part.map(Frame::data)))))
+}

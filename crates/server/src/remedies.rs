@@ -1,0 +1,108 @@
+//! Tells damage from other errors of a member, and names the remedy for each error.
+
+use crate::Fatal;
+use apply::{ImageError, RestoreError};
+use std::io::ErrorKind;
+
+const FOR_DAMAGE: &str = "If the cluster has other members, replace this one: `etcdctl member remove`, `etcdctl member \
+    add`, then start it with an empty data directory and --initial-cluster-state=existing. If it is the only member, \
+    restore a backup, or copy what can be read with `quorateutl salvage`";
+
+/// The cause of an error, as far as it matters for the remedy.
+enum Cause<'a> {
+    Damage,
+    Disk(&'a vfs::Error),
+    Locked,
+    /// Intact data that this release cannot use.
+    Unsupported,
+    Bug,
+    /// The error's own text has the remedy.
+    Explained,
+}
+
+impl Fatal {
+    /// Returns the error's text with its causes and its remedy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_remedy(&self) -> String {
+        let text = go::error_text(self);
+        let remedy = match self.cause() {
+            Cause::Explained => return text,
+            Cause::Damage => FOR_DAMAGE,
+            Cause::Disk(error) if error.is_unreadable() => FOR_DAMAGE,
+            Cause::Disk(error) if error.is_no_space() => {
+                "Free space on this disk, and start the member again"
+            }
+            Cause::Disk(error) if error.source.kind() == ErrorKind::PermissionDenied => {
+                "Start the member as the owner of these files, or change their owner"
+            }
+            Cause::Disk(_) => {
+                "Check --data-dir and --wal-dir, and that their disk is mounted, writable and has no errors in the system's log"
+            }
+            Cause::Locked => "Stop the other process, or use another --data-dir",
+            Cause::Unsupported => {
+                "Start the member with the newest release that has run in its cluster. If that fails too, restore a backup"
+            }
+            Cause::Bug => {
+                "Start the member again, and report the earlier errors in its log if this happens again"
+            }
+        };
+        format!("{text}. {remedy}")
+    }
+
+    /// Returns true if the member's files are damaged or incomplete.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self.cause() {
+            Cause::Damage => !matches!(self, Self::Inconsistent { .. }),
+            Cause::Disk(error) => error.is_unreadable(),
+            _ => matches!(self, Self::Lost { .. } | Self::LogBehindStore { .. }),
+        }
+    }
+
+    /// Describes damage without a remedy.
+    pub(crate) fn finding(&self) -> String {
+        match self {
+            Self::Lost { path, reason } => format!("{}: {reason}", path.display()),
+            Self::LogBehindStore { log, log_end, store_end, .. } => {
+                format!(
+                    "the log in {} ends at entry {log_end}, but the store has applied up to entry {store_end}",
+                    log.display()
+                )
+            }
+            _ => go::error_text(self),
+        }
+    }
+
+    /// Lists all variants, so that a new one does not compile without a remedy.
+    fn cause(&self) -> Cause<'_> {
+        match self {
+            Self::Disk { source, .. }
+            | Self::Wal(wal::Error::Disk(source))
+            | Self::Snap(wal::snap::Error::Disk(source)) => Cause::Disk(source),
+            Self::Store(error)
+            | Self::Mvcc(mvcc::Error::Backend(error))
+            | Self::Restore(RestoreError::Keys(mvcc::Error::Backend(error)))
+            | Self::Image { source: ImageError::Store(error), .. } => match error {
+                backend::Error::Disk(source) => Cause::Disk(source),
+                backend::Error::Corrupt { .. } | backend::Error::MissingSegment { .. } => {
+                    Cause::Damage
+                }
+                backend::Error::Locked { .. } => Cause::Locked,
+                backend::Error::NewerFormat { .. } => Cause::Explained,
+                backend::Error::Compacted { .. } => Cause::Bug,
+            },
+            Self::Wal(wal::Error::Locked { .. } | wal::Error::Exists { .. }) => Cause::Locked,
+            Self::Wal(wal::Error::Invalid { .. }) | Self::Raft(_) | Self::Ended { .. } => {
+                Cause::Bug
+            }
+            Self::Wal(_) | Self::Snap(_) | Self::Image { .. } | Self::Inconsistent { .. } => {
+                Cause::Damage
+            }
+            Self::Mvcc(_) | Self::Restore(_) | Self::Entry { .. } => Cause::Unsupported,
+            Self::Config { .. }
+            | Self::Lost { .. }
+            | Self::Forgotten { .. }
+            | Self::LogBehindStore { .. } => Cause::Explained,
+        }
+    }
+}

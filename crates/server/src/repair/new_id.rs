@@ -1,0 +1,118 @@
+//! Replaces a member that has lost votes or entries by a learner with a new id.
+//!
+//! The cluster makes the change first. Only then is the data set aside, so a refusal leaves it as it is.
+
+use super::findings::Replacement;
+use super::journal;
+use super::neighbours::Neighbours;
+use crate::boot::decisions::{KnownCluster, Start};
+use crate::boot::dirs::Dirs;
+use crate::boot::join::JoinedCluster;
+use crate::boot::removed_data;
+use crate::{Config, Fatal};
+use member::Member;
+
+/// The reason why a repair cannot proceed.
+pub(super) enum Obstacle {
+    /// The reason can end without an operator.
+    Temporary(String),
+    /// An operator must decide.
+    Final(Fatal),
+}
+
+impl From<Fatal> for Obstacle {
+    fn from(error: Fatal) -> Self {
+        Self::Final(error)
+    }
+}
+
+/// Checks that the member `id` may be replaced. `cluster` is the report of a member that has a quorum.
+pub(super) fn check(
+    config: &Config,
+    dirs: &Dirs,
+    id: u64,
+    cluster: &KnownCluster,
+    neighbours: &mut dyn Neighbours,
+) -> Result<Replacement, Obstacle> {
+    let (start, plan) = (Start { config }, dirs.repairs.status().plan);
+    let started = plan.replacement.filter(|started| started.old_id == id);
+    let old = cluster.members.iter().find(|member| member.id == id);
+    let refusal = |reason: &str| {
+        let reason = format!("the data of member {id:x} is damaged or outdated, and {reason}");
+        Err(Fatal::Lost { path: config.data_dir.clone(), reason }.into())
+    };
+    match old {
+        Some(old) if !start.is_own(old) => {
+            return refusal(
+                "the cluster has other peer URLs for it than --initial-advertise-peer-urls",
+            );
+        }
+        None if started.is_none() && !config.auto_join => {
+            return refusal("the member was removed from its cluster");
+        }
+        _ => {}
+    }
+    if config.advertise_peer_urls.iter().any(|url| neighbours.report(url).is_some()) {
+        return refusal("another process runs at its peer URL");
+    }
+    let others: Vec<&Member> =
+        cluster.members.iter().filter(|member| !start.is_own(member)).collect();
+    // Once the old id is removed, the cluster needs the new member more than before.
+    if old.is_some() && !config.auto_join {
+        for voter in others.iter().filter(|member| !member.is_learner) {
+            // Two damaged members of five must not wait for each other.
+            let is_known = |url: &String| {
+                neighbours.has_quorum(url) || neighbours.lost_id(url) == Some(voter.id)
+            };
+            if !voter.peer_urls.iter().any(is_known) {
+                return Err(Obstacle::Temporary(format!(
+                    "the member {:?} ({:x}) is not healthy: start it",
+                    voter.name, voter.id
+                )));
+            }
+        }
+    }
+    Ok(started.unwrap_or_else(|| Replacement {
+        old_id: id,
+        cluster_id: cluster.id,
+        peer_urls: others.iter().flat_map(|member| member.peer_urls.clone()).collect(),
+        is_voter: plan.must_promote || old.is_none_or(|old| !old.is_learner),
+        is_admitted: false,
+    }))
+}
+
+/// Requests the new id, and empties the member's directories.
+pub(super) fn join(
+    config: &Config,
+    dirs: &Dirs,
+    mut replacement: Replacement,
+    reports: &[KnownCluster],
+    neighbours: &mut dyn Neighbours,
+) -> Result<JoinedCluster, Obstacle> {
+    let save = |replacement: &Replacement| {
+        dirs.repairs.update(|status| status.plan.replacement = Some(replacement.clone()));
+        dirs.fs.create_dir_all(dirs.member()).map_err(Fatal::disk(dirs.member()))?;
+        journal::save(dirs)
+    };
+    // Without this record, the next start would take the removal for the decision of an operator.
+    save(&replacement)?;
+    let (id, cluster) = neighbours.admit(reports).map_err(Obstacle::Temporary)?;
+    // The leader keeps the entry of a member of which it knows no activity. That is no proof for a voter.
+    if id == replacement.old_id && cluster.members.iter().any(|own| own.id == id && !own.is_learner)
+    {
+        return Err(Obstacle::Temporary(
+            "the leader does not know that this member has run before".to_owned(),
+        ));
+    }
+    replacement.is_admitted = true;
+    save(&replacement)?;
+    if config.wal_dir.is_some() {
+        wal::set_aside(&*dirs.fs, &dirs.wal).map_err(Fatal::from)?;
+    }
+    if dirs.fs.exists(&dirs.snap).map_err(Fatal::disk(&dirs.snap))? {
+        let config = Config { wal_dir: None, ..config.clone() };
+        removed_data::try_set_aside(&*dirs.fs, &config).map_err(Fatal::disk(dirs.member()))?;
+    }
+    journal::carry_over(dirs)?;
+    Ok(JoinedCluster::new(id, cluster.id, cluster.version, cluster.members)?)
+}

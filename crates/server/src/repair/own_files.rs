@@ -1,0 +1,218 @@
+//! [`OwnFiles`]: what the files of a stopped member still have, and the repairs that need nothing else.
+//!
+//! Invariant: a member with peers keeps its id only if its last vote and its last entries are certain. Everything before
+//! them is committed, so it can come from the store, or from any peer.
+
+use super::findings::Part;
+use super::rewind;
+use crate::boot::decisions::Start;
+use crate::boot::dirs::Dirs;
+use crate::boot::initial_members::InitialMembers;
+use crate::boot::recover::{SKIPPED_TERMS, only_member, save_snapshot_file};
+use crate::boot::{bootstrap, history_file, install};
+use crate::{Config, Fatal};
+use lineage::{Position, Progress, Record};
+use member::{Cluster, Member};
+use prost::Message as _;
+use raftpb::wal::Metadata;
+use raftpb::{ConfChange, ConfChangeType, EntryType, HardState};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use wal::Remains;
+use wal::snap::Snapshotter;
+
+/// The readable content of a data directory.
+pub(super) struct OwnFiles {
+    pub id: u64,
+    /// `None` if no file of the log has its first records.
+    pub cluster_id: Option<u64>,
+    pub record: Option<Record>,
+    pub log: Remains,
+    /// `None` if the store does not open.
+    store: Option<StoreState>,
+    /// The peer URLs of the other members that the files name.
+    pub peers: BTreeMap<u64, Vec<String>>,
+    /// Whether no other member can have data.
+    pub is_alone: bool,
+}
+
+/// The last entry of a store, and the members at that entry.
+pub(super) struct StoreState {
+    pub applied: Position,
+    cluster: Cluster,
+}
+
+impl StoreState {
+    pub(super) fn of(config: &Config, store: backend::Opened) -> Result<Self, Fatal> {
+        let machine = bootstrap::restore(config, store)?.machine;
+        let applied = Position { term: machine.term(), index: machine.consistent_index() };
+        Ok(Self { applied, cluster: machine.cluster().clone() })
+    }
+}
+
+impl OwnFiles {
+    /// Reads the files. Returns `None` unless they are certain to be the files of this member.
+    pub(super) fn read(config: &Config, dirs: &Dirs) -> Result<Option<Self>, Fatal> {
+        // This also fails if another process uses the directory.
+        let store = match install::open_store(dirs).and_then(|store| StoreState::of(config, store))
+        {
+            Err(error) if error.is_damage() => None,
+            store => Some(store?),
+        };
+        let snapshot =
+            Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap).load().unwrap_or_default();
+        // A store that ends before a snapshot has lost a part, and does not show how far the log was synced.
+        let complete =
+            store.as_ref().filter(|store| store.applied.index >= snapshot.index().max(1));
+        let log = Remains::read(&*dirs.fs, &dirs.wal, complete.map(|store| store.applied.index))?;
+        let metadata = log.metadata.clone().and_then(|bytes| Metadata::decode(bytes).ok());
+        let record = history_file::read(&*dirs.history_fs, &dirs.history)?;
+        let cluster = match complete {
+            Some(store) => store.cluster.clone(),
+            None => member::parse_v2_store(snapshot.data()).unwrap_or_default(),
+        };
+        let only = only_member(&cluster)
+            .filter(|_| cluster.members().all(|only| only.name == config.name));
+        let id =
+            metadata.map(|log| log.node_id()).or(record.as_ref().map(|record| record.id)).or(only);
+        let Some(id) = id else { return Ok(None) };
+        // A log without any other data is from etcd, or --data-dir is not mounted.
+        let is_only_log =
+            record.is_none() && store.as_ref().is_some_and(|store| store.applied.index == 0);
+        if is_only_log || record.as_ref().is_some_and(|record| record.id != id) {
+            return Ok(None);
+        }
+        if !config.force_new_cluster {
+            Start { config }.check_directory(
+                &record.clone().unwrap_or(Record { id, ..Record::default() }),
+                &cluster,
+            )?;
+        }
+        let mut peers = members_at_end(&cluster, &log);
+        let is_member = peers.remove(&id).is_some();
+        let has_met_peers = record.as_ref().is_some_and(|record| !record.peers.is_empty());
+        let has_listed_peers = !is_member
+            && (!config.new_cluster || Start { config }.other_members().next().is_some());
+        let is_alone =
+            config.force_new_cluster || (peers.is_empty() && !has_met_peers && !has_listed_peers);
+        let mut cluster_id = metadata.and_then(|log| log.cluster_id);
+        if is_alone && cluster_id.is_none() {
+            cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
+        }
+        Ok(Some(Self { id, cluster_id, record, log, store, peers, is_alone }))
+    }
+
+    /// Returns true unless the member may have lost a vote, or an entry that a peer does not have.
+    pub(super) fn has_promises(&self) -> bool {
+        let log = &self.log;
+        let applied = self.store.as_ref().map(|store| store.applied).unwrap_or_default();
+        let has_applied = log.last_index() >= applied.index
+            && log.term_at(applied.index).is_none_or(|term| term == applied.term);
+        let has_term = self.record.as_ref().is_none_or(|record| record.term <= log.state.term());
+        let committed = log.state.commit().max(applied.index);
+        log.metadata.is_some()
+            && log.has_end()
+            && has_applied
+            && has_term
+            && (log.start..=log.last_index()).contains(&committed)
+    }
+
+    /// Returns the last term and entry of the log.
+    pub(super) fn progress(&self) -> Progress {
+        let (term, index) = (self.log.state.term(), self.log.last_index());
+        Progress { term, entry: Position { term: self.log.term_at(index).unwrap_or(term), index } }
+    }
+
+    /// Returns the most important part that is damaged.
+    pub(super) fn damaged_part(&self) -> Part {
+        // A read error can be temporary, and nobody else has the entries that it hides.
+        let is_unreadable = self.log.gap.as_ref().is_some_and(|gap| gap.has_read_error);
+        if !self.has_promises() && (!self.is_alone || is_unreadable) {
+            Part::Promises
+        } else if self.store.as_ref().is_some_and(|store| store.applied.index >= self.log.start) {
+            Part::Log
+        } else {
+            Part::Store
+        }
+    }
+
+    /// Takes the store back to a state from which the log restores the rest. Returns false if the log starts too late.
+    pub(super) fn repair_store(&self, dirs: &Dirs) -> Result<bool, Fatal> {
+        // The store may have entries that the log has lost.
+        if !self.has_promises() {
+            return Ok(false);
+        }
+        if self.store.is_none() && rewind::make_openable(dirs, self.log.start)? {
+            return Ok(true);
+        }
+        if self.log.start == 0 {
+            set_store_aside(dirs)?;
+        }
+        Ok(self.log.start == 0)
+    }
+
+    /// Starts the log again at the member's own store.
+    pub(super) fn repair_log(&self, dirs: &Dirs) -> Result<(), Fatal> {
+        self.restart_log(
+            dirs,
+            self.store.as_ref().expect("otherwise, the damaged part is the store"),
+        )
+    }
+
+    /// Replaces the log by one that starts at the last entry of `store`, with the same vote and the same later entries.
+    pub(super) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
+        let Position { term, index } = store.applied;
+        assert!(index >= self.log.start, "the store has the entries before the log");
+        let (entries, mut state) = (self.log.entries_after(index, term), self.log.state);
+        let last_term = entries.last().map_or(term, raftpb::Entry::term);
+        if last_term > state.term() {
+            state = HardState { term: Some(last_term), vote: None, ..state };
+        }
+        let last_index = index + entries.len() as u64;
+        if !self.has_promises() {
+            tracing::warn!(
+                last_index,
+                "the end of the log is damaged, and no other member has it: continuing with all that can be read; writes \
+                 that were acknowledged just before the member stopped may be lost"
+            );
+            state =
+                HardState { term: Some(state.term().max(1) + SKIPPED_TERMS), vote: None, ..state };
+        }
+        state.commit = Some(state.commit().clamp(index, last_index));
+        let snapshotter = Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap);
+        let snapshot = save_snapshot_file(&snapshotter, &store.cluster, store.applied)?;
+        let metadata =
+            Metadata { node_id: Some(self.id), cluster_id: self.cluster_id }.encode_to_vec();
+        Ok(wal::replace(&*dirs.fs, &dirs.wal, &metadata, &snapshot, entries, &state)?)
+    }
+}
+
+/// Renames the store to `store.damaged`. Call this only if all its data is available again, because it replaces the
+/// store of the previous repair.
+pub(super) fn set_store_aside(dirs: &Dirs) -> Result<(), Fatal> {
+    let names = dirs.fs.read_dir(&dirs.store).unwrap_or_default();
+    if !names.iter().any(|name| name.contains(".seg")) {
+        // An interrupted repair has set the store aside already.
+        return install::remove_dir(&*dirs.fs, &dirs.store);
+    }
+    let aside = dirs.store.with_added_extension("damaged");
+    install::remove_dir(&*dirs.fs, &aside)?;
+    dirs.fs.rename(&dirs.store, &aside).map_err(Fatal::disk(&dirs.store))
+}
+
+/// Returns the peer URLs of the members, with the changes in the log. Only committed removals count.
+fn members_at_end(cluster: &Cluster, log: &Remains) -> BTreeMap<u64, Vec<String>> {
+    let mut members: BTreeMap<_, _> =
+        cluster.members().map(|member| (member.id, member.peer_urls.clone())).collect();
+    for entry in log.entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange) {
+        let Ok(change) = ConfChange::decode(entry.data()) else { continue };
+        if change.r#type() == ConfChangeType::ConfChangeRemoveNode
+            && entry.index() <= log.state.commit()
+        {
+            members.remove(&change.node_id());
+        } else if let Ok(member) = Member::from_json(change.context()) {
+            members.entry(change.node_id()).or_default().extend(member.peer_urls);
+        }
+    }
+    members
+}

@@ -1,0 +1,183 @@
+//! The reactions of a running member to its findings. Most repairs are a part of the start, so it requests a restart.
+
+use super::findings::Part;
+use super::journal;
+use crate::boot::auto_join::promote_itself;
+use crate::boot::quorum_check::confirm_quorum;
+use crate::guard::task::delete_superseded_data;
+use crate::shared::Shared;
+use crate::sync::lock;
+use crate::{Fatal, RepairMode, Server};
+use lineage::Exit;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// Time for which a leader keeps leading with damaged records. Their repair usually takes less.
+const HANDOVER_DELAY: Duration = Duration::from_secs(1);
+
+/// Time between two handovers. If all members are damaged, the leadership must not circle.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(60);
+
+/// Time after which a member restarts for damage that its start could not repair.
+const RESTART_PAUSE: Duration = Duration::from_secs(3600);
+
+/// Reacts to findings. Returns the error with which the member must stop.
+pub(crate) async fn run(server: Server) -> Fatal {
+    let work = async {
+        tokio::join!(
+            save_findings(&server),
+            hand_over(&server),
+            request_restart(&server),
+            complete_new_id(&server)
+        );
+    };
+    tokio::select! {
+        () = work => {}
+        () = server.repairs().wait_for(|status| status.damage.contains_key(&Part::State)) => {}
+    }
+    let reason = server.repairs().status().damage.remove(&Part::State).unwrap_or_default();
+    Fatal::Lost { path: server.shared.dirs.store.clone(), reason }
+}
+
+async fn save_findings(server: &Server) {
+    let mut saved = <_>::default();
+    loop {
+        server.repairs().wait_for(|status| *status != saved).await;
+        saved = server.repairs().status();
+        let shared = Arc::clone(&server.shared);
+        let _ = spawn_blocking(move || shared.save_findings()).await;
+    }
+}
+
+async fn hand_over(server: &Server) {
+    let (repairs, mut lead) = (server.repairs(), server.shared.lead.subscribe());
+    loop {
+        repairs.wait_for(|status| !status.damage.is_empty()).await;
+        let _ = lead.wait_for(|lead| *lead == server.id()).await;
+        if timeout(HANDOVER_DELAY, repairs.wait_for(|status| status.damage.is_empty()))
+            .await
+            .is_err()
+        {
+            server.transfer_leadership_before_stop().await;
+            sleep(HANDOVER_PAUSE).await;
+        }
+    }
+}
+
+async fn request_restart(server: &Server) {
+    let repairs = server.repairs();
+    if server.config().repair == RepairMode::Off {
+        return;
+    }
+    if repairs.has(Part::Store) || repairs.has(Part::Log) {
+        sleep(RESTART_PAUSE).await;
+    }
+    loop {
+        repairs
+            .wait_for(|status| status.damage.range(Part::Log..=Part::Store).next().is_some())
+            .await;
+        let shared = Arc::clone(&server.shared);
+        let _ = spawn_blocking(move || shared.remove_obsolete_damage()).await;
+        if (repairs.has(Part::Store) || repairs.has(Part::Log)) && are_others_healthy(server).await
+        {
+            return repairs.update(|status| status.needs_restart = true);
+        }
+        sleep(server.config().election_timeout()).await;
+    }
+}
+
+async fn are_others_healthy(server: &Server) -> bool {
+    let (cluster, timeout) = (server.cluster(), server.config().request_timeout());
+    for voter in cluster.voters().filter(|voter| voter.id != server.id()) {
+        let mut is_healthy = false;
+        for url in &voter.peer_urls {
+            is_healthy = is_healthy || confirm_quorum(&server.dialer, url, timeout).await.is_some();
+        }
+        if !is_healthy {
+            server.repairs().waits(&format!(
+                "this member must restart, and {:?} is not healthy: start it",
+                voter.name
+            ));
+            return false;
+        }
+    }
+    true
+}
+
+async fn complete_new_id(server: &Server) {
+    let repairs = server.repairs();
+    if !repairs.has(Part::Promises) || !server.ready().await {
+        return;
+    }
+    let must_promote = repairs.status().plan.must_promote;
+    if must_promote {
+        promote_itself(server.clone()).await;
+    }
+    // A stop also ends the attempts.
+    if !*server.shared.stopping.borrow() && !server.has_failed() {
+        server.shared.finish_new_id();
+        delete_superseded_data(server.clone()).await;
+    }
+}
+
+impl Shared {
+    /// Records that the member has caught up, and has the role of the one that it replaces.
+    pub(crate) fn finish_new_id(&self) {
+        self.dirs.repairs.update(|status| status.plan.must_promote = false);
+        self.dirs.repairs.repaired(Part::Promises, "the leader");
+    }
+
+    /// Saves the findings, unless the member has stopped. Blocks.
+    pub(crate) fn save_findings(&self) {
+        let is_closed = lock(&self.is_directory_closed);
+        if !*is_closed && let Err(error) = journal::save(&self.dirs) {
+            tracing::warn!(error = go::error_text(&error), "failed to save the findings of damage");
+        }
+    }
+
+    /// Records the damage that has stopped the member, and requests a restart if the start repairs it. Blocks.
+    pub(crate) fn prepare_repair(&self, failure: Option<&Fatal>) {
+        let (repairs, mode) = (&self.dirs.repairs, self.config.repair);
+        let mut is_damaged = repairs.has(Part::State);
+        if let Some(failure) =
+            failure.filter(|failure| failure.is_damage() && !matches!(failure, Fatal::Lost { .. }))
+        {
+            repairs.report(Part::Store, &failure.finding());
+            repairs.update(|status| status.plan.is_store_unusable = true);
+            is_damaged = true;
+        }
+        // With `auto_join`, the member sets its data aside when it stops.
+        if self.guard().exit() == Some(Exit::RolledBack)
+            && mode == RepairMode::All
+            && !self.config.auto_join
+        {
+            repairs.report(Part::Promises, "the disk is an old copy, or has lost writes");
+            is_damaged = true;
+        }
+        repairs.update(|status| status.needs_restart |= is_damaged && mode != RepairMode::Off);
+        self.save_findings();
+    }
+
+    /// Deletes the damaged snapshot file or file of the log, if the member does not need it. Blocks.
+    pub(crate) fn remove_obsolete_damage(&self) {
+        let dirs = &self.dirs;
+        let Some(finding) = dirs.repairs.status().damage.remove(&Part::Log) else { return };
+        let damaged_file = |dir: &std::path::Path, suffix: &str| {
+            let names = dirs.fs.read_dir(dir).ok()?;
+            let mut newest_first =
+                names.iter().filter(|name| name.ends_with(suffix)).rev().enumerate();
+            let (newer, name) = newest_first.find(|(_, name)| finding.contains(*name))?;
+            (newer > 0).then(|| (dir.join(name), newer))
+        };
+        // The log locks the files that it needs, and `purge` keeps those.
+        let is_removed = damaged_file(&dirs.wal, ".wal").is_some_and(|(path, newer)| {
+            wal::purge(&*dirs.fs, &dirs.wal, newer).is_ok_and(|purged| purged.contains(&path))
+        }) || damaged_file(&dirs.snap, ".snap")
+            .is_some_and(|(path, _)| dirs.fs.remove(&path).is_ok());
+        if is_removed {
+            dirs.repairs.repaired(Part::Log, "the file was obsolete");
+        }
+    }
+}
