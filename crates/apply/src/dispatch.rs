@@ -89,6 +89,7 @@ impl StateMachine {
             });
         }
         if let Some(compaction) = &request.compaction {
+            self.recent_states.forget();
             return self.compact(compaction).map(Reply::Compaction);
         }
         if let Some(grant) = &request.lease_grant {
@@ -124,6 +125,7 @@ impl StateMachine {
         if permission::is_login_or_auth_read(request) {
             return Ok(true);
         }
+        self.recent_states.forget();
         let (auth, store) = (Arc::make_mut(&mut self.auth), &mut self.store);
         if request.auth_enable.is_some() {
             auth.enable(store)?;

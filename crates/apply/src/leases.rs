@@ -23,6 +23,7 @@ impl StateMachine {
             .grant(&mut self.store, request.id, request.ttl, min_ttl)
             .map_err(client_error)?;
         let lease = lease::Lease { id: request.id, ttl, remaining_ttl: 0 };
+        self.recent_states.add_lease(lease);
         self.lease_events.push(LeaseEvent::Granted(lease));
         let header = header(self.mvcc.revision());
         Ok(LeaseGrantResponse { header, id: request.id, ttl, error: String::new() })
@@ -34,6 +35,9 @@ impl StateMachine {
         &mut self,
         request: &LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Failure> {
+        if let Some(lease) = self.lessor.get(request.id) {
+            self.recent_states.remove_lease(lease);
+        }
         let keys = self.lessor.revoke(&mut self.store, request.id).map_err(client_error)?;
         let mut txn = self.mvcc.begin(&mut self.store);
         let deletes = keys.len() as u64;

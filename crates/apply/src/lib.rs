@@ -30,6 +30,7 @@ mod membership;
 mod op;
 mod permission;
 mod quota;
+mod recent_states;
 mod reply;
 #[cfg(test)]
 mod testing;
@@ -48,5 +49,7 @@ pub use machine::{
 pub use op::{Op, Operations};
 pub use permission::{Permissions, needs_admin};
 pub use quota::{GRANT_COST, put_cost, txn_cost};
+#[doc(hidden)]
+pub use recent_states::RecentState;
 pub use reply::Reply;
 pub use txn::{is_read_only, range_bytes, read, response_bytes};

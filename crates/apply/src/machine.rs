@@ -1,6 +1,7 @@
 //! The state machine with all replicated state of a member, and the methods that apply a batch of entries.
 
 use crate::kv::Failure;
+use crate::recent_states::RecentStates;
 use crate::v2_requests::apply_v2_request;
 use crate::{Alarms, Image, Op, Operations, Reply, entry, image};
 use api::etcdserverpb::InternalRaftRequest;
@@ -133,6 +134,7 @@ pub struct StateMachine {
     pub(crate) no_space: bool,
     /// Number of operations on keys since the start.
     pub(crate) operations: Operations,
+    pub(crate) recent_states: RecentStates,
 }
 
 impl StateMachine {
@@ -148,7 +150,7 @@ impl StateMachine {
         let cluster = Cluster::load(store.buckets())?;
         let auth = Arc::new(AuthStore::load(store.buckets())?);
         let alarms = Alarms::load(store.buckets());
-        let machine = Self {
+        let mut machine = Self {
             settings,
             store,
             mvcc,
@@ -162,7 +164,9 @@ impl StateMachine {
             token_events: Vec::new(),
             no_space: false,
             operations: Operations::default(),
+            recent_states: RecentStates::default(),
         };
+        machine.reset_recent_states();
         Ok(RestoredMachine { machine, views, reader, flusher, compactor })
     }
 
@@ -198,6 +202,7 @@ impl StateMachine {
         self.lease_events.clear();
         self.token_events.clear();
         self.no_space = false;
+        self.reset_recent_states();
         Ok(StoreHandles { reader, flusher, compactor })
     }
 
@@ -257,6 +262,7 @@ impl StateMachine {
                 return Err(invalid(reason));
             }
         };
+        self.recent_states.record(entry.index(), self.mvcc.revision());
         Ok(Some(AppliedRequest { id, op: Op::of(&request), reply }))
     }
 

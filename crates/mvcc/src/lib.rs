@@ -38,6 +38,7 @@ mod range;
 mod read;
 mod restore;
 mod sizes;
+mod slice_hash;
 mod store;
 mod stream;
 #[cfg(test)]

@@ -64,6 +64,8 @@ pub(crate) struct Shared {
     /// Quorate applied such writes, while the other members rejected them. The member serves no clients until it has
     /// compared its keys with theirs (`corruption/unchecked.rs`).
     pub unchecked: watch::Sender<bool>,
+    /// Requests a comparison with the other members, from this revision on (`corruption/states.rs`).
+    pub suspected_from: watch::Sender<i64>,
     /// Whether the member has announced its name and URLs to the cluster in a log entry since it started
     /// (`Server::ready`).
     pub ready: watch::Sender<bool>,
@@ -182,6 +184,7 @@ impl Shared {
             lead: watch::Sender::new(0),
             leader_lost_at: Mutex::new(None),
             unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
+            suspected_from: watch::Sender::new(0),
             ready: watch::Sender::new(false),
             compacted: watch::Sender::new(compacted),
             expiry: Mutex::new(expiry),

@@ -250,7 +250,7 @@ impl Server {
             let period = config.compaction_check_period;
             tasks.spawn(boxed(corruption::monitor_compactions(server(), period)));
         }
-        tasks.spawn(boxed(corruption::compare_history(server())));
+        tasks.spawn(boxed(corruption::compare_states(server())));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
         tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-const PACKAGES: [&str; 3] = ["quorate-sim", "quorate-auth", "quorate-apply"];
+const PACKAGES: [&str; 4] = ["quorate-sim", "quorate-auth", "quorate-apply", "quorate-server"];
 
 /// The seeds that are tried if the saved one no longer shows a bug.
 const SEEDS: &str = "0..10000";

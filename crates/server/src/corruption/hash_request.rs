@@ -3,12 +3,14 @@
 //! A `PeerHash` is the result of one request. It identifies the member, and contains either a `HashError` or a
 //! `MemberHash`, which is the hash together with the member's current revision.
 
+use super::periodic::own_hash;
 use super::{HashError, MemberHash, PeerHash};
-use crate::Server;
 use crate::peer_api::{HashKvRequest, HashKvResponse, Path};
 use crate::peers::join_all_small::join_all_small;
+use crate::{Error, Server};
 use bytes::Bytes;
 use member::Member;
+use mvcc::KeyHash;
 use peer::identity::format_id;
 use peer::{PeerRequest, PeerResponse};
 
@@ -26,14 +28,51 @@ pub(super) async fn request_hashes(server: &Server, revision: i64) -> Vec<PeerHa
 }
 
 /// Requests the hash of one member.
-pub(super) async fn request_hash(server: &Server, member: &Member, revision: i64) -> PeerHash {
+async fn request_hash(server: &Server, member: &Member, revision: i64) -> PeerHash {
+    to_peer_hash(server.id(), member, revision, send(server, member.id, revision).await)
+}
+
+async fn send(server: &Server, id: u64, revision: i64) -> Result<PeerResponse, String> {
     let (request, timeout) = (key_hash_request(revision), server.shared.config.request_timeout());
-    let response = server.transport.request(member.id, &request);
-    let reply = match tokio::time::timeout(timeout, response).await {
+    match tokio::time::timeout(timeout, server.transport.request(id, &request)).await {
         Ok(reply) => reply.map_err(|error| go::error_text(&error)),
         Err(_) => Err(format!("no response in {timeout:?}")),
+    }
+}
+
+/// Returns whether the member `id` has the same keys at the revision of `own`. Returns `None` if that member sends no
+/// hash, or if the compact revisions differ, because the hashes cannot be compared then.
+///
+/// # Errors
+/// If this member cannot compute its own hash.
+pub(super) async fn has_same_keys(
+    server: &Server,
+    own: KeyHash,
+    id: u64,
+) -> Result<Option<bool>, Error> {
+    let request = |revision| async move {
+        let reply = send(server, id, revision).await.map_err(|_| HashError::Failed)?;
+        parse_reply(&reply).map(|hash| hash.keys).map_err(|(kind, _)| kind)
     };
-    to_peer_hash(server.id(), member, revision, reply)
+    let is_same = |own: KeyHash, peer: KeyHash| {
+        (peer.compact_revision == own.compact_revision).then_some(peer.hash == own.hash)
+    };
+    match request(own.hash_revision).await {
+        Ok(peer) => Ok(is_same(own, peer)),
+        // The other member lags behind, or this one has applied writes that the other rejected. Up to the other member's
+        // current revision, which 0 selects, the keys must be the same. An equal hash proves nothing, because it does not
+        // cover this member's later revisions.
+        Err(HashError::FutureRev) => {
+            let Ok(peer) = request(0).await else { return Ok(None) };
+            // Old versions of etcd do not report the revision of the hash.
+            if peer.hash_revision == 0 {
+                return Ok(None);
+            }
+            Ok(is_same(own_hash(server, peer.hash_revision).await?, peer)
+                .filter(|is_same| !is_same))
+        }
+        Err(_) => Ok(None),
+    }
 }
 
 /// Returns the request for the hash at `revision`. Compat: etcd expects a GET request, although it has a JSON body.
@@ -93,7 +132,6 @@ fn parse_reply(reply: &PeerResponse) -> Result<MemberHash, (HashError, String)> 
 mod tests {
     use super::*;
     use crate::peer_api::mock::{MockMember, padded_json};
-    use mvcc::KeyHash;
 
     fn parse(status: u16, body: &str) -> Result<MemberHash, HashError> {
         // `quorate: false` means that the peer runs etcd, not Quorate.

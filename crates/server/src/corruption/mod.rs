@@ -7,26 +7,30 @@
 //! compare_unchecked     a member with data from Quorate's first version compares itself before it serves clients
 //! monitor_current_keys  the leader compares all members at its current revision, and marks at most one as corrupt
 //! monitor_compactions   the leader compares the hashes that all members computed during each compaction
-//! compare_history       the leader compares the latest changes on members that run Quorate, and marks none
+//! compare_states        each member compares its keys, users and leases, and repairs itself if a majority differs
 //! ```
 //! `InitialCheck` and the two `monitor_` functions also exist in etcd. For these, `hash_request.rs` requests the
 //! hashes, and this file compares them and logs the result.
 //!
-//! A member is marked as corrupt with the alarm CORRUPT. Invariants: hashes are compared only if both members have the
+//! Only etcd's checks mark members, with the alarm CORRUPT. Invariants: hashes are compared only if both members have the
 //! same compact revision, and a member is never marked because its hash is missing. However, a missing hash does not
 //! count toward a quorum. If the hashes of a compaction differ and none has a quorum, the whole cluster is marked.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
+mod digest;
 mod hash_request;
-mod history;
 mod initial_check;
 mod periodic;
+mod states;
 mod unchecked;
 
-pub(crate) use history::{HISTORY_CHANGES_MAX, compare_history};
+pub(crate) use digest::DigestRequest;
+#[cfg(any(test, feature = "stages"))]
+pub use digest::{Digest, Verdict};
 pub(crate) use initial_check::InitialCheck;
 pub(crate) use periodic::{monitor_compactions, monitor_current_keys};
+pub(crate) use states::{DIGEST_BYTES_MAX, compare_states};
 pub(crate) use unchecked::compare_unchecked;
 
 use mvcc::KeyHash;

@@ -5,17 +5,19 @@
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
 //! and the store does not show whether they do. A member that starts with such a store therefore serves no clients
 //! until a majority of the voters has the same keys. If its keys differ from those of any member that replies, it
-//! stops, and does not repair or remove its files.
+//! repairs itself like any member that a majority contradicts (`states.rs`). Without such a majority, it stops, and does
+//! not change its files.
 //!
 //! Later versions mark stores that cannot contain such writes, and do not compare them
 //! (`apply::StateMachine::may_lack_permission_checks`).
 
-use super::hash_request::{request_hash, request_hashes};
+use super::hash_request::has_same_keys;
 use super::periodic::own_hash;
-use super::{HashError, PeerHash};
+use super::states::{self, Progress};
+use crate::peers::join_all_small::join_all_small;
+use crate::repair::findings::Part;
 use crate::stages::inputs::ApplyRequest;
-use crate::{Error, Fatal, Server};
-use mvcc::KeyHash;
+use crate::{Error, Fatal, RepairMode, Server};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -25,11 +27,14 @@ limits::limit! {
     const UNCHECKED_RETRY_PERIOD: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
+/// Number of comparisons without a confirmation after which a member with different keys stops.
+const REPAIR_ATTEMPTS: usize = 5;
+
 /// Compares this member's keys with those of the others, if its store may contain writes that they rejected. Repeats
 /// this until the result is certain.
 ///
 /// # Errors
-/// [`Fatal::Lost`] if the keys differ from those of the other members. As after a loss of data, the operator must then
+/// [`Fatal::Lost`] if the keys differ from those of the other members, and no repair is possible. The operator must then
 /// replace this member.
 pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     let shared = &server.shared;
@@ -49,6 +54,7 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
         };
         match comparison.await {
             Ok(Some(true)) => break,
+            Ok(Some(false)) if request_repair(&server).await => return Ok(()),
             Ok(Some(false)) => {
                 let reason = "its keys differ from those of the other members: the first version of \
                               quorate, which did not check permissions, applied writes that the \
@@ -70,6 +76,25 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     Ok(())
 }
 
+/// Searches for a slice in which a majority contradicts this member. Returns true if one was found and reported.
+async fn request_repair(server: &Server) -> bool {
+    let (mut progress, mut attempts) = (Progress::sweep(server.revision()), 0);
+    while server.config().repair != RepairMode::Off
+        && progress.is_sweeping()
+        && attempts < REPAIR_ATTEMPTS
+    {
+        let is_mixed = !states::compare(server, &mut progress).await.is_empty();
+        if is_mixed || server.repairs().has(Part::State) {
+            break;
+        }
+        if !progress.is_confirmed() {
+            attempts += 1;
+            sleep(UNCHECKED_RETRY_PERIOD.get()).await;
+        }
+    }
+    server.repairs().has(Part::State)
+}
+
 /// Compares the keys once. Returns:
 /// - `Some(false)` if any other member has different keys.
 /// - `Some(true)` if no member differs, and a majority of the voters has the same keys. This member counts if it is a
@@ -82,36 +107,18 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
     // Revision 0 means the current revision.
     let own = own_hash(server, 0).await?;
     let (cluster, mut same_ids) = (server.cluster(), vec![server.id()]);
-    for peer_hash in request_hashes(server, own.hash_revision).await {
-        match has_same_hash(own, &peer_hash) {
-            Some(true) => same_ids.push(peer_hash.id),
+    let others = cluster.members().map(|member| member.id).filter(|id| *id != server.id());
+    let results = others.map(|id| async move { (id, has_same_keys(server, own, id).await) });
+    for (id, is_same) in join_all_small(results).await {
+        match is_same? {
+            Some(true) => same_ids.push(id),
             Some(false) => return Ok(Some(false)),
-            None if peer_hash.reply == Err(HashError::FutureRev) => {
-                // The other member lags behind, or this one has applied writes that the other rejected. Up to the other
-                // member's current revision, the keys must be the same, so compare the hashes at that revision. An
-                // equal hash does not count for the majority, because it does not cover this member's later revisions.
-                let Some(member) = cluster.member(peer_hash.id) else { continue };
-                // Revision 0 selects the other member's current revision.
-                let peer_hash = request_hash(server, member, 0).await;
-                let Ok(peer) = peer_hash.reply else { continue };
-                let own = own_hash(server, peer.keys.hash_revision).await?;
-                if has_same_hash(own, &peer_hash) == Some(false) {
-                    return Ok(Some(false));
-                }
-            }
             None => {}
         }
     }
     let same_voters = cluster.voters().filter(|voter| same_ids.contains(&voter.id)).count();
     let is_compared = same_ids.len() > 1 || cluster.members().len() == 1;
     Ok((is_compared && same_voters > cluster.voters().count() / 2).then_some(true))
-}
-
-/// Returns whether another member has the same keys at the revision of `own`. Returns `None` if that member sent no
-/// hash, or if the compact revisions differ, because the hashes cannot be compared then.
-fn has_same_hash(own: KeyHash, peer_hash: &PeerHash) -> Option<bool> {
-    let peer = peer_hash.reply.ok()?.keys;
-    (peer.compact_revision == own.compact_revision).then_some(peer.hash == own.hash)
 }
 
 #[cfg(test)]
@@ -123,6 +130,7 @@ mod tests {
     use crate::stages::channels::APPLY_REQUESTS_MAX;
     use crate::sync::lock;
     use futures_util::FutureExt as _;
+    use mvcc::KeyHash;
     use std::collections::VecDeque;
     use std::sync::mpsc::sync_channel;
     use std::sync::{Arc, Mutex};

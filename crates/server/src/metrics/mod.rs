@@ -91,8 +91,8 @@ pub struct Metrics {
     pub hashes: Histogram,
     /// Time to hash the whole store: the keys, and the other buckets, such as those of leases and users.
     pub whole_hashes: Histogram,
-    /// Number of times that this member, as the leader, found that another member's hash of the recent changes differs
-    /// from its own (`corruption/history.rs`).
+    /// Number of times that this member found a difference from another member that no member repairs
+    /// (`corruption/states.rs`).
     pub histories_differ: Counter,
     /// Numbers of operations on keys in applied entries.
     pub applied: KeyOperations,

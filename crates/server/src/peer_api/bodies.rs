@@ -135,12 +135,6 @@ impl HistoryResponse {
     pub(crate) fn to_json(self) -> String {
         format!("{{\"hash\":{},\"to\":{}}}", self.hash, self.to)
     }
-
-    pub(crate) fn read(body: &[u8]) -> Option<Self> {
-        let fields = object(body)?;
-        let is_complete = fields.contains_key("hash") && fields.contains_key("to");
-        is_complete.then_some(Self { hash: number(&fields, "hash")?, to: number(&fields, "to")? })
-    }
 }
 
 fn object(body: &[u8]) -> Option<Map<String, Value>> {

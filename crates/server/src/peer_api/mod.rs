@@ -75,6 +75,8 @@ pub(crate) enum Path {
     /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
     /// request.
     History(String),
+    /// The digest of the member's state. Only members that run the same release of Quorate support this request.
+    Digest,
     /// Adds a member that starts without data. Only members that run Quorate support this request.
     Join,
     /// Returns the id of the cluster that a member without data would create.
@@ -89,13 +91,14 @@ pub(crate) enum Path {
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 13] = [
+    const FIXED: [(&str, Path); 14] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
         ("/downgrade/enabled", Path::DowngradeEnabled),
         ("/leases", Path::Renew),
         ("/leases/internal", Path::LeaseTimes),
+        ("/quorate/digest", Path::Digest),
         ("/quorate/member-id", Path::MemberId),
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),

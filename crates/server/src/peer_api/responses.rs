@@ -4,6 +4,7 @@
 use super::bodies::JSON;
 use super::{HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, leader, request_body};
 use crate::Server;
+use crate::corruption::{DIGEST_BYTES_MAX, DigestRequest};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;
@@ -80,10 +81,11 @@ async fn respond(
         Path::Reaches(id) => json(server.reaches_at_stored_url(id).await.to_string()),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
-        Path::Join if has_other_cluster_id(server, &request) => {
+        Path::Join | Path::Digest if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
         Path::Image => super::image::respond(server, request).await,
+        Path::Digest => digest(server, request).await,
         Path::Join => leader::admit(server, request).await,
         // With this path, a starting member finds out whether the other members have no data either, so that they can
         // create a cluster. Only a member without data serves it (`boot/auto_join/empty_member.rs`).
@@ -162,7 +164,7 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
 
 /// Returns the hash of the changes between two revisions, both included. `revisions` is the end of the path, such as
 /// `2-9`. If there are many changes, the hash covers only the first ones, up to the revision `to` in the response. Only
-/// members that run Quorate send this request, because etcd does not support it.
+/// leaders that run an earlier release of Quorate send this request.
 async fn hash_history(
     server: &Server,
     request: &Request<Incoming>,
@@ -185,6 +187,32 @@ async fn hash_history(
         Some(Ok(hash)) => json(HistoryResponse { hash: hash.hash, to: hash.to }.to_json()),
         Some(Err(failure)) => http_error(StatusCode::BAD_REQUEST, &go::error_text(&failure)),
         None => http_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to compute the hash"),
+    }
+}
+
+/// Returns the digest of this member's state.
+async fn digest(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
+    if request.method() != Method::POST {
+        return method_not_allowed("POST");
+    }
+    let too_large = (StatusCode::BAD_REQUEST, request_body::UNREADABLE);
+    let body = match request_body::read(request.into_body(), DIGEST_BYTES_MAX, too_large).await {
+        Ok(body) => body,
+        Err(failure) => return failure,
+    };
+    let Ok(request) = DigestRequest::decode(&body[..]) else {
+        return http_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
+    };
+    if request.release != api::version::QUORATE_VERSION {
+        return http_error(StatusCode::NOT_FOUND, "this member runs another release");
+    }
+    match server.digest_for_peer(&request).await {
+        Some(digest) => {
+            http_response(StatusCode::OK, "application/protobuf", digest.encode_to_vec())
+        }
+        None => {
+            http_error(StatusCode::SERVICE_UNAVAILABLE, "this member has no digest for the entry")
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::boot::join::was_active;
 use crate::metrics::Metrics;
 use crate::stages::inputs::ApplyRequest;
-use crate::{Config, Error, Server, corruption};
+use crate::{Config, Error, Server};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, CompactionResponse,
@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 limits::limit! {
+    /// Maximum number of changes in the hash that leaders of earlier releases request, because each change costs a read.
+    const HISTORY_CHANGES_MAX: usize = 10_000, random_min 1;
     /// Time after which the client gets its response, while the defragmentation continues in the background. It is
     /// shorter than the 5 s for which etcdctl waits by default.
     const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
@@ -84,7 +86,7 @@ impl Server {
     /// `from`. Returns `None` if the computation has panicked, or the runtime is stopping.
     pub async fn hash_history(&self, from: i64, to: i64) -> Option<mvcc::Result<mvcc::PastHash>> {
         let view = self.view();
-        let changes_max = corruption::HISTORY_CHANGES_MAX.get();
+        let changes_max = HISTORY_CHANGES_MAX.get();
         let hash = move || view.hash_history(from, to, changes_max);
         tokio::task::spawn_blocking(hash).await.ok()
     }

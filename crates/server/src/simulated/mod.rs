@@ -29,6 +29,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use task_set::TaskSet;
 use tokio::sync::{mpsc, oneshot};
 
+mod comparison;
 mod history;
 mod members;
 mod repairs;
@@ -38,6 +39,7 @@ mod task_set;
 pub(crate) mod testing;
 
 pub use crate::boot::decisions::{Decision, Findings, KnownCluster, Reply as StartReply, Start};
+pub use crate::corruption::{Digest, Verdict};
 pub use crate::repair::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 use members::Mailbox;
 pub use members::{Change, JoinResponse};

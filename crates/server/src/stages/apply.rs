@@ -440,6 +440,7 @@ impl<O: EventHandler> ApplyStage<O> {
         // The snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
         // compared with those of the other members (`corruption/unchecked.rs`).
         self.shared.unchecked.send_replace(self.machine.may_lack_permission_checks());
+        self.shared.suspected_from.send_replace(0);
         self.shared.publish_cluster(&self.machine);
         self.update_peers(&before);
         let mvcc = self.machine.mvcc();
@@ -496,6 +497,9 @@ impl<O: EventHandler> ApplyStage<O> {
                 self.machine.mark_permissions_checked();
                 self.machine.commit_local_changes();
                 let _ = reply.send(());
+            }
+            ApplyRequest::RecentState { index, reply } => {
+                let _ = reply.send(self.machine.recent_state(index));
             }
             ApplyRequest::Image { reply } => {
                 let _ = reply.send((self.machine.image(), self.snapshot_state()));

@@ -85,6 +85,8 @@ pub(crate) enum ApplyRequest {
     /// version can contain writes that other members rejected, so `corruption/unchecked.rs` compares its keys with
     /// theirs. It sends this request if they are equal.
     Checked { reply: oneshot::Sender<()> },
+    /// Requests the state after the entry `index`, for a comparison with other members.
+    RecentState { index: u64, reply: oneshot::Sender<Option<apply::RecentState>> },
     /// Requests the content of a raft snapshot of the current state.
     Snapshot { reply: oneshot::Sender<SnapshotState> },
     /// Requests the present state as an image, from which a database file can be written, and the content of a raft
