@@ -260,7 +260,50 @@ groups:
         annotations:
           summary: Members have different data.
           description: >-
-            {{ $labels.instance }} in {{ $labels.job }} found while it led that another member had applied other
-            changes. Clients may read different values at different members. The log names the member. Compare all keys
-            with etcdctl endpoint hashkv --cluster, then remove the member that differs from most, and add it anew
-            without its data. Start {{ $labels.instance }} again to end this alert.
+            {{ $labels.instance }} in {{ $labels.job }} found that another member has other data, and no automatic
+            repair was possible. Clients may read different values at different members. The log names the member.
+            Compare all keys with etcdctl endpoint hashkv --cluster, then remove the member that differs from most, and
+            add it again without its data. Start {{ $labels.instance }} again to end this alert.
+
+      # Only members of Quorate export the metrics of the following alerts.
+      - alert: quorateDamageNotRepaired
+        expr: quorate_damage{job=~".*(etcd|quorate).*"} == 1
+        for: 30m
+        labels:
+          severity: critical
+        annotations:
+          summary: A member has damage that it has not repaired.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} has had damage in the part "{{ $labels.part }}" for 30 minutes.
+            It may serve no clients, and another failure may stop the cluster. Its log has the finding and the remedy.
+
+      - alert: quorateRepairWaits
+        expr: quorate_repair_waiting{job=~".*(etcd|quorate).*"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A repair cannot proceed.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} cannot repair its damage, for example because another member is
+            down. "quoratectl endpoint status" and its log show the reason.
+
+      - alert: quorateRepairLimitReached
+        expr: quorate_repair_limit_reached{job=~".*(etcd|quorate).*"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: A member has stopped repairing itself.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} has needed too many repairs in one day, and is damaged again.
+            Replace its disk, and then the member.
+
+      - alert: quorateMemberRepaired
+        expr: increase(quorate_repairs_total{job=~".*(etcd|quorate).*"}[1d]) > 0
+        labels:
+          severity: info
+        annotations:
+          summary: A member has repaired damage.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} has repaired the part "{{ $labels.part }}" within the last day.
+            Check its disk and its memory.

@@ -7,7 +7,7 @@ import { call, isAborted, stream } from "./api.js";
 import { commandLine } from "./command.js";
 import { download } from "./value.js";
 import { fromBase64 } from "./bytes.js";
-import { health, readCluster } from "./members.js";
+import { damage, health, readCluster } from "./members.js";
 import { hexId, lagText, number, size } from "./format.js";
 import { repeat } from "./timer.js";
 
@@ -64,7 +64,8 @@ export function open(main) {
   function row(member, { leader, members }) {
     const [word, kind] = health(member);
     const { status } = member;
-    const state = el("td", null, el("span", { class: `state ${kind}` }, word));
+    const state = el("td", null, el("span", { class: `state ${kind}` }, word),
+      status && damage(member).map((text) => el("div", { class: "note" }, text)));
     if (!status) {
       return stackRow(COLUMNS, nameCell(member), state,
         el("td", { colspan: 4, class: "note" }, `${member.error.message} ${member.error.remedy}`), address(member), el("td"));

@@ -93,6 +93,16 @@ function status(reply) {
   };
 }
 
+/**
+ * Returns the findings of damage that a member reports, and the state of their repair.
+ * @param {Member} member
+ * @returns {string[]}
+ */
+export function damage(member) {
+  const texts = member.error ? [member.error.message] : member.status.errors;
+  return texts.filter((text) => /^(damage in|repair) /.test(text));
+}
+
 /** Entries that a healthy member can lag behind under load. */
 const LAG_MAX = 1000;
 
@@ -101,6 +111,8 @@ const LAG_MAX = 1000;
  * @param {Member} member
  */
 export function health(member) {
+  const texts = damage(member).join("; ");
+  if (texts) return texts.endsWith("repair in progress") ? ["Repairing", "warn"] : ["Damaged", "bad"];
   if (member.error) return ["Unreachable", "bad"];
   if (!member.status.leader || member.status.leader === "0") return ["No leader", "bad"];
   if (member.lag > LAG_MAX) return ["Behind", "warn"];

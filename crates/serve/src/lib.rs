@@ -14,6 +14,7 @@ mod call;
 mod client_stream;
 mod concurrency;
 mod connection;
+mod damage;
 mod fast_calls;
 mod grpc;
 pub mod http;

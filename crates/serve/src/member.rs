@@ -9,6 +9,7 @@
 use crate::audit::{AuditError, AuditLog};
 use crate::config::{ConsoleSettings, Http2Limits, ServerSettings};
 use crate::http::console_port::ConsolePort;
+use crate::http::during_repair::DuringRepair;
 use crate::http::{Access, Http};
 use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
@@ -137,7 +138,11 @@ impl Opened {
         // `empty_member` reports to the peers that the member has no data.
         let empty_member = EmptyMember::of(&config).await?;
         let repairs = Arc::default();
+        let during_repair = DuringRepair { repairs: Arc::clone(&repairs), mode: config.repair };
+        let probed = ports.clients.iter().chain(&ports.http).map(|port| &port.listener);
+        let probed: Vec<_> = probed.chain(ports.metrics.iter().map(|(port, _)| port)).collect();
         let start = Server::start_observed(config, empty_member.clone(), Arc::clone(&repairs));
+        let start = during_repair.serve_until(&probed, start);
         let server =
             serve_peers_until_started(&ports.peers, empty_member.as_ref(), &repairs, start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
@@ -253,8 +258,11 @@ impl Member {
             let (server, permits) = (self.server.clone(), permits.clone());
             let (api, stopping) = (api.clone(), self.stop.subscribe());
             self.client_ports.spawn(boxed(async move {
-                // Compat: clients that connect earlier wait in the listen queue.
-                if wait_for_data(&server, stopping.clone()).await {
+                let (repairs, mode) = (Arc::clone(server.repairs()), server.config().repair);
+                let during_repair = DuringRepair { repairs, mode };
+                let has_data = wait_for_data(&server, stopping.clone());
+                // Compat: without damage, clients that connect earlier wait in the listen queue.
+                if during_repair.serve_until(&[&port.listener], has_data).await {
                     port.announce(api.traffic());
                     accept::run(port.listener, permits, api, stopping).await;
                 }

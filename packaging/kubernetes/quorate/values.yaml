@@ -18,7 +18,7 @@ clusterDomain: cluster.local
 # Address on which members listen. Clusters with IPv6 only need "[::]".
 listenAddress: 0.0.0.0
 
-# Flags of the server, such as --auto-compaction-retention=1h, and variables.
+# Flags of the server, such as --auto-compaction-retention=1h or --repair=keep-id, and variables.
 extraArgs: []
 extraEnv: []
 

@@ -318,6 +318,20 @@ impl Server {
         std::fs::remove_dir_all(self.data_dir()).expect("the data directory can be deleted");
     }
 
+    /// Deletes the store of a stopped member of Quorate, and damages its first entries, so that only other members can
+    /// repair it.
+    ///
+    /// # Panics
+    /// If the files do not exist.
+    pub fn damage_store_and_log(&self) {
+        use std::os::unix::fs::FileExt as _;
+        let member = self.data_dir().join("member");
+        std::fs::remove_dir_all(member.join("store")).expect("the store exists");
+        let log = member.join("wal/0000000000000000-0000000000000000.wal");
+        let log = std::fs::OpenOptions::new().write(true).open(log).expect("the log exists");
+        log.write_all_at(&[0xff; 64], 200).expect("the disk works");
+    }
+
     /// Makes a server without data join the existing members `others` (`name=url,...`) at its next start.
     pub fn join(&mut self, others: &str) {
         self.initial_cluster.clear();

@@ -96,6 +96,10 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
                 let cause = error_text(&error);
                 let line = format!("Failed to get the status of endpoint {endpoint} ({cause})");
                 call.io.print_error(&line);
+                // A member that waits for a repair rejects connections, and sends its damage as the reason.
+                if let client::Error::TimedOut { cause: Some(cause), .. } = &error {
+                    call.io.print_error(&format!("Note: {cause}"));
+                }
             }
         }
     }

@@ -7,6 +7,7 @@ use super::path::values;
 use super::responses::{PLAIN, error, not_allowed, respond};
 use crate::body::Response;
 use crate::call::slow_requests::ReadTimer;
+use crate::damage;
 use crate::metrics::Metrics;
 use api::etcdserverpb::AlarmType;
 use http::{HeaderValue, StatusCode, header};
@@ -45,7 +46,7 @@ impl Check {
                 if server.alarms().iter().any(|alarm| alarm.alarm == corrupt) {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
-                Ok(())
+                damage::check(server)
             }
             Check::SerializableRead => read(server, true).await,
             Check::LinearizableRead => read(server, false).await,
@@ -176,9 +177,17 @@ pub(super) async fn health(
         return not_allowed("GET");
     }
     let excluded = values(query, "exclude");
-    let serializable = values(query, "serializable").first().is_some_and(|first| first == "true");
-    let unhealthy_reason = unhealthy_reason(server, &excluded, serializable).await;
+    let unhealthy_reason = unhealthy_reason(server, &excluded, is_serializable(query)).await;
     metrics.record_health(unhealthy_reason.is_none());
+    health_response(unhealthy_reason)
+}
+
+/// Returns true if the query of `/health` only concerns this member's process.
+pub(super) fn is_serializable(query: &str) -> bool {
+    values(query, "serializable").first().is_some_and(|first| first == "true")
+}
+
+pub(super) fn health_response(unhealthy_reason: Option<String>) -> Response {
     match unhealthy_reason {
         None => respond(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#),
         Some(unhealthy_reason) => {
@@ -191,7 +200,7 @@ pub(super) async fn health(
 }
 
 /// Returns the reason why the member is not healthy, if there is one. `excluded` has the names of
-/// alarms to ignore. If `serializable` is true, the member needs neither a leader nor a quorum.
+/// alarms to ignore. If `serializable` is true, the member needs neither a leader nor a quorum, and may have damage.
 async fn unhealthy_reason(
     server: &Server,
     excluded: &[String],
@@ -207,6 +216,9 @@ async fn unhealthy_reason(
             tracing::warn!(alarm = name, "serving /health false due to an alarm");
             return Some(format!("ALARM {name}"));
         }
+    }
+    if !serializable && let Err(damage) = damage::check(server) {
+        return Some(format!("DAMAGE:{damage}"));
     }
     if !serializable && server.status().lead == 0 {
         tracing::warn!("serving /health false; no leader");

@@ -9,6 +9,7 @@
 
 mod access;
 pub(crate) mod console_port;
+pub(crate) mod during_repair;
 pub(crate) mod encoding;
 pub(crate) mod gateway;
 mod health;

@@ -6,6 +6,7 @@
 
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
+use crate::damage::FINDING_PREFIX;
 use crate::grpc::handler::{CallReplies, Messages, Reply, malformed};
 use crate::grpc::service::GrpcService;
 use crate::methods::Method;
@@ -28,6 +29,9 @@ limits::limit! {
     /// wait longer.
     pub(super) const REMOTE_CALL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 }
+
+/// Time after which the cause of a missing status is examined, and the time for that. The console waits for 2 s.
+const DAMAGE_CHECK_TIME: Duration = Duration::from_millis(700);
 
 /// The HTTP header with the decimal id of the member that shall execute the call.
 const MEMBER: &str = "x-quorate-member";
@@ -75,12 +79,14 @@ impl Remote {
             return Err(Status::new(Code::Unavailable, text));
         }
         let token = caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN);
-        let client = self.connect(urls, token).map_err(status)?;
+        let client = self.connect(urls.clone(), token).map_err(status)?;
         let reply = match method {
             Method::Status => {
                 let path = "/etcdserverpb.Maintenance/Status";
-                let response =
-                    forward::<StatusRequest, StatusResponse>(&client, path, requests).await?;
+                let response = tokio::select! {
+                    response = forward::<StatusRequest, StatusResponse>(&client, path, requests) => response?,
+                    Some(damage) = self.damage(urls, token) => return Err(Status::new(Code::Unavailable, damage)),
+                };
                 check_responder(self.id, response.header.as_ref())?;
                 Reply::new(response)
             }
@@ -132,10 +138,25 @@ impl Remote {
 
     /// Returns a client for the member.
     pub(super) fn connect(&self, urls: Vec<String>, token: &str) -> client::Result<Client> {
+        self.config(urls, token).connect()
+    }
+
+    /// Returns the damage for which a member rejects connections (`during_repair.rs`), if it does.
+    async fn damage(&self, urls: Vec<String>, token: &str) -> Option<String> {
+        tokio::time::sleep(DAMAGE_CHECK_TIME).await;
+        let client = self.config(urls, token).timeout(DAMAGE_CHECK_TIME).connect().ok()?;
+        let Err(client::Error::TimedOut { cause: Some(cause), .. }) = client.status().await else {
+            return None;
+        };
+        // The library for HTTP/2 puts the reason in quotes and parentheses.
+        Some(cause[cause.find(FINDING_PREFIX)?..].trim_end_matches("\")").to_owned())
+    }
+
+    fn config(&self, urls: Vec<String>, token: &str) -> Config {
         let is_secure = urls.iter().any(|url| url.starts_with("https:"));
         let timeout = REMOTE_CALL_TIMEOUT.get();
         let config = Config::new(urls).token(token).timeout(timeout).connect_timeout(timeout);
-        if is_secure { config.tls(self.certificates()) } else { config }.connect()
+        if is_secure { config.tls(self.certificates()) } else { config }
     }
 }
 

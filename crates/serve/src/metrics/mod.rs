@@ -40,6 +40,23 @@ use text::Page;
 /// Compat: the value of the label for the Go version.
 const RUNTIME: &str = "none, this is Rust";
 
+/// Compat: the content type of Go's library.
+pub(crate) const CONTENT_TYPE: &str =
+    "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+
+/// Returns the page of a member that cannot serve clients before a repair.
+pub(crate) fn repairs_page(status: &server::RepairStatus) -> String {
+    let mut page = Page::default();
+    names::repairs::render(&mut page, status);
+    // Without this, etcd's alerts would take the member as healthy, because the scrape succeeds.
+    page.gauge(
+        "etcd_server_has_leader",
+        "Whether or not a leader exists. 1 is existence, 0 is not.",
+        0.0,
+    );
+    page.finish()
+}
+
 /// The metrics of the client API, and the page with all metrics.
 #[derive(Debug)]
 pub struct Metrics {
@@ -142,9 +159,7 @@ impl Metrics {
         } else {
             *response.body_mut() = whole(text);
         }
-        // Compat: the content type of Go's library.
-        let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
         response
     }
 

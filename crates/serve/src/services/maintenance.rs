@@ -46,6 +46,7 @@ pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<Status
         errors.push(api::Error::NoLeader.to_string());
     }
     errors.extend(server.alarms().iter().map(alarm_text));
+    errors.extend(crate::damage::describe(&server.repairs().status(), server.config().repair));
     let target = server.cluster().downgrade().target.map(|version| version.to_string());
     let downgrade =
         DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() };

@@ -7,11 +7,14 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use backend::{KeyValue, RevisionKey};
 use bolt::{PageBytes, write_image};
-use process::{Cluster, Options, Program, Server, TIMEOUT, subject, wait_for_status};
+use process::{
+    Cluster, ConsistencyLoad, Options, Program, Server, TIMEOUT, subject, wait_for_status,
+};
 use quorate_interop::store::Database;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -260,28 +263,96 @@ async fn the_compaction_check_detects_different_data() {
     compare_logs(scenario, &lines).await;
 }
 
-/// A new leader of Quorate compares the history of all members, without any flags. It only reports a difference.
+/// Returns the status and the body of a page on the client port, or `None` if the port is closed.
+fn get(member: &Server, path: &str) -> Option<(u16, String)> {
+    let request = ureq::get(format!("http://{}{path}", member.client_address())).config();
+    let request = request.http_status_as_error(false).timeout_global(Some(TIMEOUT)).build();
+    let mut page = request.call().ok()?;
+    Some((page.status().as_u16(), page.body_mut().read_to_string().ok()?))
+}
+
+async fn wait_for_page(member: &Server, path: &str, text: &str) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !get(member, path).is_some_and(|(_, page)| page.contains(text)) {
+        assert!(Instant::now() < deadline, "no {text:?}: {}", member.log());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Members of Quorate compare their states without any flags. Without a majority, they only report a difference.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_reports_a_member_whose_history_differs() {
+async fn a_follower_that_differs_repairs_itself_once_a_majority_contradicts_it() {
     if subject().name != "quorate" {
         return;
     }
     let mut cluster = start_cluster(&subject(), &[]);
-    let (leader, follower, id) = alter_follower(&mut cluster).await;
+    let (leader, follower, _) = alter_follower(&mut cluster).await;
+    let leader_id = wait_for_status(&cluster.members[leader]).await.leader;
     cluster.members[follower].restart();
-    let new_leader = 3 - leader - follower;
-    cluster.transfer_leadership(new_leader).await;
-    let new_leader = &mut cluster.members[new_leader];
-    let report = wait_for_log(new_leader, "has applied different changes").await;
-    assert!(report.contains(&format!(r#""remote-peer-id":"{id:x}""#)), "{report}");
-    let mut page =
-        ureq::get(format!("http://{}/metrics", new_leader.client_address())).call().unwrap();
-    let page = page.body_mut().read_to_string().unwrap();
-    let differences =
-        page.lines().find_map(|l| l.strip_prefix("quorate_history_differences_total "));
-    // The leader repeats the comparison after a minute.
-    assert!(differences.is_some_and(|count| count != "0"), "{page}");
-    assert_eq!(alarms(new_leader).await, []);
+    cluster.members[3 - leader - follower].kill();
+    let altered = &mut cluster.members[follower];
+    let report = wait_for_log(altered, "has applied different changes").await;
+    assert!(report.contains(&format!(r#""remote-peer-id":"{leader_id:x}""#)), "{report}");
+    wait_for_page(altered, "/metrics", "\nquorate_history_differences_total ").await;
+    assert!(!altered.log().contains("found damage"), "{}", altered.log());
+    cluster.members[3 - leader - follower].restart();
+    expect_repair_during_writes(&cluster, follower).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_differs_repairs_itself() {
+    if subject().name != "quorate" {
+        return;
+    }
+    let mut cluster = start_cluster(&subject(), &[]);
+    let (_, altered, _) = alter_follower(&mut cluster).await;
+    cluster.members[altered].restart();
+    cluster.transfer_leadership(altered).await;
+    expect_repair_during_writes(&cluster, altered).await;
+}
+
+async fn expect_repair_during_writes(cluster: &Cluster, altered: usize) {
+    let (load, clients) = ConsistencyLoad::start(&cluster.channels());
+    let member = &cluster.members[altered];
+    wait_for_page(member, "/metrics", "quorate_repairs_total{part=\"state\"} 1").await;
+    wait_for_page(member, "/health", r#""health":"true""#).await;
+    load.wait_for_progress().await;
+    load.end(clients).await;
+    cluster.equal_hashes().await;
+    assert_eq!(alarms(member).await, []);
+    for (index, member) in cluster.members.iter().enumerate() {
+        assert_eq!(member.log().contains("found damage"), index == altered, "{}", member.log());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_waits_for_a_repair_is_alive_but_not_ready() {
+    if subject().name != "quorate" {
+        return;
+    }
+    let mut cluster = start_cluster(&subject(), &[]);
+    cluster.members.iter_mut().for_each(Server::kill);
+    let member = &mut cluster.members[0];
+    member.damage_store_and_log();
+    member.spawn();
+    wait_for_page(member, "/metrics", "\nquorate_repair_waiting 1").await;
+    for (path, status, text) in [
+        ("/livez", 200, "ok"),
+        ("/health?exclude=NOSPACE&serializable=true", 200, r#""health":"true""#),
+        ("/health", 503, r#""reason":"DAMAGE:damage in "#),
+        ("/readyz", 503, "; repair waits: "),
+        ("/version", 503, "; repair waits: "),
+    ] {
+        let page = get(member, path).unwrap();
+        assert!(page.0 == status && page.1.contains(text), "{path}: {page:?}");
+    }
+    let status = std::process::Command::new(subject().path)
+        .arg0("quoratectl")
+        .args(["endpoint", "status", "--command-timeout=500ms"])
+        .arg(format!("--endpoints={}", member.client_address()))
+        .output();
+    let errors = String::from_utf8(status.unwrap().stderr).unwrap();
+    assert!(errors.contains("; repair waits: "), "{errors}");
 }
 
 /// The checks run as often as possible while keys change and are compacted.

@@ -7,6 +7,7 @@
 mod clients;
 mod constant;
 mod peers;
+pub(super) mod repairs;
 mod store;
 pub(super) mod usage;
 
@@ -50,6 +51,7 @@ pub(super) fn render(page: &mut Page, server: &Server) {
     clients::watches(page, metrics);
     clients::leases(page, metrics);
     peers::peers(page, server, metrics);
+    repairs::render(page, &server.repairs().status());
     constant::constant_metrics(page);
 }
 

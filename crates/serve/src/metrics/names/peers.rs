@@ -30,12 +30,12 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
             }
         },
     );
-    // This metric does not exist in etcd. It has no sample until the leader has found a member whose latest changes
-    // differ from its own (`server/src/corruption/history.rs`).
+    // This metric does not exist in etcd. It has no sample until this member has found a difference that no member
+    // repairs (`server/src/corruption/states.rs`).
     page.family(
         "quorate_history_differences_total",
         "counter",
-        "Number of times that another member's latest changes differed from this leader's.",
+        "Number of times that another member's state differed from this member's, and no repair was possible.",
         |family| {
             let differences = metrics.histories_differ.get();
             if differences > 0 {
