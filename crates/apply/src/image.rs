@@ -11,7 +11,8 @@
 //!   so the member's current state then remains unchanged.
 
 use backend::{
-    Bucket, Buckets, Flusher, Liveness as _, Opened, Pin, Revision, RevisionKey, Store, Tail,
+    Bucket, Buckets, Flusher, Liveness as _, Opened, Pin, PinScan, Revision, RevisionKey, Store,
+    Tail,
 };
 use bolt::{ItemCallback, ReadAt, Reader, Source};
 use std::collections::BTreeMap;
@@ -92,8 +93,17 @@ pub fn import<R: ReadAt>(
     let Opened { store, flusher, .. } = &mut *into;
     let mut write_part = || write_and_sync(flusher);
     copy_database(database, store, (index, term), (COPY_SYNC_BYTES, &mut write_part))?;
-    into.flusher.step(Duration::ZERO, u64::MAX)?;
-    Ok(into.flusher.sync()?)
+    seal(into)
+}
+
+/// Ends the segment with the imported data, and syncs the store. The log cannot restore that data, so damage in it must
+/// not keep the store from opening.
+pub(crate) fn seal(opened: &mut Opened) -> Result<(), ImageError> {
+    let store = &mut opened.store;
+    if store.end_segment_before(u64::MAX) {
+        store.commit(store.consistent_index(), store.term());
+    }
+    Ok(write_and_sync(&mut opened.flusher)?)
 }
 
 /// Same as [`import`], but faster, for the start of a member, when no other work needs the disk. Reading a part of the
@@ -320,7 +330,8 @@ impl Image {
 
     /// Passes the revisions to `emit`, except those that a compaction has removed from the key index.
     fn visit_keys(&self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
-        let visited = self.pin.for_each(|key, value| {
+        let (mut scan, live) = (PinScan::default(), &self.live_revisions);
+        let visited = self.pin.scan_with_index(&mut scan, u64::MAX, Some(live), |key, value| {
             let (revision, _) = RevisionKey::parse(key).expect("the store checks its keys");
             let record = backend::KeyValue::parse(value);
             let record = record.ok_or_else(|| VisitError::Record(revision))?;
@@ -329,7 +340,7 @@ impl Image {
             }
             Ok(())
         });
-        visited.map_err(|error| match error {
+        visited.map(drop).map_err(|error| match error {
             VisitError::ItemCallback(error) => error,
             VisitError::Store(error) => bolt::Error::source(error),
             VisitError::Record(revision) => {

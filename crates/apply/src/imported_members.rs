@@ -7,6 +7,7 @@
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
 
+use crate::image::seal;
 use crate::membership::apply_attributes;
 use crate::v2_requests::apply_v2_request;
 use crate::{ImageError, entry};
@@ -14,7 +15,6 @@ use backend::{Bucket, Opened, Store};
 use member::{Cluster, Version};
 use prost::Message as _;
 use raftpb::{ConfChange, Entry, EntryType};
-use std::time::Duration;
 
 /// Key of the storage version in the bucket `meta`. Only databases of etcd 3.6 and later have this key, and their
 /// members need no correction.
@@ -23,7 +23,7 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 /// The fixed limit of learners in etcd 3.4 and 3.5. Some builds, such as OpenShift's, permit more.
 const ETCD_3_5_MAX_LEARNERS: usize = 1;
 
-/// Replaces the members of an imported database, and syncs the store. Does nothing for a database of etcd 3.6 or later.
+/// Replaces the members of an imported database, unless it is of etcd 3.6 or later. Then seals and syncs the store.
 ///
 /// `v2_store` is the JSON of etcd's v2 store from the `.snap` file at which the log starts, if there is such a file.
 /// It provides the initial members. `entries` are the log entries after that snapshot, which change these members.
@@ -40,7 +40,7 @@ pub fn import_members(
 ) -> Result<(), ImageError> {
     let store = &mut opened.store;
     if store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some() {
-        return Ok(());
+        return seal(opened);
     }
     let stored_ids: Vec<u64> = [Bucket::Members, Bucket::MembersRemoved]
         .into_iter()
@@ -54,9 +54,7 @@ pub fn import_members(
         apply_cluster_effects(&mut cluster, store, entry, &stored_ids)?;
     }
     store.commit(index, term);
-    // The flusher writes only changes whose log entries are durable. `u64::MAX` declares all entries durable.
-    opened.flusher.step(Duration::ZERO, u64::MAX)?;
-    Ok(opened.flusher.sync()?)
+    seal(opened)
 }
 
 /// Applies only the effect of an entry on the members and the cluster version. `stored_ids` are the current and the

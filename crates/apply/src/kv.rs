@@ -14,13 +14,16 @@ use api::mvccpb::KeyValue;
 use lease::Lessor;
 use mvcc::{RangeQuery, Read, Txn};
 
-/// The reason why a request failed. The client receives the error in `Rejected`. All other variants stop the member.
+/// The reason why a request failed. The client receives the error in `Rejected` or `Response`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
     Rejected(#[from] Error),
     #[error(transparent)]
     Store(mvcc::Error),
+    /// The request is applied, but a record for its response is damaged.
+    #[error(transparent)]
+    Response(mvcc::Error),
     /// The request contains no known operation.
     #[error("unknown operation")]
     Unknown,

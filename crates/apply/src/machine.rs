@@ -130,6 +130,7 @@ pub struct StateMachine {
     pub(crate) changes: Vec<Arc<Changes>>,
     pub(crate) lease_events: Vec<LeaseEvent>,
     token_events: Vec<TokenEvent>,
+    response_damage: Option<mvcc::Error>,
     /// Whether a reply since the last call of `take_no_space` reported that the quota is exceeded.
     pub(crate) no_space: bool,
     /// Number of operations on keys since the start.
@@ -162,6 +163,7 @@ impl StateMachine {
             changes: Vec::new(),
             lease_events: Vec::new(),
             token_events: Vec::new(),
+            response_damage: None,
             no_space: false,
             operations: Operations::default(),
             recent_states: RecentStates::default(),
@@ -226,7 +228,8 @@ impl StateMachine {
     /// Returns `None` if the entry is empty, was applied before, or is a request of etcd's v2 API.
     ///
     /// # Errors
-    /// [`ApplyError`]; the member must then stop.
+    /// [`ApplyError`]; the member must then stop. After damage in the store, it can instead apply the entry again, if
+    /// the revision is unchanged.
     pub fn apply(
         &mut self,
         entry: &Entry,
@@ -255,6 +258,11 @@ impl StateMachine {
                 Ok(reply)
             }
             Err(Failure::Rejected(error)) => Err(error),
+            Err(Failure::Response(error)) => {
+                self.response_damage = Some(error);
+                // After a timeout, clients expect that the request may be applied.
+                Err(api::Error::Timeout)
+            }
             Err(Failure::Store(error)) => return Err(error.into()),
             Err(Failure::Cluster(error)) => return Err(invalid(error.to_string())),
             Err(Failure::Unknown) => {
@@ -287,6 +295,12 @@ impl StateMachine {
     /// Returns and removes the queued changes of keys, in order.
     pub fn take_changes(&mut self) -> Vec<Arc<Changes>> {
         std::mem::take(&mut self.changes)
+    }
+
+    /// Returns the damage that has replaced the last reply by an error, although the request was applied.
+    #[doc(hidden)]
+    pub fn take_response_damage(&mut self) -> Option<mvcc::Error> {
+        self.response_damage.take()
     }
 
     /// Returns and removes the queued lease events, in order.

@@ -59,9 +59,13 @@ pub(crate) fn apply(
     // Compat: etcd's metrics count the reads for compares and checks as a separate transaction.
     total.add_txn(check_operations);
     checked?;
+    let (mut branches, mut damage) = (branches.iter().copied(), None);
     let mut response =
-        execute(txn, request, &mut branches.iter().copied(), has_waiting_client, &mut operations)?;
+        execute(txn, request, &mut branches, has_waiting_client, &mut operations, &mut damage)?;
     total.add_txn(operations);
+    if let Some(error) = damage {
+        return Err(Failure::Response(error));
+    }
     response.header = header(txn.revision());
     Ok(response)
 }
@@ -101,7 +105,7 @@ pub fn read(
         Failure::Rejected(Error::FutureRev) => mvcc::Error::FutureRev,
         // The only other reason to reject a read is a compacted revision. `Unknown` and `Cluster` cannot occur here.
         Failure::Rejected(_) | Failure::Unknown | Failure::Cluster(_) => mvcc::Error::Compacted,
-        Failure::Store(error) => error,
+        Failure::Store(error) | Failure::Response(error) => error,
     })
 }
 
@@ -289,13 +293,14 @@ fn check(
     Ok(())
 }
 
-/// Executes the selected branches.
+/// Executes the selected branches. Sets `damage` if the response is incomplete because of a damaged record.
 fn execute(
     txn: &mut Txn<'_>,
     request: &TxnRequest,
     branches: &mut impl Iterator<Item = bool>,
     has_waiting_client: bool,
     operations: &mut Operations,
+    damage: &mut Option<mvcc::Error>,
 ) -> Result<TxnResponse, Failure> {
     let succeeded = branches.next().unwrap_or_default();
     let mut responses = Vec::new();
@@ -304,18 +309,27 @@ fn execute(
             Some(Request::RequestRange(_)) if !has_waiting_client => None,
             Some(Request::RequestRange(range)) => {
                 operations.ranges += 1;
-                Some(Response::ResponseRange(kv::range(txn, range)?))
+                match kv::range(txn, range) {
+                    Ok(reply) => Some(Response::ResponseRange(reply)),
+                    Err(failure) => execute_without_response(txn, op, failure, damage)?,
+                }
             }
             Some(Request::RequestPut(put)) => {
                 operations.ranges += u64::from(kv::reads_previous_value(put));
-                Some(Response::ResponsePut(kv::put(txn, put, has_waiting_client, operations)?))
+                match kv::put(txn, put, has_waiting_client, operations) {
+                    Ok(reply) => Some(Response::ResponsePut(reply)),
+                    Err(failure) => execute_without_response(txn, op, failure, damage)?,
+                }
             }
             Some(Request::RequestDeleteRange(delete)) => {
-                let reply = kv::delete_range(txn, delete, has_waiting_client, operations)?;
-                Some(Response::ResponseDeleteRange(reply))
+                match kv::delete_range(txn, delete, has_waiting_client, operations) {
+                    Ok(reply) => Some(Response::ResponseDeleteRange(reply)),
+                    Err(failure) => execute_without_response(txn, op, failure, damage)?,
+                }
             }
             Some(Request::RequestTxn(nested)) => {
-                let mut response = execute(txn, nested, branches, has_waiting_client, operations)?;
+                let mut response =
+                    execute(txn, nested, branches, has_waiting_client, operations, damage)?;
                 // Compat: the response of a nested transaction has a header, in which all fields are 0.
                 response.header = header(0);
                 Some(Response::ResponseTxn(response))
@@ -325,6 +339,30 @@ fn execute(
         responses.push(ResponseOp { response });
     }
     Ok(TxnResponse { header: None, succeeded, responses })
+}
+
+/// Repeats a failed operation without the reads for its response, if it has found damage after the transaction's first
+/// change. Before that change, the whole entry can be applied again after the repair.
+#[cold]
+fn execute_without_response(
+    txn: &mut Txn<'_>,
+    op: &RequestOp,
+    failure: Failure,
+    damage: &mut Option<mvcc::Error>,
+) -> Result<Option<Response>, Failure> {
+    match failure {
+        Failure::Store(error) if error.is_damage() && txn.has_changes() => *damage = Some(error),
+        failure => return Err(failure),
+    }
+    let uncounted = &mut Operations::default();
+    match &op.request {
+        Some(Request::RequestPut(put)) => _ = kv::put(txn, put, false, uncounted)?,
+        Some(Request::RequestDeleteRange(delete)) => {
+            _ = kv::delete_range(txn, delete, false, uncounted)?
+        }
+        _ => {}
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -23,20 +23,25 @@
 //!   that it deleted. Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files
 //!   with unused records or kept deletions, starting with the oldest.
 //! - If the new file cannot be written, for example because the disk is full, the rewrite is repeated later, because
-//!   the old files have all data. If an old file cannot be read, the compactor stops.
+//!   the old files have all data. A file with a damaged live record is skipped until that record is patched or unused
+//!   (`damage.rs`). After other errors, the compactor stops.
 //!
 //! `mvcc` decides which revisions are unused, and provides the decision through [`Liveness`]. It also reports the
 //! unused records with [`crate::Reader::mark_unused`]. Their total size in each file determines which file is
 //! rewritten.
 
+mod copy;
+
 use crate::footer::FooterBuilder;
-use crate::frame::{FrameBuilder, FrameKind, FrameRef, FrameScan, RaftPosition, location};
-use crate::record::Kind;
+use crate::frame::{FrameBuilder, RaftPosition};
 use crate::segment::{HEAD_BYTES, Name, StoreFile};
 use crate::shared::{MovedOffsets, Shared, Slot};
-use crate::{Error, Options, Result, Revision};
+use crate::{Error, IndexedRecord, Options, Result, Revision};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use vfs::{File, Fs, OpenMode, Operation, PeriodicSync};
 
 /// The reason why a step failed.
@@ -44,6 +49,8 @@ enum Failure {
     /// The new file cannot be written or renamed, for example because the disk is full. The old files have all data, so
     /// the rewrite can be repeated.
     NewFile(vfs::Error),
+    /// This file is damaged. Its rewrite needs a patch, or a sweep of the older files.
+    Blocked { name: Name, needs_sweep: bool },
     /// Any other error, such as an old file that cannot be read. The rewrite is not repeated.
     Final(Error),
 }
@@ -87,6 +94,18 @@ pub trait Liveness {
 
     /// Returns true if `revision` of `key` can still be read. An unused revision never becomes live again.
     fn is_live(&self, key: &[u8], revision: Revision) -> bool;
+
+    /// Returns the live records whose locations are in these segments. With `None`, any damage is an error.
+    #[doc(hidden)]
+    fn records_in(&self, _segments: RangeInclusive<u32>) -> Option<Vec<IndexedRecord>> {
+        None
+    }
+
+    /// Returns true if revisions after [`Liveness::compacted_to`] can be unused.
+    #[doc(hidden)]
+    fn is_compacting(&self) -> bool {
+        false
+    }
 }
 
 /// Result of a step.
@@ -125,6 +144,12 @@ pub struct Compactor {
     steps_to_skip: u32,
     /// True if files with little waste are rewritten as well. See [`Compactor::set_thorough`].
     thorough: bool,
+    /// The damaged files whose rewrite has failed. They are tried again when `blocked_at` changes.
+    blocked: BTreeSet<Name>,
+    /// [`Liveness::compacted_to`] and [`Shared::repair_progress`] when the last rewrite was selected.
+    blocked_at: (i64, u64),
+    /// The store's index when it was opened. It includes the compactions whose index [`Liveness`] does not know.
+    opened_index: u64,
     /// The error that has stopped the compactor. Every later step returns it.
     failure: Option<Error>,
     /// Keeps the directory locked as long as the store can be written. Readers can exist for longer.
@@ -145,6 +170,8 @@ struct Rewrite {
     /// Index of the input that is being read, and the offset up to which it was read.
     input: usize,
     read_to: u64,
+    /// The records of that input that remain to be copied after a damaged frame, by their offsets.
+    after_damage: BTreeMap<u32, IndexedRecord>,
     /// The final name of the new file. Until the file is complete, it has the path `tmp`.
     name: Name,
     tmp: PathBuf,
@@ -155,10 +182,8 @@ struct Rewrite {
     /// Copied records that are not written yet.
     frame: FrameBuilder,
     footer: FooterBuilder,
-    /// The raft position of the last copied frame.
+    /// See [`RaftPosition::REWRITE_TERM`].
     position: RaftPosition,
-    /// Bytes of the unused revisions that were not copied.
-    dropped_bytes: u64,
     /// Bytes of the unused deletions that were copied, because their revisions are above `drop_tombstones_to`.
     kept_tombstone_bytes: u64,
     /// [`Liveness::compacted_to`] at the start of the rewrite.
@@ -175,6 +200,9 @@ impl Compactor {
         let (rewrite, sweep, swept_to) = (None, None, i64::MIN);
         let (steps_to_skip, thorough, failure) = (0, false, None);
         Self {
+            blocked: BTreeSet::new(),
+            blocked_at: (0, 0),
+            opened_index: shared.synced_index(),
             fs,
             dir,
             shared,
@@ -201,6 +229,27 @@ impl Compactor {
         self.shared.snapshot().files().for_each(|file| file.discard());
     }
 
+    /// Returns the raft index that the store must keep after a rewrite with `liveness`. An earlier state could need
+    /// records that the rewrite removes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn required_index(&self, liveness: &impl Liveness) -> u64 {
+        liveness.index().max(if liveness.compacted_to() > 0 { self.opened_index } else { 0 })
+    }
+
+    /// Returns true if a damaged file waits for its rewrite.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_due_repair(&self) -> bool {
+        // The counter saves the visit of all files in a store without damage.
+        self.shared.repair_progress.load(Ordering::Relaxed) > 0
+            && self.shared.snapshot().files().any(|file| self.is_repair_due(file))
+    }
+
+    fn is_repair_due(&self, file: &StoreFile) -> bool {
+        file.damage.lock().is_rewrite_due && !self.blocked.contains(&file.name)
+    }
+
     /// Returns the percentage of a file that must be waste for a rewrite.
     fn rewrite_percent(&self) -> u64 {
         let usual = self.options.rewrite_percent;
@@ -210,7 +259,7 @@ impl Compactor {
     /// Reads about `bytes` of the old files, and copies their live records.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if an old file is damaged; that file is not changed. Disk errors. After an error, every
+    /// [`Error::Corrupt`] if an old file is damaged and `liveness` lists no records. Disk errors. After an error, every
     /// later call returns the same error. A failure to write or rename the new file is not an error: the result is
     /// [`Step::Waiting`], and a later step starts the rewrite again.
     pub fn step(&mut self, liveness: &impl Liveness, bytes: u64) -> Result<Step> {
@@ -236,6 +285,13 @@ impl Compactor {
                 self.steps_to_skip = COMPACTION_REST_STEPS.get();
                 Ok(Step::Waiting)
             }
+            Err(Failure::Blocked { name, needs_sweep }) => {
+                self.blocked.insert(name);
+                if needs_sweep {
+                    self.sweep = Some(liveness.compacted_to());
+                }
+                Ok(Step::Working)
+            }
             Err(Failure::Final(error)) => {
                 tracing::error!(error = go::error_text(&error), "compaction stops");
                 self.failure = Some(error.clone());
@@ -252,10 +308,19 @@ impl Compactor {
                 None => return Ok(Step::Idle),
             },
         };
-        rewrite.copy(liveness, bytes)?;
+        rewrite.position.index = rewrite.position.index.max(self.required_index(liveness));
+        let copied = rewrite.copy(&self.shared, liveness, bytes);
+        if matches!(copied, Err(Failure::Blocked { .. })) {
+            // If the file cannot be removed, the next start removes it.
+            let _ = self.fs.remove(&rewrite.tmp);
+        }
+        copied?;
         if rewrite.input < rewrite.inputs.len() {
             self.rewrite = Some(rewrite);
             return Ok(Step::Working);
+        }
+        if self.sweep.is_some() {
+            self.blocked.clear();
         }
         self.finish(rewrite)
     }
@@ -269,6 +334,13 @@ impl Compactor {
         let state = self.shared.snapshot();
         let files: Vec<_> =
             state.files().filter(|file| file.name.last < checkpoint_segment).collect();
+        let progress = (compacted_to, self.shared.repair_progress.load(Ordering::Relaxed));
+        if std::mem::replace(&mut self.blocked_at, progress) != progress {
+            self.blocked.clear();
+        }
+        if let Some(file) = files.iter().find(|file| self.is_repair_due(file)) {
+            return Some(vec![Arc::clone(file)]);
+        }
         if let Some(index) = self.next_of_sweep(&files, compacted_to) {
             return Some(self.with_neighbors(&files, index));
         }
@@ -277,6 +349,7 @@ impl Compactor {
         let waste = files.iter().map(|file| file.waste_percent()).enumerate();
         let mut candidates: Vec<(usize, u64)> =
             waste.filter(|(_, waste)| *waste >= self.rewrite_percent()).collect();
+        candidates.retain(|(index, _)| !self.blocked.contains(&files[*index].name));
         candidates.sort_by_key(|(_, waste)| std::cmp::Reverse(*waste));
         let mut groups =
             candidates.into_iter().map(|(index, _)| self.with_neighbors(&files, index));
@@ -297,8 +370,9 @@ impl Compactor {
         let mut try_include = |file: &StoreFile| {
             let has_much_waste = file.waste_percent() >= self.rewrite_percent() / 2;
             let is_small = file.live_bytes() < segment_bytes / 4;
-            let is_included =
-                (has_much_waste || is_small) && live_bytes + file.live_bytes() <= segment_bytes;
+            let is_included = (has_much_waste || is_small)
+                && live_bytes + file.live_bytes() <= segment_bytes
+                && !self.blocked.contains(&file.name);
             live_bytes += if is_included { file.live_bytes() } else { 0 };
             is_included
         };
@@ -324,7 +398,9 @@ impl Compactor {
             .then_some(compacted_to);
         }
         let target = self.sweep?;
-        let next = files.iter().position(|file| file.needs_sweep(target));
+        let next = files
+            .iter()
+            .position(|file| file.needs_sweep(target) && !self.blocked.contains(&file.name));
         if next.is_none() {
             (self.sweep, self.swept_to) = (None, target);
         }
@@ -358,8 +434,8 @@ impl Compactor {
             periodic_sync: PeriodicSync::default(),
             frame: FrameBuilder::new(),
             footer: FooterBuilder::default(),
-            position: RaftPosition::default(),
-            dropped_bytes: 0,
+            position: RaftPosition { index: 0, term: RaftPosition::REWRITE_TERM },
+            after_damage: BTreeMap::new(),
             kept_tombstone_bytes: 0,
             compacted_to,
             drop_tombstones_to,
@@ -393,13 +469,17 @@ impl Compactor {
         // Compute it after `publish`, because from then on nothing is added to the counters of the old files.
         let unused =
             rewrite.inputs.iter().map(|input| input.unused_bytes() + input.kept_tombstone_bytes());
+        let revision_bytes: u64 = rewrite.inputs.iter().map(|input| input.revision_bytes()).sum();
+        let dropped_bytes = revision_bytes.saturating_sub(footer.revision_bytes);
         segment.add_unused(
-            unused
-                .sum::<u64>()
-                .saturating_sub(rewrite.dropped_bytes + rewrite.kept_tombstone_bytes),
+            unused.sum::<u64>().saturating_sub(dropped_bytes + rewrite.kept_tombstone_bytes),
         );
         for input in &rewrite.inputs {
-            self.fs.remove(&input.path)?;
+            match self.fs.remove(&input.path) {
+                // A file that was deleted by mistake stays readable while it is open.
+                Err(error) if error.is_not_found() => {}
+                removed => removed?,
+            }
             input.discard();
         }
         self.fs.sync_dir(&self.dir)?;
@@ -439,77 +519,6 @@ fn compose(first: &MovedOffsets, second: &MovedOffsets) -> MovedOffsets {
     let (from, to) =
         moves.filter_map(|(from, via)| second.look_up(*via).map(|to| (*from, to))).unzip();
     MovedOffsets { from, to }
-}
-
-impl Rewrite {
-    /// Reads about `bytes` of the inputs, in whole frames, and copies their live records.
-    fn copy(&mut self, liveness: &impl Liveness, bytes: u64) -> Attempt<()> {
-        let mut remaining = bytes.max(1);
-        while self.input < self.inputs.len() && remaining > 0 {
-            let input = Arc::clone(&self.inputs[self.input]);
-            let (first, end) = (input.name.first, input.frames_end());
-            let mut scan = FrameScan::new(&*input.file, first, self.read_to, end);
-            loop {
-                let offset = scan.offset();
-                if remaining == 0 {
-                    self.read_to = offset;
-                    break;
-                }
-                let Some(frame) = scan.next_written(&input)? else {
-                    (self.input, self.read_to) = (self.input + 1, HEAD_BYTES as u64);
-                    break;
-                };
-                self.copy_frame(&frame, liveness)
-                    .map_err(|found| input.corrupt(offset, "a frame", found))?;
-                remaining = remaining.saturating_sub(scan.offset() - offset);
-                if self.frame.len() >= COPIED_FRAME_BYTES.get() {
-                    self.write_frame()?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Copies the live revisions of a frame of the current input, and the unused deletions that must be kept.
-    ///
-    /// # Errors
-    /// Describes an invalid record.
-    fn copy_frame(
-        &mut self,
-        frame: &FrameRef<'_>,
-        liveness: &impl Liveness,
-    ) -> std::result::Result<(), &'static str> {
-        self.position = frame.position;
-        for (at, record) in frame.revisions(self.inputs[self.input].name.first) {
-            let (revision, tombstone, value) = record.revision()?;
-            if !liveness.is_live(value.key, revision) {
-                if !tombstone || revision.main <= self.drop_tombstones_to {
-                    self.dropped_bytes += u64::from(at.len);
-                    continue;
-                }
-                self.kept_tombstone_bytes += u64::from(at.len);
-            }
-            let (to, len) = self.frame.push(Kind::Revision, record.key, record.value);
-            let to = location(self.name.first, self.written + to as u64, len);
-            self.footer.push(to, &record)?;
-            self.moves[self.input].from.push(at.offset);
-            self.moves[self.input].to.push(to.offset);
-        }
-        Ok(())
-    }
-
-    /// Writes the copied records as a frame, if there are any.
-    fn write_frame(&mut self) -> Attempt<()> {
-        if self.frame.records() > 0 {
-            let at = u32::try_from(self.written).expect("segments stay below 4 GiB");
-            // The argument 0 means that the frame declares no bytes of the file as synced.
-            let bytes = self.frame.finish(FrameKind::Copied, self.name.first, at, 0, self.position);
-            self.file.write_at(&bytes, self.written).map_err(Failure::NewFile)?;
-            self.written += bytes.len() as u64;
-            self.periodic_sync.add(&*self.file, bytes.len()).map_err(Failure::NewFile)?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -16,8 +16,7 @@ pub enum Error {
     #[error(transparent)]
     Disk(#[from] vfs::Error),
 
-    /// The segment contains bytes that no sequence of writes and crashes can produce. Nothing was removed. An operator
-    /// must repair the store, or replace it by a snapshot from another member.
+    /// The segment contains bytes that no sequence of writes and crashes can produce. Nothing was removed.
     #[error("corrupt segment {} at {offset}: expected {expected}, found {found}", path.display())]
     Corrupt {
         /// The segment file.
@@ -74,6 +73,14 @@ impl Error {
     /// Creates the error for a record that a compaction has removed.
     pub(crate) fn compacted(location: Location) -> Self {
         Self::Compacted { segment: location.segment, offset: location.offset }
+    }
+
+    /// Returns true if a file is damaged, unreadable or missing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::MissingSegment { .. })
+            || matches!(self, Self::Disk(error) if error.is_unreadable())
     }
 
     /// Returns true if a compaction has removed the record.

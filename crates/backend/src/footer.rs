@@ -25,6 +25,7 @@
 //! Entries are sorted by key and revision, so that [`crate::Restored`] merges the footers of all files without
 //! sorting.
 
+use crate::damage::read_sectors;
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
 use crate::kv::KeyValue;
 use crate::record::RecordRef;
@@ -91,7 +92,7 @@ impl Footer {
     pub(crate) fn read(file: &dyn File, segment: u32, len: u64) -> Result<Option<Self>> {
         let end_at = len.saturating_sub(END_BYTES as u64);
         let mut end = [0; END_BYTES];
-        file.read_at(&mut end, end_at)?;
+        read_sectors(file, &mut end, end_at)?;
         let frames_end = u64_at(&end, FRAMES_END);
         let head_fits =
             frames_end.checked_add(HEAD_BYTES as u64).is_some_and(|entries| entries <= end_at);
@@ -99,7 +100,7 @@ impl Footer {
             return Ok(None);
         }
         let mut bytes = vec![0; usize_of(end_at - frames_end)];
-        file.read_at(&mut bytes, frames_end)?;
+        read_sectors(file, &mut bytes, frames_end)?;
         let entries = bytes.split_off(HEAD_BYTES);
         let head = bytes;
         let head_crc = head_crc(segment, frames_end, &head);
@@ -135,9 +136,9 @@ impl Footer {
         len: u64,
     ) -> Result<bool> {
         let mut head = [0; HEAD_BYTES];
-        file.read_at(&mut head, frames_end)?;
+        read_sectors(file, &mut head, frames_end)?;
         let mut end = [0; END_BYTES];
-        file.read_at(&mut end, len.saturating_sub(END_BYTES as u64))?;
+        read_sectors(file, &mut end, len.saturating_sub(END_BYTES as u64))?;
         let by_head = u32_at(&head, HEAD_CRC) == head_crc(segment, frames_end, &head);
         let by_end = u64_at(&end, FRAMES_END) == frames_end && end[END_MAGIC_AT..] == *END_MAGIC;
         Ok(by_head || by_end)

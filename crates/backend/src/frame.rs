@@ -25,6 +25,7 @@
 //! `durable` is the number of bytes of this segment that were synced when the frame was created. Damage before that
 //! offset cannot be a write that a power failure interrupted, so [`crate::open()`] reports it.
 
+use crate::damage::read_sectors;
 use crate::record::{self, Kind, RecordRef};
 use crate::segment::StoreFile;
 use crate::{Location, Result};
@@ -82,6 +83,12 @@ pub(crate) struct RaftPosition {
     pub index: u64,
     /// Term of the entry at `index`.
     pub term: u64,
+}
+
+impl RaftPosition {
+    /// The term in a rewritten file. The index there is the lowest one at which the store needs none of the records that
+    /// rewrites have removed. A rewritten file with another term does not record that index.
+    pub(crate) const REWRITE_TERM: u64 = u64::MAX;
 }
 
 /// The head of a frame.
@@ -416,7 +423,7 @@ impl<'a> FrameScan<'a> {
             let remaining = usize::try_from(self.end - at).unwrap_or(usize::MAX);
             self.window.resize(len.max(SCAN_READ_BYTES.get().min(remaining)), 0);
             self.window_at = at;
-            let read = self.file.read_at(&mut self.window, at)?;
+            let read = read_sectors(self.file, &mut self.window, at)?;
             self.window.truncate(read);
             if read < len {
                 return Ok(None);

@@ -44,6 +44,7 @@
 
 mod bucket;
 mod compact;
+mod damage;
 mod error;
 mod flush;
 mod footer;
@@ -58,6 +59,7 @@ mod record;
 mod records;
 mod restore;
 mod revision;
+mod rewind;
 mod segment;
 mod shared;
 mod store;
@@ -67,6 +69,8 @@ mod value_cache;
 
 pub use bucket::{Bucket, Buckets};
 pub use compact::{Compactor, Liveness, Step, THOROUGH_PERCENT};
+#[doc(hidden)]
+pub use damage::{DamageListener, IndexedRecord};
 pub use error::{Error, Result};
 pub use flush::{Flusher, Tail};
 pub use kv::KeyValue;
@@ -78,5 +82,7 @@ pub use record::Location;
 pub use records::{LOCATED_RECORD_BYTES, Records};
 pub use restore::{Restored, RestoredRevision};
 pub use revision::{Revision, RevisionKey};
+#[doc(hidden)]
+pub use rewind::rewind;
 pub use shared::Usage;
 pub use store::Store;

@@ -63,10 +63,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     );
     assert!((1..=100).contains(&options.rewrite_percent), "`rewrite_percent` is out of range");
     fs.create_dir_all(dir)?;
-    let lock = fs.open(&dir.join("lock"), OpenMode::Create)?;
-    lock.try_lock().map_err(|error| {
-        if error.is_locked() { Error::Locked { dir: dir.to_owned() } } else { error.into() }
-    })?;
+    let lock = lock(&*fs, dir)?;
     let (mut names, replaced) = list(&*fs, dir)?;
     let tail = open_tail(&*fs, dir, &mut names)?;
     let mut slots = BTreeMap::new();
@@ -74,13 +71,21 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     let mut resume = Resume {
         segment: 0,
         offset: 0,
+        checkpoint_index: 0,
         buckets: Buckets::default(),
         position: RaftPosition::default(),
         last_revision: Revision::default(),
     };
+    let index = tail.as_ref().map_or(0, |tail| tail.footer.position.index);
     for name in names {
         let segment = Arc::new(StoreFile::open(&*fs, dir, name, OpenMode::Read)?);
         let footer = read_sealed(&segment)?;
+        if footer.position.index > index {
+            // The end of the store is lost, and a replay would lack the records that the rewrite has removed.
+            let expected = format!("a store that includes entry {}", footer.position.index);
+            let found = format!("one that ends at entry {index}");
+            return Err(segment.corrupt(footer.frames_end, &expected, found));
+        }
         resume.last_revision = resume.last_revision.max(footer.last_revision);
         cursors.push((segment.path.clone(), footer.cursor(name.first)));
         // `moved` is only set when a rewrite moves records of the open store to other offsets.
@@ -96,6 +101,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
         let continues = !tail.sealed && !tail.has_older_format;
         resume.segment = segment.name.last + u32::from(!continues);
         resume.offset = if continues { offset_of(tail.footer.frames_end) } else { 0 };
+        resume.checkpoint_index = tail.checkpoint_index;
         (resume.buckets, resume.position) = (tail.buckets, tail.footer.position);
         cursors.push((segment.path.clone(), tail.footer.cursor(number)));
         slots.insert(number, Slot { segment: Arc::clone(&segment), moved: None });
@@ -126,13 +132,22 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     })
 }
 
+/// Locks the store until the returned file is dropped.
+pub(crate) fn lock(fs: &dyn Fs, dir: &Path) -> Result<Box<dyn File>> {
+    let lock = fs.open(&dir.join("lock"), OpenMode::Create)?;
+    lock.try_lock().map_err(|error| {
+        if error.is_locked() { Error::Locked { dir: dir.to_owned() } } else { error.into() }
+    })?;
+    Ok(lock)
+}
+
 fn offset_of(frames_end: u64) -> u32 {
     u32::try_from(frames_end).expect("segments are smaller than 4 GiB")
 }
 
 /// Returns two lists: the valid files in ascending order, and the older files that a rewrite (`compact`) has replaced
-/// by valid ones. Removes the files of unfinished rewrites. Returns an error if a segment number is missing.
-fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
+/// by valid ones. Removes the files of unfinished rewrites.
+pub(crate) fn list_all(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
     let mut names = Vec::new();
     for name in fs.read_dir(dir)? {
         if name.ends_with(".tmp") {
@@ -143,6 +158,12 @@ fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
     let is_replaced = |name: &Name| names.iter().any(|other| other.replaces(*name));
     let (replaced, mut kept): (Vec<_>, Vec<_>) = names.iter().copied().partition(is_replaced);
     kept.sort_unstable();
+    Ok((kept, replaced))
+}
+
+/// Like [`list_all`], but returns an error if a segment number is missing.
+fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
+    let (kept, replaced) = list_all(fs, dir)?;
     // The first segment of a store has number 0, and a rewrite keeps the numbers of the segments
     // that it combines.
     let mut expected = 0;
@@ -157,9 +178,14 @@ fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
 }
 
 /// Reads the footer of a segment that is not the last one, and stores the sizes from the footer in `segment`.
-fn read_sealed(segment: &StoreFile) -> Result<Footer> {
-    if segment.check_head()? == HeadState::Unwritten {
-        return Err(segment.corrupt(0, "a segment header", "an empty file"));
+pub(crate) fn read_sealed(segment: &StoreFile) -> Result<Footer> {
+    match segment.check_head() {
+        Ok(HeadState::Unwritten) => {
+            return Err(segment.corrupt(0, "a segment header", "an empty file"));
+        }
+        // The CRCs of the footer and the frames also prove to which segment the file belongs.
+        Err(error) if error.is_damage() => _ = segment.damage.lock().add(0, &error),
+        head => _ = head?,
     }
     let (first, len) = (segment.name.first, segment.file.len()?);
     let footer = match Footer::read(&*segment.file, first, len)? {
@@ -194,6 +220,7 @@ fn rebuild_footer(segment: &StoreFile, len: u64) -> Result<Footer> {
         return Err(segment.corrupt(offset, "a frame or a footer", found));
     }
     tracing::warn!(path = %segment.path.display(), offset, "footer is damaged");
+    segment.damage.lock().add(offset, &segment.corrupt(offset, "a footer", "other bytes"));
     Ok(builder.finish(position, offset))
 }
 
@@ -201,6 +228,7 @@ fn rebuild_footer(segment: &StoreFile, len: u64) -> Result<Footer> {
 struct LastSegment {
     segment: StoreFile,
     buckets: Buckets,
+    checkpoint_index: u64,
     /// The footer for the frames that were read, for building the index. The file has a footer only if `sealed` is set.
     footer: Footer,
     /// The same data as in `footer`. The flusher adds the revisions of further frames.
@@ -249,7 +277,7 @@ fn remove_unreadable(fs: &dyn Fs, dir: &Path, name: Name) -> Result<()> {
 }
 
 /// Returns an unused path for the unreadable data of a segment: `<segment>.broken`, with a number if that file exists.
-fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
+pub(crate) fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
     let mut name = segment.as_os_str().to_owned();
     name.push(".broken");
     Ok(unused_name(fs, Path::new(&name))?)
@@ -289,7 +317,7 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
     let mut builder = FooterBuilder::default();
     let (mut buckets, mut position, mut frames) = (Buckets::default(), RaftPosition::default(), 0);
     let mut scan = FrameScan::new(&*segment.file, first, HEAD_BYTES as u64, len);
-    let (mut has_footer_magic, mut is_damaged) = (false, false);
+    let (mut has_footer_magic, mut is_damaged, mut checkpoint_index) = (false, false, 0);
     // The offset at which an unfinished commit with several frames starts in this segment. It is reset to `None` when
     // the last frame of that commit is read.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
@@ -307,7 +335,8 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
                 match frame.kind {
                     FrameKind::Part => _ = commit_start.get_or_insert(offset),
                     FrameKind::Commit => commit_start = None,
-                    FrameKind::Checkpoint | FrameKind::Copied => {}
+                    FrameKind::Checkpoint => checkpoint_index = frame.position.index,
+                    FrameKind::Copied => {}
                 }
                 add_frame(&mut builder, &segment, &frame)?;
                 apply(&mut buckets, &frame);
@@ -359,7 +388,15 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
     // For an unsealed segment, the flusher sets this size when it writes the footer.
     segment.set_revision_bytes(if sealed { footer.revision_bytes } else { 0 });
     let has_older_format = head == HeadState::Older;
-    Ok(Some(LastSegment { segment, buckets, footer, builder, sealed, has_older_format }))
+    Ok(Some(LastSegment {
+        segment,
+        buckets,
+        checkpoint_index,
+        footer,
+        builder,
+        sealed,
+        has_older_format,
+    }))
 }
 
 /// Returns an error if a later frame declares that the bytes at `offset` were synced. Then the damage there cannot be a

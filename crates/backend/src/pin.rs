@@ -7,12 +7,16 @@
 
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, StoreFile};
-use crate::shared::{Shared, UnwrittenFrame};
+use crate::shared::{Shared, Slot, UnwrittenFrame};
+use crate::{Liveness, record};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The content of the store at one moment.
 #[derive(Debug)]
 pub struct Pin {
+    shared: Arc<Shared>,
+    slots: Arc<BTreeMap<u32, Slot>>,
     /// The files, each with the end of its frames at that moment.
     files: Vec<(Arc<StoreFile>, u64)>,
     /// The frames that were not yet written to a file at that moment.
@@ -20,12 +24,17 @@ pub struct Pin {
 }
 
 impl Pin {
-    pub(crate) fn new(shared: &Shared) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
         // Read both lists under a single lock. Otherwise, a frame that is written in between could be in both lists or
         // in neither.
         let state = shared.read();
         let files = state.files().map(|file| (Arc::clone(file), file.frames_end())).collect();
-        Self { files, overlay: state.overlay.iter().cloned().collect() }
+        Self {
+            shared: Arc::clone(shared),
+            slots: Arc::clone(&state.slots),
+            files,
+            overlay: state.overlay.iter().cloned().collect(),
+        }
     }
 
     /// Passes the record of each revision to `visit`, in ascending order, after checking its CRC: the encoded revision
@@ -51,6 +60,22 @@ impl Pin {
         &self,
         scan: &mut PinScan,
         bytes: u64,
+        visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        self.scan_with_index(scan, bytes, None, visit)
+    }
+
+    /// Like [`Pin::scan`], but with `liveness`, only damage in a live record that is not repaired in time is an error.
+    /// After a damaged frame, the call visits all remaining live records of that file, regardless of `bytes`.
+    ///
+    /// # Errors
+    /// The same as [`Pin::scan`].
+    #[doc(hidden)]
+    pub fn scan_with_index<E: From<crate::Error>>(
+        &self,
+        scan: &mut PinScan,
+        bytes: u64,
+        liveness: Option<&dyn Liveness>,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<bool, E> {
         let mut remaining = bytes.max(1);
@@ -67,7 +92,20 @@ impl Pin {
                 }
                 // All frames before `end` are completely written, so `next_written` reports a damaged or missing frame
                 // as corruption. It needs `segment` only for that error.
-                let Some(frame) = frames.next_written(segment)? else { break };
+                let frame = match frames.next_written(segment) {
+                    Ok(Some(frame)) => frame,
+                    Ok(None) => break,
+                    Err(error) => {
+                        self.visit_after_damage(
+                            segment,
+                            offset..*end,
+                            error,
+                            liveness,
+                            &mut visit,
+                        )?;
+                        break;
+                    }
+                };
                 for (_, record) in frame.revisions(first_segment) {
                     visit(record.key, record.value)?;
                 }
@@ -86,6 +124,30 @@ impl Pin {
             remaining = remaining.saturating_sub(frame.bytes.len() as u64);
         }
         Ok(false)
+    }
+
+    /// Reports the error of the frame at the start of `range`, and visits the live records in that range of the file.
+    #[cold]
+    fn visit_after_damage<E: From<crate::Error>>(
+        &self,
+        file: &StoreFile,
+        range: std::ops::Range<u64>,
+        error: crate::Error,
+        liveness: Option<&dyn Liveness>,
+        visit: &mut impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.shared.report(file, range.start, &error);
+        let liveness = liveness.filter(|_| error.is_damage());
+        let records = liveness.and_then(|liveness| file.live_records(&self.slots, liveness));
+        for (offset, indexed) in records.ok_or(error)? {
+            if range.contains(&offset.into()) {
+                let bytes = file.read_indexed(offset, &indexed);
+                let bytes = bytes.or_else(|error| self.shared.recover(file, offset, error))?;
+                let record = record::checked(&bytes);
+                visit(record.key, record.value)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@
 //! reader, or for a rewrite (the compactor copying the live records of a file to a new one). If a rewrite replaces the
 //! file while it is being read, the old file stays readable.
 
+use crate::damage::read_sectors;
 use crate::frame::usize_of;
 use crate::pin::Pin;
 use crate::read_group::first_group;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 /// The reading part of the store. Clones are cheap and read the same store.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// A stored revision with a valid CRC.
@@ -76,9 +77,11 @@ impl Reader {
             RecordSource::Overlay(frame, from) => frame.bytes[from..from + len].to_vec(),
             RecordSource::File(segment, offset) => {
                 let mut bytes = vec![0; len];
-                let read = segment.file.read_at(&mut bytes, u64::from(offset))?;
-                segment.check_record(offset, &bytes[..read], len)?;
-                bytes
+                let read = read_sectors(&*segment.file, &mut bytes, u64::from(offset))?;
+                match segment.check_record(offset, &bytes[..read], len) {
+                    Ok(_) => bytes,
+                    Err(error) => self.shared.recover(&segment, offset, error)?,
+                }
             }
         };
         // Bytes 8 and 9 of the head of a record contain the length of its key (`record.rs`).
@@ -122,13 +125,18 @@ impl Reader {
             let (count, len) = first_group(same_file.map(|item| (item.offset, item.len)));
             let segment = &plan.files[&first.file];
             buffer.resize(len, 0);
-            let read = segment.file.read_at(&mut buffer, u64::from(first.offset))?;
+            let read = read_sectors(&*segment.file, &mut buffer, u64::from(first.offset))?;
             for item in &remaining[..count] {
                 let from = usize_of(u64::from(item.offset - first.offset)).min(read);
                 let to = read.min(from + item.len as usize);
                 let bytes = &buffer[from..to];
-                let record = segment.check_record(item.offset, bytes, item.len as usize)?;
-                take(item.index, record.value);
+                match segment.check_record(item.offset, bytes, item.len as usize) {
+                    Ok(record) => take(item.index, record.value),
+                    Err(error) => {
+                        let patch = self.shared.recover(segment, item.offset, error)?;
+                        take(item.index, record::checked(&patch).value);
+                    }
+                }
             }
             remaining = &remaining[count..];
         }
@@ -170,12 +178,6 @@ impl Reader {
         self.shared.add_unused(locations);
     }
 
-    /// Reports that the file at `path` has damage at `offset`, which the page cache can hide.
-    #[doc(hidden)]
-    pub fn report_damage(&self, path: &std::path::Path, offset: u64) {
-        tracing::warn!(path = %path.display(), offset, "a segment is damaged");
-    }
-
     /// Returns the current content of the store, which stays readable until the pin is dropped.
     #[must_use]
     pub fn pin(&self) -> Pin {
@@ -187,6 +189,13 @@ impl Reader {
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.shared.file_bytes()
+    }
+
+    /// Returns true if both readers read the same store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_same_store(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
     }
 
     /// Returns the disk and memory usage of the store.

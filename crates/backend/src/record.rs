@@ -117,6 +117,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<RecordRef<'_>, &'static str> {
     Ok(record)
 }
 
+/// Decodes a record that this process has encoded or checked.
+pub(crate) fn checked(bytes: &[u8]) -> RecordRef<'_> {
+    decode_trusted(bytes).expect("the record was checked")
+}
+
 /// Like [`decode`], but without checking the CRC, for bytes that this process has just encoded or checked.
 ///
 /// # Errors

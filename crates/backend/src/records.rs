@@ -11,9 +11,10 @@
 //!   [`Records`] need not keep the frame in memory. It keeps a frame only if the frame's segment had no file when the
 //!   record was located. This is rare, because the flusher creates the file with the first write.
 
+use crate::damage::read_sectors;
 use crate::frame::usize_of;
 use crate::read_group::first_group;
-use crate::record::decode_trusted;
+use crate::record::{checked, decode_trusted};
 use crate::revision::PUT_KEY_BYTES;
 use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, State, UnwrittenFrame};
@@ -49,7 +50,7 @@ impl Records {
     /// Locates records, each of which must be a put.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if a compaction has removed a record.
+    /// [`Error::Compacted`] if a compaction has removed a record, and [`Error::Corrupt`] for known damage.
     pub(crate) fn find(shared: &Arc<Shared>, mut locations: Vec<Location>) -> Result<Self> {
         let state = shared.snapshot();
         let mut sources = Sources::default();
@@ -57,7 +58,26 @@ impl Records {
             *location = sources.find(&state, *location)?;
         }
         locations.shrink_to_fit();
-        Ok(Self { shared: Arc::clone(shared), sources: sources.list, locations })
+        let records = Self { shared: Arc::clone(shared), sources: sources.list, locations };
+        records.check_known_damage()?;
+        Ok(records)
+    }
+
+    /// Reads the records that were reported as damaged. Once a response has started, it cannot end with an error text.
+    fn check_known_damage(&self) -> Result<()> {
+        for (number, source) in (0..).zip(&self.sources) {
+            let Source::File(file) = source else { continue };
+            let offsets = file.damage.lock().offsets.clone();
+            if offsets.is_empty() {
+                continue;
+            }
+            for (index, at) in self.locations.iter().enumerate() {
+                if at.segment == number && offsets.contains(&at.offset.into()) {
+                    self.read(index..index + 1, |_| {})?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of records.
@@ -125,7 +145,10 @@ impl Records {
             remaining = &remaining[count..];
         }
         for (index, range) in ranges.into_iter().enumerate() {
-            take(self.value(wanted[index], &scratch[range])?);
+            match self.value(wanted[index], &scratch[range]) {
+                Ok(value) => take(value),
+                Err(error) => take(checked(&self.recover(wanted[index], error)?).value),
+            }
         }
         Ok(())
     }
@@ -146,7 +169,7 @@ impl Records {
                     }
                     // The frame was written after `frames_end` was read, so it is in its file.
                 }
-                Ok(segment.file.read_at(out, u64::from(offset))?)
+                Ok(read_sectors(&*segment.file, out, u64::from(offset))?)
             }
         }
     }
@@ -165,6 +188,13 @@ impl Records {
             next.segment == first.segment && end <= written
         });
         first_group(std::iter::once(first).chain(others).map(|at| (at.offset, at.len)))
+    }
+
+    fn recover(&self, at: Location, error: Error) -> Result<Vec<u8>> {
+        match &self.sources[at.segment as usize] {
+            Source::File(file) => self.shared.recover(file, at.offset, error),
+            Source::Frame(_) => Err(error),
+        }
     }
 
     /// Checks a record and returns its value.

@@ -13,8 +13,10 @@
 //! The *head* is the header of a file: its first 32 bytes. It contains a magic number, the format of the file, the
 //! three numbers of the name, and a CRC.
 
+use crate::damage::{FileDamage, read_sectors};
 use crate::record::{self, RecordRef};
 use crate::{Error, Result};
+use parking_lot::Mutex;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -131,6 +133,7 @@ pub(crate) struct StoreFile {
     rewrite_revision: AtomicI64,
     /// Set by [`StoreFile::discard`].
     is_discarded: AtomicBool,
+    pub damage: Mutex<FileDamage>,
 }
 
 impl StoreFile {
@@ -151,12 +154,17 @@ impl StoreFile {
             kept_tombstone_bytes: AtomicU64::new(0),
             rewrite_revision: AtomicI64::new(i64::MIN),
             is_discarded: AtomicBool::new(false),
+            damage: Mutex::default(),
         }
     }
 
     /// Marks the file as removed by this store. Its disk space is then freed when the last reader drops the `StoreFile`.
     pub(crate) fn discard(&self) {
         self.is_discarded.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.is_discarded.load(Ordering::Relaxed)
     }
 
     /// Compares the head of the file with its name.
@@ -166,7 +174,7 @@ impl StoreFile {
     /// missing.
     pub(crate) fn check_head(&self) -> Result<HeadState> {
         let mut head = [0; HEAD_BYTES];
-        let read = self.file.read_at(&mut head, 0)?;
+        let read = read_sectors(&*self.file, &mut head, 0)?;
         let format = head[7];
         if head == self.name.head_in(format) {
             return match format {
@@ -217,6 +225,10 @@ impl StoreFile {
 
     pub(crate) fn set_frames_end(&self, offset: u64) {
         self.frames_end.store(offset, Ordering::Release);
+    }
+
+    pub(crate) fn revision_bytes(&self) -> u64 {
+        self.revision_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_revision_bytes(&self, bytes: u64) {

@@ -13,10 +13,10 @@
 use crate::frame::{FrameKind, FrameRef, RaftPosition, usize_of};
 use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::value_cache::ValueCache;
-use crate::{Error, Location, Result};
+use crate::{DamageListener, Error, Location, Result};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The value of [`Shared::unfinished_commit`] if all commits are complete.
 const NO_SEGMENT: u32 = u32::MAX;
@@ -36,6 +36,9 @@ pub(crate) struct Shared {
     /// Size of the files without their footers. Each write request reads it to check the quota.
     file_bytes: AtomicU64,
     pub value_cache: ValueCache,
+    pub listener: OnceLock<Arc<dyn DamageListener>>,
+    /// Increases when a damaged record becomes readable, so that the compactor tries its file again.
+    pub repair_progress: AtomicU64,
 }
 
 #[derive(Clone, Debug)]
@@ -153,6 +156,8 @@ impl Shared {
             synced_index: AtomicU64::new(index),
             overlay_bytes: AtomicU64::new(0),
             value_cache: ValueCache::default(),
+            listener: OnceLock::new(),
+            repair_progress: AtomicU64::new(0),
         }
     }
 

@@ -44,6 +44,8 @@ pub struct Store {
     offset: u32,
     /// True if the segment has ended before it was full, so that the next frame starts a new one.
     ended: bool,
+    /// The raft index of the last checkpoint.
+    checkpoint_index: u64,
     /// The changes since the last commit, or since the last part of a very large commit.
     frame: FrameBuilder,
     /// The small buckets, including uncommitted changes.
@@ -59,6 +61,7 @@ pub(crate) struct Resume {
     pub segment: u32,
     /// Offset of the next frame, or 0 if the segment has no frames yet.
     pub offset: u32,
+    pub checkpoint_index: u64,
     pub buckets: Buckets,
     pub position: RaftPosition,
     pub last_revision: Revision,
@@ -75,6 +78,7 @@ impl Store {
             segment: resume.segment,
             offset: resume.offset,
             ended: false,
+            checkpoint_index: resume.checkpoint_index,
             frame: FrameBuilder::new(),
             buckets: resume.buckets,
             position: resume.position,
@@ -168,6 +172,21 @@ impl Store {
         self.ended
     }
 
+    /// Like [`Store::end_segment`], but ends the segment if it started before the raft index `index`, or if its file
+    /// waits for a rewrite because of damage.
+    ///
+    /// A store opens despite damaged records in sealed segments. Damage in the last segment needs [`crate::rewind()`].
+    /// So the caller passes the index before which a replay is impossible.
+    #[doc(hidden)]
+    pub fn end_segment_before(&mut self, index: u64) -> bool {
+        let last = self.shared.read().files().last().cloned();
+        let last = last.filter(|file| file.name.last == self.segment || self.offset == 0);
+        let is_due = self.checkpoint_index < index.min(self.position.index)
+            || last.is_some_and(|file| file.damage.lock().is_rewrite_due);
+        self.ended |= is_due && self.frame.len() == frame::HEAD_BYTES;
+        self.ended
+    }
+
     /// Returns the raft index of the last commit, up to which applied entries are included in the store.
     #[must_use]
     pub fn consistent_index(&self) -> u64 {
@@ -206,6 +225,7 @@ impl Store {
             return;
         }
         self.ended = false;
+        self.checkpoint_index = self.position.index;
         // A segment without frames (`offset` is 0) keeps its number, and only needs the checkpoint.
         if self.offset > 0 {
             self.segment += 1;

@@ -56,7 +56,7 @@ pub enum Progress {
         /// The compact revision.
         revision: i64,
         /// The hash of the history up to `revision`, or `None` if this compaction was requested before the previous one
-        /// was finished, or was interrupted by a crash.
+        /// was finished, was interrupted by a crash, or has found damage.
         hash: Option<KeyHash>,
     },
 }
@@ -134,7 +134,14 @@ impl Compaction {
     /// Errors of the store.
     pub(crate) fn hash_step(&mut self, bytes: u64) -> Result<Option<KeyHash>> {
         let Some(Hashing::Running(job)) = &mut self.hashing else { return Ok(None) };
-        let hash = job.step(bytes)?;
+        let hash = match job.step(bytes, None) {
+            // The store has reported the damage. Writes must not wait for its repair, so there is no hash.
+            Err(error) if error.is_damage() => {
+                self.hashing = None;
+                return Ok(None);
+            }
+            hash => hash?,
+        };
         if hash.is_some() {
             (self.hash, self.hashing) = (hash, None);
         }

@@ -38,6 +38,13 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns true if the store's files are damaged.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Backend(error) if error.is_damage())
+    }
+
     /// Returns true if the store could not read a record because a compaction has removed it. Returns false for
     /// [`Error::Compacted`], which concerns the requested revision.
     pub(crate) fn is_record_removed(&self) -> bool {

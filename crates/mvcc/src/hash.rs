@@ -21,7 +21,7 @@
 
 use crate::index::{Index, KeyRange};
 use crate::{Error, Result};
-use backend::{Pin, PinScan, Revision, RevisionKey};
+use backend::{Liveness, Pin, PinScan, Revision, RevisionKey};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
@@ -111,16 +111,21 @@ impl HashJob {
     }
 
     /// Computes the whole hash at once.
-    pub(crate) fn run(mut self) -> Result<KeyHash> {
+    pub(crate) fn run(mut self, liveness: &dyn Liveness) -> Result<KeyHash> {
         loop {
-            if let Some(hash) = self.step(u64::MAX)? {
+            if let Some(hash) = self.step(u64::MAX, Some(liveness))? {
                 return Ok(hash);
             }
         }
     }
 
-    /// Reads some keys of the index, or about `bytes` of records. Returns the hash after the last step.
-    pub(crate) fn step(&mut self, bytes: u64) -> Result<Option<KeyHash>> {
+    /// Reads some keys of the index, or about `bytes` of records. Returns the hash after the last step. Without
+    /// `liveness`, damage in unused data is an error too.
+    pub(crate) fn step(
+        &mut self,
+        bytes: u64,
+        liveness: Option<&dyn Liveness>,
+    ) -> Result<Option<KeyHash>> {
         match &mut self.stage {
             Stage::CollectKept(from) => {
                 let from = std::mem::take(from);
@@ -136,7 +141,7 @@ impl HashJob {
             Stage::Scan(scan, kept) => {
                 let Parameters { compact_revision, revision, .. } = self.parameters;
                 let hash = &mut self.hash;
-                let more = self.pin.scan(scan, bytes, |key, value| {
+                let more = self.pin.scan_with_index(scan, bytes, liveness, |key, value| {
                     if is_included(key, compact_revision, revision, kept) {
                         *hash = crc32c::crc32c_append(*hash, key);
                         *hash = crc32c::crc32c_append(*hash, value);

@@ -82,7 +82,7 @@ impl Mvcc {
     /// or was interrupted by a crash. The caller decides how long to pause between steps.
     ///
     /// # Errors
-    /// Errors of the store, if a record cannot be read for the hash.
+    /// Disk errors that are not damage. After damage, the compaction continues without a hash.
     pub fn compaction_step(&mut self, store: &mut Store, budget: Budget) -> Result<Progress> {
         let Some(compaction) = &mut self.compaction else { return Ok(Progress::Idle) };
         if compaction.is_hashing() {

@@ -105,6 +105,13 @@ impl Txn<'_> {
         Revision { main: self.start_revision + 1, sub }
     }
 
+    /// Returns true if the transaction has changed a key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Finishes the transaction. Returns its changes, or `None` if there are none.
     pub fn end(self) -> Option<Changes> {
         let revision = self.start_revision + 1;

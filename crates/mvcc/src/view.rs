@@ -7,13 +7,14 @@
 //! the files, the read returns [`Error::Compacted`].
 
 use crate::hash::{HashJob, KeyHash, Parameters};
-use crate::index::Index;
+use crate::index::{Index, Item, KeyRange};
 use crate::range::Scope;
 use crate::read::{self, Read};
 use crate::{Error, Result};
-use backend::{Liveness, Location, Reader, Revision};
+use backend::{IndexedRecord, Liveness, Location, Reader, Revision};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 limits::limit! {
@@ -152,12 +153,45 @@ impl View {
                 continue;
             }
             let parameters = Parameters { compact_revision, revision, by_compaction: false };
-            return HashJob::new(state.index.clone(), pin, parameters).run();
+            return HashJob::new(state.index.clone(), pin, parameters)
+                .run(&LiveRevisions { state });
         }
     }
 
-    pub(crate) fn reader(&self) -> &Reader {
+    /// Returns the store with the records of this view.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reader(&self) -> &Reader {
         &self.state.reader
+    }
+
+    /// Returns the damaged records of this view's store that the latest state needs.
+    ///
+    /// # Errors
+    /// Disk errors that are not damage.
+    #[doc(hidden)]
+    pub fn missing_records(&self) -> Result<Vec<IndexedRecord>> {
+        // A snapshot can replace the store.
+        let is_same_store =
+            |latest: &LiveRevisions| latest.state.reader.is_same_store(self.reader());
+        Ok(self
+            .reader()
+            .missing_records(|| Some(self.views.live_revisions()).filter(is_same_store))?)
+    }
+
+    /// Returns the stored value of a revision of `key`, for a peer whose copy is damaged.
+    ///
+    /// # Errors
+    /// [`Error::FutureRev`], [`Error::Compacted`] if the key has no such revision, and errors of the store.
+    #[doc(hidden)]
+    pub fn value_for_peer(&self, key: &[u8], revision: Revision) -> Result<Vec<u8>> {
+        if revision.main > self.state.revision {
+            return Err(Error::FutureRev);
+        }
+        let history = self.state.index.get(key).ok_or(Error::Compacted)?;
+        let item = history.since(revision.main).find(|item| item.revision() >= revision);
+        let item = item.filter(|item| item.revision() == revision).ok_or(Error::Compacted)?;
+        Ok(self.reader().value_for_peer(&indexed_record(key, item))?)
     }
 
     /// Converts the store's error for a removed record to [`Error::Compacted`], if a compaction was published after
@@ -206,6 +240,31 @@ impl Liveness for LiveRevisions {
             return true;
         }
         self.state.index.get(key).is_some_and(|history| history.contains(revision))
+    }
+
+    fn records_in(&self, segments: RangeInclusive<u32>) -> Option<Vec<IndexedRecord>> {
+        let mut records = Vec::new();
+        let _ = self.state.index.visit(KeyRange::From(b""), 0, |key, history| {
+            let items = history.iter().filter(|item| segments.contains(&item.location().segment));
+            records.extend(items.map(|item| indexed_record(key, item)));
+            ControlFlow::Continue(())
+        });
+        Some(records)
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.state.pruned_revision < self.state.compact_revision
+    }
+}
+
+fn indexed_record(key: &[u8], item: &Item) -> IndexedRecord {
+    IndexedRecord {
+        key: key.to_vec(),
+        revision: item.revision(),
+        tombstone: item.is_tombstone(),
+        create_revision: item.create_revision(),
+        version: item.version(),
+        location: item.location(),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::boot::bootstrap::Booted;
 use crate::boot::dirs::Dirs;
 use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
+use crate::repair::records::RecordRepair;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::change_observer;
 use crate::requests::ids::IdGenerator;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub views: mvcc::Views,
     /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
     reader: RwLock<backend::Reader>,
+    pub record_repair: Arc<RecordRepair>,
     pub raft: Arc<PublishedRaftState>,
     /// Index of the last entry that is applied and visible.
     pub applied: watch::Sender<u64>,
@@ -166,8 +168,11 @@ impl Shared {
         metrics.stages.set_threshold(config.warning_request);
         let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
         expiry.load(machine.lessor().list());
+        let record_repair = Arc::new(RecordRepair::new(&booted.dirs.repairs, config.repair));
+        record_repair.attach(&booted.restored.reader);
         Self {
             id,
+            record_repair,
             cluster_id: booted.cluster_id,
             ids,
             waiters: Waiters::new(Arc::clone(&metrics)),
@@ -279,6 +284,7 @@ impl Shared {
     }
 
     pub(crate) fn replace_reader(&self, reader: backend::Reader) {
+        self.record_repair.attach(&reader);
         *self.reader.write() = reader;
     }
 

@@ -254,6 +254,7 @@ impl Server {
         tasks.spawn(boxed(tasks::expire_waiters(server())));
         tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
+        tasks.spawn(boxed(repair::records::run(server())));
         tasks.spawn(boxed(no_space::raise_alarm(server())));
         tasks
     }

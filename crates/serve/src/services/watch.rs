@@ -312,6 +312,10 @@ fn response(headers: &Headers, item: &WatchItem) -> WatchResponse {
             watch_id: *watch_id,
             canceled: true,
             compact_revision: *compact_revision,
+            cancel_reason: match (revision, compact_revision) {
+                (0, 0) => "the store of this member is damaged: watch on another member".to_owned(),
+                _ => String::new(),
+            },
             ..WatchResponse::default()
         },
         WatchItem::Progress { watch_id, revision } => WatchResponse {

@@ -15,7 +15,7 @@ mod leader;
 #[cfg(test)]
 pub(crate) mod mock;
 mod promotion_check;
-mod request_body;
+pub(crate) mod request_body;
 mod responses;
 
 pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};
@@ -87,11 +87,13 @@ pub(crate) enum Path {
     LostId,
     /// The token and the history of the cluster. Only members that run Quorate support this request.
     Identity,
+    /// Records of the store, for a member whose copies are damaged. Only Quorate supports this request.
+    Records,
 }
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 14] = [
+    const FIXED: [(&str, Path); 15] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -106,6 +108,7 @@ impl Path {
         ("/quorate/image", Path::Image),
         ("/quorate/lost-id", Path::LostId),
         ("/quorate/identity", Path::Identity),
+        ("/quorate/records", Path::Records),
     ];
 
     /// Parses the path of a request. Returns `None` if it is not one of these paths.

@@ -21,7 +21,7 @@ pub(super) const UNREADABLE: &str = "error reading body";
 
 /// Reads a body of at most `bytes_max` bytes. The error is the response to send; `too_large` has its status and text if
 /// the body is longer.
-pub(super) async fn read(
+pub(crate) async fn read(
     body: Incoming,
     bytes_max: usize,
     too_large: (StatusCode, &str),

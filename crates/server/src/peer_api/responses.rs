@@ -81,11 +81,12 @@ async fn respond(
         Path::Reaches(id) => json(server.reaches_at_stored_url(id).await.to_string()),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
-        Path::Join | Path::Digest if has_other_cluster_id(server, &request) => {
+        Path::Join | Path::Digest | Path::Records if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
         Path::Image => super::image::respond(server, request).await,
         Path::Digest => digest(server, request).await,
+        Path::Records => crate::repair::records::respond(server, request).await,
         Path::Join => leader::admit(server, request).await,
         // With this path, a starting member finds out whether the other members have no data either, so that they can
         // create a cluster. Only a member without data serves it (`boot/auto_join/empty_member.rs`).

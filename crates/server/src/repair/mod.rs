@@ -7,6 +7,7 @@ pub(crate) mod neighbours;
 pub(crate) mod network;
 mod new_id;
 mod own_files;
+pub(crate) mod records;
 pub(crate) mod rewind;
 pub(crate) mod running;
 mod ticket;

@@ -32,6 +32,7 @@ use tokio::sync::{mpsc, oneshot};
 mod comparison;
 mod history;
 mod members;
+mod records;
 mod repairs;
 mod starts;
 mod task_set;
@@ -41,6 +42,7 @@ pub(crate) mod testing;
 pub use crate::boot::decisions::{Decision, Findings, KnownCluster, Reply as StartReply, Start};
 pub use crate::corruption::{Digest, Verdict};
 pub use crate::repair::neighbours::{ImageRefusal, ImageRequest, Neighbours};
+pub use crate::repair::records::Round as RecordsRound;
 use members::Mailbox;
 pub use members::{Change, JoinResponse};
 pub use repairs::Starting;
@@ -230,11 +232,12 @@ impl Member {
                     && receivers.wal_snapshots.is_empty()
                     && receivers.log_nudges.is_empty())
             }
-            Stage::Apply => !receivers.applies.is_empty(),
+            Stage::Apply => !receivers.applies.is_empty() || self.apply().can_resume(),
+            Stage::ApplyRequests | Stage::Compaction if self.is_stalled() => false,
             Stage::ApplyRequests => !receivers.apply_requests.is_empty(),
             Stage::Compaction => self.apply().compacting,
             Stage::Watch => self.parts.hub.has_inputs(),
-            Stage::CatchUp => self.parts.hub.has_lagging(),
+            Stage::CatchUp => self.parts.hub.has_lagging() && !self.view().reader().is_repairing(),
             Stage::Snapshot => match self.snapshot_progress {
                 SnapshotProgress::Idle => snapshot::is_due(self.shared(), self.applied()),
                 _ => true,
@@ -260,11 +263,14 @@ impl Member {
             Stage::Log => self.run_log(&mut effects)?,
             Stage::Apply => {
                 let messages: Vec<Message> = self.parts.receivers.applies.try_iter().collect();
-                effects.snapshot_installed =
-                    messages.iter().any(|message| message.snapshot.is_some());
+                let installed =
+                    || self.shared().installed.load(std::sync::atomic::Ordering::Acquire);
+                let before = installed();
                 self.apply().run(messages)?;
+                effects.snapshot_installed = installed() != before;
                 self.installing &= !effects.snapshot_installed;
             }
+            Stage::ApplyRequests if self.is_stalled() => {}
             Stage::ApplyRequests => self.handle_apply_requests(),
             Stage::Compaction => {
                 while self.parts.receivers.apply_nudges.try_recv().is_ok() {} // They only wake a thread.

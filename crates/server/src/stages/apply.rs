@@ -8,7 +8,9 @@
 //!   applied;
 //! - each [`ApplyRequest`], such as a lease lookup or a backup, is processed between two batches.
 
+mod change_log;
 mod compaction;
+mod stall;
 
 use crate::boot::{install, recover};
 use crate::requests::members::is_removal_of;
@@ -24,9 +26,10 @@ use crate::{Error, Fatal, RequestResult, describe};
 use apply::{ApplyError, LeaseEvent, Reply, StateMachine, StoreHandles};
 use backend::THOROUGH_PERCENT;
 use crossbeam_channel::TryRecvError;
-use member::{Cluster, format_id};
+use member::Cluster;
 use mvcc::Changes;
-use raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, Snapshot};
+use raftpb::{ConfChangeType, Entry, EntryType, Message, Snapshot};
+use stall::{STALL_POLL_PERIOD, Stall};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -82,6 +85,8 @@ pub(crate) struct ApplyStage<O> {
     pub compaction: Option<(Instant, Duration)>,
     /// Requests to reclaim space that wait for the end of the compaction.
     pub waiting_defragmentations: Vec<oneshot::Sender<()>>,
+    /// Set while an entry waits for the repair of a record.
+    stall: Option<Box<Stall>>,
 }
 
 /// Runs the stage until the driver exits. It applies the batches that the driver's thread does not apply itself, and
@@ -107,11 +112,20 @@ pub(crate) fn run<O: EventHandler + Send>(
             Err(TryRecvError::Disconnected) => return Ok(()),
             Err(TryRecvError::Empty) => {}
         }
+        // Keep the lock, so that the driver's thread cannot leave a batch incomplete before the request.
+        let mut locked = lock(stage);
+        if locked.is_stalled() {
+            locked.run(Vec::new())?;
+            drop(locked);
+            parker.park_deadline(Instant::now() + STALL_POLL_PERIOD);
+            continue;
+        }
         if let Ok(request) = requests.try_recv() {
-            lock(stage).handle_request(request);
+            locked.handle_request(request);
             is_idle = false;
         }
-        let compacting = lock(stage).compacting;
+        let compacting = locked.compacting;
+        drop(locked);
         if compacting && next_step <= Instant::now() {
             // The interval includes the steps. Even if they take longer, waiting entries are applied before the next ones.
             next_step = Instant::now() + pause;
@@ -168,6 +182,7 @@ impl<O: EventHandler> ApplyStage<O> {
             last_applied_at: Instant::now(),
             compaction: None,
             waiting_defragmentations: Vec::new(),
+            stall: None,
         }
     }
 
@@ -178,10 +193,15 @@ impl<O: EventHandler> ApplyStage<O> {
     }
 
     /// Applies all batches. Returns true if a compaction has started.
-    fn apply(&mut self, messages: Vec<Message>) -> Result<bool, Fatal> {
+    fn apply(&mut self, mut messages: Vec<Message>) -> Result<bool, Fatal> {
         let before = self.machine.mvcc().compact_revision();
         self.last_applied_at = Instant::now();
-        for message in messages {
+        let mut resumed = None;
+        if self.is_stalled() {
+            resumed = self.resume(&mut messages)?;
+        }
+        let mut messages = messages.into_iter();
+        while let Some(mut message) = messages.next() {
             if let Some(snapshot) = &message.snapshot {
                 self.install(snapshot)?;
                 let (index, responses) = (snapshot.index(), message.responses);
@@ -192,10 +212,14 @@ impl<O: EventHandler> ApplyStage<O> {
                 }));
                 continue;
             }
-            let mut replies = Vec::new();
-            let mut applied = Applied { responses: message.responses, ..Applied::default() };
+            let (mut replies, mut done) = (Vec::new(), 0);
+            let responses = std::mem::take(&mut message.responses);
+            let mut applied = Applied { responses, ..Applied::default() };
+            if let Some(stall) = resumed.take() {
+                (applied, replies, done) = (stall.applied, stall.replies, stall.position + 1);
+            }
             let started = self.last_applied_at;
-            for entry in &message.entries {
+            for (position, entry) in message.entries.iter().enumerate().skip(done) {
                 let previous_term = if self.term > 0 { self.term } else { self.machine.term() };
                 // A leader's term starts with an empty entry. An empty entry in the middle of a
                 // term is a membership change that raft has rejected.
@@ -205,7 +229,19 @@ impl<O: EventHandler> ApplyStage<O> {
                 }
                 (applied.index, self.term) = (entry.index(), entry.term());
                 match entry.r#type() {
-                    EntryType::EntryNormal => self.apply_normal(entry, &mut replies)?,
+                    EntryType::EntryNormal => {
+                        if self.apply_normal(entry, true, &mut replies)?.is_some() {
+                            let messages = std::iter::once(message).chain(messages).collect();
+                            self.begin_stall(Stall {
+                                messages,
+                                position,
+                                applied,
+                                replies,
+                                tried_at: None,
+                            });
+                            return Ok(false);
+                        }
+                    }
                     EntryType::EntryConfChange => self.apply_change(entry, &mut applied)?,
                     EntryType::EntryConfChangeV2 => {
                         let index = entry.index();
@@ -223,26 +259,39 @@ impl<O: EventHandler> ApplyStage<O> {
         Ok(self.machine.mvcc().compact_revision() > before)
     }
 
+    /// Applies an entry. If it needs a damaged record, changes nothing and returns the damage. Without `needs_response`,
+    /// no records are read for the response.
     fn apply_normal(
         &mut self,
         entry: &Entry,
+        needs_response: bool,
         replies: &mut Vec<(u64, Result<Reply, Error>)>,
-    ) -> Result<(), Fatal> {
+    ) -> Result<Option<mvcc::Error>, Fatal> {
         let waiters = &self.shared.waiters;
         failpoint::hit("beforeApplyOneEntryNormal");
         let audit = self.shared.config.audit_leases.then_some(&self.shared.lease_audit);
         if let Some(audit) = audit {
             audit.before_entry(entry.data(), self.machine.lessor());
         }
-        let applied = self.machine.apply(entry, |id| waiters.has_waiter(id)).map_err(fatal)?;
+        let revision = self.machine.mvcc().revision();
+        let applied = match self.machine.apply(entry, |id| needs_response && waiters.has_waiter(id))
+        {
+            Ok(applied) => applied,
+            Err(ApplyError::Store(error))
+                if error.is_damage() && self.machine.mvcc().revision() == revision =>
+            {
+                return Ok(Some(error));
+            }
+            Err(error) => return Err(fatal(error)),
+        };
         if let Some(applied) = applied {
             if let Some(audit) = audit {
                 audit.after_entry(entry.data(), &applied);
             }
             self.measure(entry, &applied);
-            replies.push((applied.id, applied.reply.map_err(Error::from)));
+            replies.push((applied.id, applied.reply.map_err(|error| self.reply_error(error))));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Records the time to apply an entry, and logs it if it was long. This reads the clock only once for each entry:
@@ -289,48 +338,6 @@ impl<O: EventHandler> ApplyStage<O> {
         }
         applied.changes.push(outcome.change);
         Ok(())
-    }
-
-    /// Logs a membership change. Compat: etcd's texts and fields, because users search for them.
-    fn log_change(&self, before: &Cluster, change: &ConfChange) {
-        let id = change.node_id();
-        let cluster_id = format_id(self.shared.cluster_id);
-        let local_member_id = format_id(self.shared.id);
-        let (old, new) = (before.member(id), self.machine.cluster().member(id));
-        match (change.r#type(), old, new) {
-            (ConfChangeType::ConfChangeRemoveNode, Some(old), None) => tracing::info!(
-                cluster_id,
-                local_member_id,
-                removed_remote_peer_id = format_id(id),
-                removed_remote_peer_urls = ?old.peer_urls,
-                removed_remote_peer_is_learner = old.is_learner,
-                "removed member"
-            ),
-            (ConfChangeType::ConfChangeUpdateNode, Some(_), Some(new)) => tracing::info!(
-                cluster_id,
-                local_member_id,
-                updated_remote_peer_id = format_id(id),
-                updated_remote_peer_urls = ?new.peer_urls,
-                updated_remote_peer_is_learner = new.is_learner,
-                "updated member"
-            ),
-            (_, Some(old), Some(new)) if old.is_learner && !new.is_learner => tracing::info!(
-                cluster_id,
-                local_member_id,
-                promoted_member_id = format_id(id),
-                "promote member"
-            ),
-            (_, None, Some(new)) => tracing::info!(
-                cluster_id,
-                local_member_id,
-                added_peer_id = format_id(id),
-                added_peer_peer_urls = ?new.peer_urls,
-                added_peer_is_learner = new.is_learner,
-                "added member"
-            ),
-            // No other changes are accepted.
-            _ => {}
-        }
     }
 
     fn advance_to(&mut self, index: u64) {
@@ -507,6 +514,7 @@ impl<O: EventHandler> ApplyStage<O> {
             ApplyRequest::Snapshot { reply } => {
                 let _ = reply.send(self.snapshot_state());
             }
+            ApplyRequest::EndSegment { before } => self.end_segment_before(before),
             ApplyRequest::Defragment { reply } if self.machine.mvcc().is_compacting() => {
                 self.waiting_defragmentations.push(reply);
             }

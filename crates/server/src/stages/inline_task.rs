@@ -32,7 +32,7 @@ thread_local! {
 }
 
 /// A future that the driver's thread can poll too. The wrapped future must not block, and must not call
-/// `tokio::task::block_in_place`.
+/// `tokio::task::block_in_place`, while it runs on that thread.
 pub struct InlineTask {
     shared: Arc<Shared>,
     /// `shared` as a waker, for the wrapped future.

@@ -94,6 +94,8 @@ pub(crate) enum ApplyRequest {
     Image { reply: oneshot::Sender<(Image, SnapshotState)> },
     /// Waits for the end of a compaction in progress, and then sends `StoreRequest::Defragment` to the store.
     Defragment { reply: oneshot::Sender<()> },
+    /// Ends the store's segment if it started before this index, or is damaged (`backend::Store::end_segment_before`).
+    EndSegment { before: u64 },
 }
 
 /// The content of a raft snapshot.

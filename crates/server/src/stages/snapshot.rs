@@ -118,6 +118,7 @@ impl SnapshotWriter {
         let last = self.shared.last_snapshot.index.load(Ordering::Relaxed);
         self.snapshotter.release_snap_dbs(last)?;
         wal::purge(&*dirs.fs, &dirs.wal, config.max_wals)?;
+        crate::repair::rewind::keep_possible(&self.shared);
         Ok(())
     }
 }

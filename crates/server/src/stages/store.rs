@@ -9,7 +9,7 @@
 
 use crate::Fatal;
 use crate::shared::Shared;
-use crate::stages::inputs::{Replacing, StoreRequest};
+use crate::stages::inputs::{ApplyRequest, Replacing, StoreRequest};
 use crate::stages::wakeup::{WakingSender, receive_unless};
 use crate::sync::{Parker, Receiver, bounded};
 use backend::{Compactor, Flusher, Step};
@@ -34,6 +34,9 @@ limits::limit! {
     /// syncs of the log, which use the same disk.
     const REWRITE_STEP_BYTES: u64 = 256 << 10, random_min 1;
 }
+
+/// The factor by which rewrites are faster while a damaged file waits for one.
+const REPAIR_SPEEDUP: u64 = 32;
 
 /// The store stage. It owns the flusher, which writes new records, and the compactor, which rewrites segments.
 pub(crate) struct StoreStage {
@@ -153,11 +156,21 @@ impl StoreStage {
     /// Runs a part of a rewrite, which reclaims the space of unused records.
     pub(crate) fn rewrite(&mut self) -> Result<Step, Fatal> {
         let synced = self.flusher.synced_index();
+        let is_repairing = self.compactor.has_due_repair();
+        self.sync_due |= is_repairing && !self.is_rewriting;
         if self.sync_due || self.defragmenting.iter().any(|(index, _)| *index > synced) {
             self.flusher.sync()?;
             self.sync_due = false;
         }
-        let step = self.compactor.step(&self.views.live_revisions(), REWRITE_STEP_BYTES.get())?;
+        let bytes =
+            REWRITE_STEP_BYTES.get().saturating_mul(if is_repairing { REPAIR_SPEEDUP } else { 1 });
+        let live_revisions = self.views.live_revisions();
+        let step = self.compactor.step(&live_revisions, bytes)?;
+        if matches!(step, Step::Done { .. }) {
+            let before = self.compactor.required_index(&live_revisions);
+            // This fails only if the member stops.
+            drop(self.shared.apply.send(ApplyRequest::EndSegment { before }));
+        }
         self.is_rewriting = matches!(step, Step::Working | Step::Done { .. });
         self.rewrite_waits = step == Step::Waiting;
         if !self.defragmenting.is_empty() {

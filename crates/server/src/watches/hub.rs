@@ -302,7 +302,8 @@ impl<O: WatchOutbox> Hub<O> {
         }
         self.revision = changes.revision;
         let matches = self.matches(changes);
-        let mut all_events: BTreeMap<(usize, EventFilter), Arc<WatchEvents>> = BTreeMap::new();
+        let mut all_events: BTreeMap<(usize, EventFilter), Option<Arc<WatchEvents>>> =
+            BTreeMap::new();
         for ((id, watch_id), list_index) in matches.watchers {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
@@ -313,20 +314,28 @@ impl<O: WatchOutbox> Hub<O> {
             let events = all_events.entry((list_index, filter)).or_insert_with(|| {
                 let matching = matches.lists[list_index].iter().map(|at| &changes.list[*at]);
                 let accepted = matching.filter(|change| filter.accepts(change.tombstone));
+                let mut is_readable = true;
                 let events = accepted.map(|change| WatchEvent {
                     tombstone: change.tombstone,
                     record: change.record.clone(),
-                    previous: filter.previous(change.previous, view),
+                    previous: filter.previous(change.previous, view).unwrap_or_else(|_| {
+                        is_readable = false;
+                        None
+                    }),
                 });
-                WatchEvents::new(events.collect())
+                let events = WatchEvents::new(events.collect());
+                is_readable.then_some(events)
             });
-            let events = Arc::clone(events);
-            if events.list().is_empty() {
+            if events.as_ref().is_some_and(|events| events.list().is_empty()) {
                 continue;
             }
             let (revision, fragment) = (changes.revision, watcher.options.fragment);
-            let item = WatchItem::Events { watch_id, revision, events, fragment };
-            if stream.waiting.is_empty() && stream.outbox.try_send(item).is_ok() {
+            let item = |events| WatchItem::Events { watch_id, revision, events, fragment };
+            // If a previous value is damaged, the watcher lags until the repair.
+            if let Some(events) = events
+                && stream.waiting.is_empty()
+                && stream.outbox.try_send(item(Arc::clone(events))).is_ok()
+            {
                 watcher.had_events = true;
                 watcher.advance_to(revision + 1);
             } else {
@@ -388,7 +397,7 @@ impl<O: WatchOutbox> Hub<O> {
     }
 
     /// Sends the next past events to a watcher that `catch_up` has taken from `lagging`. Returns false only if its
-    /// outbox has no space. The result is also true if the watcher no longer exists, or if this call cancels it.
+    /// outbox has no space, or if it waits for a repair.
     fn catch_up_one(&mut self, watcher_key: WatcherKey, view: &View) -> bool {
         failpoint::hit("beforeSyncWatchers");
         let (id, watch_id) = watcher_key;
@@ -402,14 +411,24 @@ impl<O: WatchOutbox> Hub<O> {
         let compacted = self.compacted.max(view.compact_revision());
         let to = self.revision;
         let cached = self.past.take().filter(|past| past.is_for(watcher, compacted, to));
-        let past = cached.map_or_else(|| PastEvents::read(watcher, view, compacted, to), Ok);
+        let read = || PastEvents::read(watcher, view, compacted, to);
+        let mut past = cached.map_or_else(read, Ok);
+        let is_damaged = |past: &mvcc::Result<_>| past.as_ref().is_err_and(mvcc::Error::is_damage);
+        if is_damaged(&past) && !view.reader().is_repairing() {
+            // The repair may have ended after the read.
+            past = read();
+        } else if is_damaged(&past) {
+            self.lagging.push_back(watcher_key);
+            return false;
+        }
         let (events, next) = match past {
             Ok(past) => {
                 let past = self.past.insert(past);
                 (Arc::clone(&past.events), past.next)
             }
             Err(error) => {
-                if !matches!(error, mvcc::Error::Compacted) {
+                let is_compacted = matches!(error, mvcc::Error::Compacted);
+                if !is_compacted {
                     // A damaged record cannot be sent, and neither can later events.
                     tracing::error!(
                         error = go::error_text(&error),
@@ -420,8 +439,7 @@ impl<O: WatchOutbox> Hub<O> {
                 // Compat: the watcher is not removed, so its id remains in use until the client also cancels it. The
                 // client then receives a second response. Until then, the watcher is not synced, so the stream's
                 // progress requests get no response.
-                // Send at least 1, because a compact revision of 0 means that the client has canceled the watcher.
-                let compact_revision = compacted.max(1);
+                let compact_revision = if is_compacted { compacted.max(1) } else { 0 };
                 stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });
                 if !stream.waiting.is_empty() {
                     self.blocked.insert(id);
@@ -539,10 +557,20 @@ impl EventFilter {
     }
 
     /// Reads the previous record of a key from `location`, if the watcher has requested `prev_kv`.
-    fn previous(self, location: Option<backend::Location>, view: &View) -> Option<Bytes> {
-        let location = location.filter(|_| self.prev_kv)?;
-        // Compat: a previous value that was compacted is omitted.
-        view.gather(&[location]).ok()?.pop()
+    fn previous(
+        self,
+        location: Option<backend::Location>,
+        view: &View,
+    ) -> mvcc::Result<Option<Bytes>> {
+        let Some(location) = location.filter(|_| self.prev_kv) else { return Ok(None) };
+        match view.gather(&[location]) {
+            Ok(mut records) => Ok(records.pop()),
+            // Compat: a previous value that was compacted is omitted.
+            Err(
+                mvcc::Error::Compacted | mvcc::Error::Backend(backend::Error::Compacted { .. }),
+            ) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -107,9 +107,7 @@ pub enum WatchItem {
         watch_id: i64,
         /// The current revision if the client canceled the watcher; 0 if its next events are compacted or unreadable.
         revision: i64,
-        /// 0 if the client canceled the watcher. If its next events are compacted or unreadable, this is the compact
-        /// revision. It is then at least 1, even if the store was never compacted, so that the client can distinguish
-        /// the two cases.
+        /// The compact revision if the next events are compacted, and 0 otherwise.
         compact_revision: i64,
     },
     /// A progress notification: all events up to `revision` have been sent.

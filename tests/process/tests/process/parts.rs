@@ -200,8 +200,39 @@ async fn corrupt_until_read(server: &Server, key: &str, list: &pb::RangeRequest)
 }
 
 #[tokio::test]
+async fn a_list_waits_for_the_repair_of_a_record_from_a_peer() {
+    let mut cluster = quorate_process::Cluster::start(
+        &[subject(), subject(), subject()],
+        &Options::without_sync(),
+    );
+    fill(&cluster.members[0], 200, 1024).await;
+    cluster.equal_hashes().await;
+    cluster.members[2].kill();
+    let (key, range_end) = (Bytes::from_static(b"fill/"), Bytes::from_static(b"fill0"));
+    let list = pb::RangeRequest { key, range_end, serializable: true, ..Default::default() };
+    for (member, key) in cluster.members.iter().zip(["fill/00000100", "fill/00000150"]) {
+        corrupt(member, key).await;
+    }
+    for member in &cluster.members[..2] {
+        let started = Instant::now();
+        while !member
+            .log()
+            .lines()
+            .any(|line| line.contains("repaired the damage") && line.contains("a peer"))
+        {
+            let kvs =
+                client(member).range(list.clone()).await.expect("the list waits").into_inner().kvs;
+            assert_eq!(kvs.iter().filter(|kv| kv.value[..] == [b'v'; 1024]).count(), 200);
+            assert!(started.elapsed() < TIMEOUT, "{}", member.log());
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_corrupt_record_fails_only_the_lists_that_contain_it() {
-    let server = Server::start(&subject(), Options::without_sync());
+    let mut options = Options::without_sync();
+    options.flags.push("--repair=off".to_owned());
+    let server = Server::start(&subject(), options);
     fill(&server, 1000, 1024).await;
     let mut client = client(&server);
     let list = pb::RangeRequest {
@@ -221,6 +252,8 @@ async fn a_corrupt_record_fails_only_the_lists_that_contain_it() {
         assert!(started.elapsed() < TIMEOUT, "{}", server.log());
         tokio::task::yield_now().await;
     }
+    let known = client.range(list.clone()).await.expect_err("the record is still damaged");
+    assert_eq!(known.code(), Code::DataLoss, "{known}");
     let rest = pb::RangeRequest { key: Bytes::from_static(b"fill/00000501"), ..list.clone() };
     assert_eq!(
         client

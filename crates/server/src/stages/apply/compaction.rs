@@ -31,10 +31,18 @@ impl<O: EventHandler> ApplyStage<O> {
         }
     }
 
+    /// See [`ApplyRequest::EndSegment`].
+    pub(super) fn end_segment_before(&mut self, index: u64) {
+        if self.machine.mvcc_and_store().1.end_segment_before(index) {
+            self.machine.commit_local_changes();
+        }
+        self.notify_store();
+    }
+
     /// Runs a part of the current compaction, if there is one, and wakes the store's thread. Sets the flag
     /// `compacting` if more steps remain.
     pub(crate) fn continue_compaction(&mut self) -> Result<(), Fatal> {
-        self.compacting = self.compact()?;
+        self.compacting = self.is_stalled() || self.compact()?;
         self.notify_store();
         Ok(())
     }

@@ -52,15 +52,18 @@ impl PastEvents {
             past.changes.into_iter().filter(|change| filter.accepts(change.tombstone)).collect();
         let locations: Vec<_> = wanted.iter().map(|change| change.location).collect();
         let records = view.gather(&locations)?;
-        let events = wanted.iter().zip(records).map(|(change, record)| WatchEvent {
-            tombstone: change.tombstone,
-            record: if change.tombstone {
-                deletion(&change.key, change.revision.main)
-            } else {
-                record
-            },
-            previous: filter.previous(change.previous, view),
-        });
+        let mut events = Vec::with_capacity(wanted.len());
+        for (change, record) in wanted.iter().zip(records) {
+            events.push(WatchEvent {
+                tombstone: change.tombstone,
+                record: if change.tombstone {
+                    deletion(&change.key, change.revision.main)
+                } else {
+                    record
+                },
+                previous: filter.previous(change.previous, view)?,
+            });
+        }
         Ok(Self {
             key: options.key.clone(),
             range_end: options.range_end.clone(),
@@ -68,7 +71,7 @@ impl PastEvents {
             from,
             to,
             compacted,
-            events: WatchEvents::new(events.collect()),
+            events: WatchEvents::new(events),
             next: past.next,
         })
     }
