@@ -6,7 +6,9 @@
 //! that starts a new segment.
 
 use super::*;
+use crate::frame::FrameKind;
 use crate::options::REWRITE_PERCENT;
+use crate::record::Kind;
 use crate::shared::RecordSource;
 use crate::testing::{FIRST_FRAME, TestStore, UnusedRevisions};
 use crate::{Bucket, KeyValue, Location, RevisionKey};
