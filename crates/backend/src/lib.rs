@@ -60,6 +60,7 @@ mod records;
 mod restore;
 mod revision;
 mod rewind;
+mod scrub;
 mod segment;
 mod shared;
 mod store;
@@ -84,5 +85,7 @@ pub use restore::{Restored, RestoredRevision};
 pub use revision::{Revision, RevisionKey};
 #[doc(hidden)]
 pub use rewind::rewind;
+#[doc(hidden)]
+pub use scrub::WrittenSegment;
 pub use shared::Usage;
 pub use store::Store;

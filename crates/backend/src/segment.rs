@@ -80,7 +80,7 @@ impl Name {
         self.head_in(FORMAT_WITHIN_COMMIT)
     }
 
-    fn head_in(self, format: u8) -> [u8; HEAD_BYTES] {
+    pub(crate) fn head_in(self, format: u8) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         head[..7].copy_from_slice(MAGIC);
         head[7] = format;

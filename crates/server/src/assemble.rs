@@ -75,7 +75,7 @@ pub(crate) fn assemble<P: Peers>(
     let Booted { raw, wal, snapshotter, restored, .. } = booted;
     let mvcc = restored.machine.mvcc();
     let (watches, changes, hub) = watches::stage(&shared, mvcc.revision(), mvcc.compact_revision());
-    let log = LogStage {
+    let mut log = LogStage {
         stage: wal,
         snapshotter: snapshotter.clone(),
         metrics: Arc::clone(&shared.metrics),
@@ -83,6 +83,7 @@ pub(crate) fn assemble<P: Peers>(
         nudge: log_nudge,
         recorded_index: 0,
     };
+    log.publish_end();
     let event_handler =
         ApplyEventHandler { shared: Arc::clone(&shared), peers: peers.clone(), changes, terms };
     let apply = ApplyStage::new(

@@ -283,6 +283,10 @@ impl Shared {
         }
     }
 
+    pub(crate) fn reader(&self) -> backend::Reader {
+        self.reader.read().clone()
+    }
+
     pub(crate) fn replace_reader(&self, reader: backend::Reader) {
         self.record_repair.attach(&reader);
         *self.reader.write() = reader;

@@ -35,4 +35,6 @@ pub use read::{exists, purge, read_all, read_from, valid_snapshot_entries, verif
 pub use remains::{Remains, is_from_restore, replace, set_aside};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
+#[doc(hidden)]
+pub use wal::scrub::{WrittenEnd, WrittenSegment};
 pub use wal::{Locked, Options, SEGMENT_BYTES, Wal};

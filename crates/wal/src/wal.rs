@@ -20,6 +20,8 @@
 //!
 //! The log has no thread. Its owner is a [`crate::stage::WalStage`], which implements group commit.
 
+pub(crate) mod scrub;
+
 use crate::record::{self, Encoder};
 use crate::repair::keep_copy;
 use crate::replay::Replay;

@@ -102,6 +102,8 @@ pub struct Metrics {
     pub compactions: Compactions,
     /// Metrics of leases.
     pub leases: Leases,
+    /// Metrics of the scrubber.
+    pub scrub: Scrub,
     /// Metrics of watches.
     pub watches: WatchMetrics,
     /// Metrics of the other members.
@@ -191,6 +193,17 @@ pub struct Compactions {
     pub last: Gauge,
 }
 
+/// Metrics of the scrubber, which checks the member's files for damage.
+#[derive(Debug, Default)]
+pub struct Scrub {
+    /// Bytes that were checked since the start.
+    pub bytes: Counter,
+    /// The time at which the last complete pass ended, in seconds since 1970; 0 before the first one.
+    pub last_pass: Gauge,
+    /// The position up to which the log can be checked.
+    pub(crate) log_end: parking_lot::Mutex<Option<wal::WrittenEnd>>,
+}
+
 /// Metrics of leases.
 #[derive(Debug)]
 pub struct Leases {
@@ -273,6 +286,7 @@ impl Default for Metrics {
                 ttls: Histogram::integers(1, 24),
                 receive_failures: Counter::default(),
             },
+            scrub: Scrub::default(),
             watches: WatchMetrics::default(),
             peers: Peers::default(),
         }

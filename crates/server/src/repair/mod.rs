@@ -10,5 +10,6 @@ mod own_files;
 pub(crate) mod records;
 pub(crate) mod rewind;
 pub(crate) mod running;
+pub(crate) mod scrub;
 mod ticket;
 pub(crate) mod whole_store;

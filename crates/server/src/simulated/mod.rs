@@ -34,6 +34,7 @@ mod history;
 mod members;
 mod records;
 mod repairs;
+mod scrub;
 mod starts;
 mod task_set;
 #[cfg(test)]

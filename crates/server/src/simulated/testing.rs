@@ -41,10 +41,14 @@ impl SingleMember {
     }
 
     pub(crate) fn start_on(fs: Arc<dyn Fs>, config: Config) -> Self {
-        let millis = Arc::new(AtomicU64::new(1));
         let wal = wal::Options { segment_bytes: 64 << 10, sync: true };
         let store = backend::Options::default();
-        let member = Member::start(config, &Disk { fs, wal, store }, Arc::clone(&millis), None);
+        Self::start_with(&Disk { fs, wal, store }, config)
+    }
+
+    pub(crate) fn start_with(disk: &Disk, config: Config) -> Self {
+        let millis = Arc::new(AtomicU64::new(1));
+        let member = Member::start(config, disk, Arc::clone(&millis), None);
         let mut single = Self { member: member.expect("the disk works"), millis };
         single.settle();
         single

@@ -52,6 +52,7 @@ impl Stage for LogStage {
             self.metrics.stages.logged(last.index(), took);
         }
         failpoint::hit("raftAfterSave");
+        self.publish_end();
         for message in finished {
             self.results.send(Input::Appended(Box::new(message)));
         }
@@ -72,6 +73,11 @@ impl LogStage {
         Ok(())
     }
 
+    /// Lets the scrubber check the records that are written so far.
+    pub(crate) fn publish_end(&mut self) {
+        *self.metrics.scrub.log_end.lock() = Some(self.stage.wal_mut().written_end());
+    }
+
     /// Records a snapshot that this member has made.
     pub(crate) fn record(&mut self, snapshot: WalSnapshot) -> Result<(), Fatal> {
         let WalSnapshot { record, lock_to, done } = snapshot;
@@ -83,6 +89,7 @@ impl LogStage {
         }
         wal.save_snapshot(&record)?;
         self.recorded_index = record.index();
+        self.publish_end();
         self.stage.wal_mut().release_lock_to(lock_to);
         // The receiver may have been dropped.
         let _ = done.send(());

@@ -210,7 +210,13 @@ impl Snapshotter {
 /// # Errors
 /// [`Error::Corrupt`] or [`Error::Disk`].
 pub fn read(fs: &dyn Fs, path: &Path) -> Result<raftpb::Snapshot> {
-    let snapshot = envelope::decode(path, &fs.read(path)?)?;
+    decode(path, &fs.read(path)?)
+}
+
+/// Like [`read`], for content that the caller has read.
+#[doc(hidden)]
+pub fn decode(path: &Path, bytes: &[u8]) -> Result<raftpb::Snapshot> {
+    let snapshot = envelope::decode(path, bytes)?;
     let name = path.file_name().and_then(|name| name.to_str());
     if let Some((term, index)) = name.and_then(parse_snap_name) {
         let metadata = snapshot.metadata.clone().unwrap_or_default();
@@ -231,7 +237,9 @@ fn snap_name(term: u64, index: u64) -> String {
 }
 
 /// Returns term and index from the name of a `.snap` file.
-fn parse_snap_name(name: &str) -> Option<(u64, u64)> {
+#[doc(hidden)]
+#[must_use]
+pub fn parse_snap_name(name: &str) -> Option<(u64, u64)> {
     let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;
     Some((hex16(term)?, hex16(index)?))
 }

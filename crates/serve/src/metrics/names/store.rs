@@ -11,6 +11,16 @@ use server::Server;
 use server::metrics::{Counter, Histogram, Metrics};
 
 pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
+    page.counter(
+        "quorate_scrub_bytes_total",
+        "Bytes that the scrubber has checked for damage.",
+        metrics.scrub.bytes.get(),
+    );
+    page.gauge(
+        "quorate_scrub_last_pass_timestamp_seconds",
+        "The unix time at which the scrubber last finished checking all files.",
+        signed(metrics.scrub.last_pass.get()),
+    );
     let histograms: [(_, _, &Histogram); 7] = [
         (
             "etcd_disk_wal_fsync_duration_seconds",
