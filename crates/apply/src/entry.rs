@@ -131,7 +131,7 @@ const _: () = assert!(auth::NAME_BYTES_MAX == bolt::KEY_BYTES_MAX);
 
 /// Decodes the payload of a normal entry. Falls back to the decoders of this crate if the protobuf library rejects a
 /// name, or the depth of a transaction.
-pub(crate) fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
+pub fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
     let error = match InternalRaftRequest::decode(data.clone()) {
         Ok(request) => return Ok(request),
         // A request of etcd's v2 API needs no fallback: the callers pass it to `v2_requests`.

@@ -39,6 +39,8 @@ mod v2_requests;
 
 pub use alarm::Alarms;
 pub use convert::{decode_record, range_query, range_response};
+#[doc(hidden)]
+pub use entry::decode as decode_request;
 pub use entry::{EntryError, check_entry, check_new_name, encode_request, is_quick, request_id};
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 pub use imported_members::import_members;

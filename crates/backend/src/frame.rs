@@ -434,6 +434,13 @@ impl<'a> FrameScan<'a> {
     }
 }
 
+/// Returns the end of the frame at `offset` of a file, if it has the intact head of a checkpoint.
+pub(crate) fn checkpoint_end(file: &[u8], segment: u32, offset: usize) -> Option<usize> {
+    let head = Head::decode(file.get(offset..)?.first_chunk()?, segment, offset as u64).ok()?;
+    (head.kind == FrameKind::Checkpoint)
+        .then_some(offset + HEAD_BYTES + head.body_bytes as usize + TRAILER_BYTES)
+}
+
 fn head_crc(segment: u32, offset: u64, head: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(segment, &offset.to_le_bytes()), head)
 }

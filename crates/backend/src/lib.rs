@@ -60,6 +60,8 @@ mod records;
 mod restore;
 mod revision;
 mod rewind;
+#[doc(hidden)]
+pub mod salvage;
 mod scrub;
 mod segment;
 mod shared;

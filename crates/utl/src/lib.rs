@@ -6,7 +6,7 @@
 //! This crate contains the commands:
 //! - `database.rs` opens all kinds of databases in the same way;
 //! - `status.rs`, `hashkv.rs` and `verify.rs` check them, and `dump_db.rs` and `dump_logs.rs` print their content;
-//! - `restore.rs`, `defrag.rs` and `migrate.rs` write new databases.
+//! - `restore.rs`, `salvage.rs`, `defrag.rs` and `migrate.rs` write new databases.
 //!
 //! `server::offline` does most of the work. Start reading at [`QUORATEUTL`].
 
@@ -18,6 +18,7 @@ mod hashkv;
 mod log;
 mod migrate;
 mod restore;
+mod salvage;
 mod status;
 mod table;
 mod verify;

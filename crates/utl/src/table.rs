@@ -4,7 +4,7 @@
 //! for the help page. Those of `Flag::new` are the name, the kind, the default and the help text. A command marked
 //! `only_in_quorate` is not available if the program is started as `etcdutl`.
 
-use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, status, verify};
+use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, salvage, status, verify};
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
 use cli::completion::COMPLETION;
 use cli::{Call, Command, Exit, Flag, Kind};
@@ -39,6 +39,7 @@ pub(crate) static ROOT: Command = {
             &COMPLETION,
             &MIGRATE,
             &VERIFY,
+            &SALVAGE,
             &DUMP_DB,
             &DUMP_LOGS,
         ],
@@ -149,6 +150,24 @@ static VERIFY: Command = Command::leaf(
 )
 .examples(&["verify /var/lib/etcd # the database and the log of a stopped member"])
 .takes_one_argument()
+.only_in_quorate();
+
+static SALVAGE: Command = Command::leaf(
+    salvage::salvage,
+    "salvage",
+    "<data-dir> <new-dir>",
+    "Copies the readable data of a damaged member to a new directory",
+)
+.details(
+    "It is for a single member without a backup. It lists the keys that are lost or may be outdated,\n\
+     and does not change the old directory.",
+)
+.examples(&["salvage /var/lib/etcd /mnt/new/etcd # the server must be stopped"])
+.flags(&[
+    Flag::text("wal-dir", "directory of the old log, if it is not in the data directory"),
+    Flag::new("bump-revision", Kind::Uint, "1000000000", "number to add to the revision"),
+    Flag::switch("allow-no-auth", "turns authentication off if its setting or root is lost"),
+])
 .only_in_quorate();
 
 const LIMIT: Flag = Flag::new("limit", Kind::Uint, "0", "maximum number of items; 0 for all");

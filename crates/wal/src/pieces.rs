@@ -49,6 +49,14 @@ pub struct Gap {
     pub(crate) only_record: Option<Kind>,
 }
 
+impl Gap {
+    /// Returns false if the gap is known to contain no entry.
+    #[must_use]
+    pub fn may_hide_entries(&self) -> bool {
+        !matches!(self.only_record, Some(Kind::State | Kind::Metadata | Kind::Snapshot))
+    }
+}
+
 /// Passes all pieces of the log in `dir` to `take`, oldest first. Takes no lock, and changes nothing.
 ///
 /// # Errors

@@ -4,6 +4,7 @@
 //! the same records, followed by the new one.
 
 use crate::input::Input;
+use backend::salvage::{Files, Piece};
 use backend::{Error, Location, Opened, Options, Revision, RevisionKey, open};
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(crate) fn run(data: &[u8]) {
     let name = format!("{DIR}/00000000-00000000-00000000.seg");
     let file = fs.open(Path::new(&name), OpenMode::CreateNew).expect("the file is new");
     file.write_at(&bytes, 0).expect("the file can be written");
+    salvage(&fs);
     let Ok(mut opened) = open_store(&fs) else { return };
     let Ok(before) = read_all(&mut opened) else { return };
     let last = opened.store.last_revision();
@@ -44,6 +46,16 @@ pub(crate) fn run(data: &[u8]) {
     assert_eq!(after[..before.len()], before[..]);
     assert_eq!(after.len(), before.len() + 1);
     assert_eq!((reopened.store.consistent_index(), reopened.store.buckets()), (next, &buckets));
+}
+
+/// Checks that each value that a salvage finds can be read.
+fn salvage(fs: &MemFs) {
+    let files = Files::open(fs, Path::new(DIR)).expect("the disk has no faults");
+    for piece in files.read().flatten().flat_map(|(_, pieces)| pieces) {
+        if let Piece::Version(version) = piece {
+            version.value().expect("the record is intact");
+        }
+    }
 }
 
 fn open_store(fs: &MemFs) -> backend::Result<Opened> {

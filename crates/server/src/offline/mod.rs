@@ -1,5 +1,5 @@
-//! Operations on the files of a stopped member: export to etcd, restore of a snapshot file, defragmentation, and
-//! inspection. The commands of `quorate` and `quorateutl` call them.
+//! Operations on the files of a stopped member: export to etcd, restore of a snapshot file, defragmentation,
+//! salvage and inspection. The commands of `quorate` and `quorateutl` call them.
 //!
 //! New data directories are written in etcd's format (`directory.rs`), with which both etcd and this server can start.
 //! Only [`defragment`] and [`replace_database`] modify the files of the stopped member.
@@ -10,6 +10,7 @@ mod entries;
 mod export;
 mod file_kind;
 mod restore;
+mod salvage;
 mod stopped;
 mod unfinished;
 
@@ -25,6 +26,8 @@ pub use member::Version;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use restore::write_member;
 pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};
+#[doc(hidden)]
+pub use salvage::{KeyLoss, Salvage, Salvaged, salvage};
 pub use stopped::StoppedMember;
 pub use unfinished::clean_up_on_signals;
 

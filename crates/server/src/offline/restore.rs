@@ -60,7 +60,7 @@ pub struct RestoredMember {
 }
 
 /// The highest revision that [`Restore::bump_revision`] may lead to. It leaves half of all revisions for later changes.
-const REVISION_MAX: i64 = i64::MAX / 2;
+pub(super) const REVISION_MAX: i64 = i64::MAX / 2;
 
 /// The first term of a new cluster.
 const FIRST_TERM: u64 = 1;
@@ -252,7 +252,7 @@ struct RestoredDatabase<'a, R> {
     last: Revision,
 }
 
-const KEY_BUCKET: &[u8] = b"key";
+pub(super) const KEY_BUCKET: &[u8] = b"key";
 
 impl<R: ReadAt> RestoredDatabase<'_, R> {
     /// Emits all revisions of the bucket `key`, and sets `self.last`. With a bump, appends a record with the raised
