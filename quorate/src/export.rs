@@ -45,7 +45,8 @@ fn export_and_report(
     let options = Export { data_dir, wal_dir: wal_dir.map(Path::new), into: new_dir, release };
     clean_up_on_signals()?;
     let mut printer = Printer::default();
-    let exported = export(&options, &mut |progress| printer.print(progress))?;
+    let exported = export(&options, &mut |progress| printer.print(progress));
+    let exported = exported.map_err(|error| error.with_offline_remedy())?;
     print_to_stderr(&summary(&exported, new_dir, wal_dir.is_some()));
     Ok(())
 }

@@ -50,6 +50,25 @@ impl Fatal {
         format!("{text}. {remedy}")
     }
 
+    /// Like [`Fatal::with_remedy`], for a command that reads the files of a stopped member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_offline_remedy(&self) -> String {
+        // Damaged values are found only while the new database is written, which wraps the store's error.
+        let mut causes =
+            std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        let is_damage = match self {
+            Self::Image { .. } => {
+                causes.any(|cause| cause.downcast_ref().is_some_and(backend::Error::is_damage))
+            }
+            Self::Lost { .. } | Self::LogBehindStore { .. } => false,
+            _ => self.is_damage(),
+        };
+        let remedy = ". Start the member, so that it repairs itself, and then repeat the command. If it is the only \
+                      member and cannot, restore a backup, or use `quorateutl salvage`";
+        go::error_text(self) + if is_damage { remedy } else { "" }
+    }
+
     /// Returns true if the member's files are damaged or incomplete.
     pub(crate) fn is_damage(&self) -> bool {
         match self.cause() {

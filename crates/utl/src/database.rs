@@ -59,7 +59,10 @@ pub(crate) fn system_call_error(operation: &str, path: &Path, error: &io::Error)
 
 /// Returns the remedy for a damaged file or data directory.
 pub(crate) fn remedy(path: &Path) -> &'static str {
-    if path.is_dir() || path.ends_with("member/snap/db") {
+    if is_quorate_dir(path) {
+        "Start the member: it repairs itself from its own files or from other members, or logs what to do. \
+         If it is the only member and cannot, restore a snapshot, or use `quorateutl salvage`."
+    } else if path.is_dir() || path.ends_with("member/snap/db") {
         "Remove the member, delete its directory, and add it again: the other members send it the data. \
          If there are no other members, restore a snapshot."
     } else {
@@ -149,8 +152,12 @@ pub(crate) fn database_error(path: &Path, error: &bolt::Error) -> FileError {
 fn is_inaccessible(error: &(dyn Error + 'static)) -> bool {
     // Errors of these two kinds concern the content of a file that can be read.
     use io::ErrorKind::{InvalidData, UnexpectedEof};
+    const EIO: i32 = 5;
     causes(error).any(|cause| {
-        let system = system_error(cause).map(io::Error::kind);
+        // A sector that the disk cannot read is damage too.
+        let system = system_error(cause)
+            .filter(|error| error.raw_os_error() != Some(EIO))
+            .map(io::Error::kind);
         is_locked(cause) || system.is_some_and(|kind| !matches!(kind, InvalidData | UnexpectedEof))
     })
 }

@@ -63,7 +63,7 @@ pub struct RestoredMember {
 pub(super) const REVISION_MAX: i64 = i64::MAX / 2;
 
 /// The first term of a new cluster.
-const FIRST_TERM: u64 = 1;
+pub(super) const FIRST_TERM: u64 = 1;
 
 /// Size in bytes of the SHA-256 hash that follows the database in a snapshot file.
 const HASH_BYTES: usize = 32;

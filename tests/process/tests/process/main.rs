@@ -36,6 +36,7 @@ mod rejoin;
 mod released;
 mod restore;
 mod root_password;
+mod salvage;
 mod settings;
 mod stopping;
 mod terminal;

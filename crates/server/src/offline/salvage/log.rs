@@ -1,6 +1,7 @@
 //! [`Log`]: the intact entries in a log and its `.broken` files, and the keys that their requests use.
 
 use crate::Fatal;
+use crate::offline::restore::FIRST_TERM;
 use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
@@ -84,7 +85,7 @@ impl Log {
                     (log.last_index.max(state.commit()), log.term.max(state.term()));
                 log.lacks_end |= log.is_torn;
             }
-            Piece::Snapshot(snapshot) if snapshot.term() == lineage::INITIAL_TERM => {
+            Piece::Snapshot(snapshot) if snapshot.term() == FIRST_TERM => {
                 log.entries.retain(|index, _| *index > snapshot.index());
             }
             Piece::Gap(gap) if gap.may_be_torn => log.is_torn = true,

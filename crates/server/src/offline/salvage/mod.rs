@@ -16,6 +16,7 @@ mod state;
 use super::ProgressCallback;
 use super::directory::{check_new, wal_dir};
 use crate::Fatal;
+use crate::offline::restore::FIRST_TERM;
 use backend::salvage::Files;
 use bytes::Bytes;
 use log::Log;
@@ -111,7 +112,7 @@ fn salvage_on(
     let snapshots =
         snap_files.iter().filter(|path| path.extension().is_some_and(|suffix| suffix == "snap"));
     let snapshots: Vec<_> = snapshots.filter_map(|path| wal::snap::read(&*fs, path).ok()).collect();
-    let restored = snapshots.iter().find(|snapshot| snapshot.term() == lineage::INITIAL_TERM);
+    let restored = snapshots.iter().find(|snapshot| snapshot.term() == FIRST_TERM);
     let mut log = Log::read(&fs, &wal, restored.map_or(0, raftpb::Snapshot::index))?;
     log.last_index = log.last_index.max(snapshots.last().map_or(0, raftpb::Snapshot::index));
     let sources = Sources::new(log, Files::open(&*fs, &member.join("store"))?)?;
