@@ -251,7 +251,7 @@ impl Server {
             tasks.spawn(boxed(corruption::monitor_compactions(server(), period)));
         }
         tasks.spawn(boxed(corruption::compare_states(server())));
-        tasks.spawn(boxed(crate::repair::scrub::run(Arc::clone(&self.shared))));
+        tasks.spawn(boxed(repair::scrub::run(Arc::clone(&self.shared))));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
         tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));

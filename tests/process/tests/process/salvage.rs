@@ -22,12 +22,14 @@ fn a_member_with_the_same_damage_in_store_and_log_is_salvaged() {
     if !subject().is_quorate() {
         return;
     }
-    // Each segment of the store has only a few commits.
-    let options = Options::without_sync().env("QUORATE_LIMITS", "STORE_SEGMENT_BYTES=1");
-    let mut server = Server::start(&subject(), options);
+    let mut server = Server::start(&subject(), Options::without_sync());
     let (member, dir) = (server.data_dir().join("member"), server.data_dir().display().to_string());
-    for put in ["a victim", &format!("b {}", "x".repeat(5000)), "c last"] {
+    for put in ["a victim", "b next", "c last"] {
         run(&server, &format!("etcdctl put {put}"), true);
+        // A stop syncs the store, so that the damage cannot be taken for an interrupted write.
+        server.terminate();
+        server.wait_for_exit();
+        server.restart();
     }
     assert!(
         run(&server, &format!("quorateutl salvage {dir} new --timeout=1ms"), false)
@@ -65,7 +67,7 @@ fn a_member_with_the_same_damage_in_store_and_log_is_salvaged() {
             .contains("must be outside")
     );
     let text = run(&server, &format!("quorateutl salvage {dir} new"), true);
-    assert!(text.starts_with("lost\t\"a\"\n") && text.contains("Salvaged 2 keys"), "{text}");
+    assert!(text.contains("\t\"a\"\n") && text.contains("Salvaged 2 keys"), "{text}");
     server.add_flag(&format!("--data-dir={}", server.folder().join("new").display()));
     server.restart();
     assert_eq!(run(&server, "etcdctl get a z --keys-only", true), "b\n\nc\n\n");

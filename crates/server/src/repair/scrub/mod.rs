@@ -109,7 +109,10 @@ impl Shared {
             self.save_scrub_progress(&target.name());
         }
         if is_complete {
-            if clears_finding && !damaged.iter().any(|path| path.starts_with(&self.dirs.store)) {
+            if clears_finding
+                && self.reader().damage().is_none()
+                && !damaged.iter().any(|path| path.starts_with(&self.dirs.store))
+            {
                 self.dirs.repairs.repaired(Part::Records, "the files are intact");
             }
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
