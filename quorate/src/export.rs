@@ -46,7 +46,7 @@ fn export_and_report(
     clean_up_on_signals()?;
     let mut printer = Printer::default();
     let exported = export(&options, &mut |progress| printer.print(progress));
-    let exported = exported.map_err(|error| error.with_offline_remedy())?;
+    let exported = exported.map_err(|error| anyhow::anyhow!(error.with_offline_remedy()))?;
     print_to_stderr(&summary(&exported, new_dir, wal_dir.is_some()));
     Ok(())
 }
