@@ -1278,17 +1278,55 @@ spec:
         severity: warning
     - alert: quorateMembersDiffer
       annotations:
-        description: '{{ $labels.instance }} in {{ $labels.job }} found while it led
-          that another member had applied other changes. Clients may read different
-          values at different members. The log names the member. Compare all keys with
-          etcdctl endpoint hashkv --cluster, then remove the member that differs from
-          most, and add it anew without its data. Start {{ $labels.instance }} again
-          to end this alert.'
+        description: '{{ $labels.instance }} in {{ $labels.job }} found that another
+          member has other data, and no automatic repair was possible. Clients may read
+          different values at different members. The log names the member. Compare all
+          keys with etcdctl endpoint hashkv --cluster, then remove the member that differs
+          from most, and add it again without its data. Start {{ $labels.instance }}
+          again to end this alert.'
         summary: Members have different data.
       expr: quorate_history_differences_total{namespace="default",job="quorate-peers"}
         > 0
       labels:
         severity: critical
+    - alert: quorateDamageNotRepaired
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} has had damage in
+          the part "{{ $labels.part }}" for 30 minutes. It may serve no clients, and
+          another failure may stop the cluster. Its log has the finding and the remedy.'
+        summary: A member has damage that it has not repaired.
+      expr: quorate_damage{namespace="default",job="quorate-peers"} == 1
+      for: 30m
+      labels:
+        severity: critical
+    - alert: quorateRepairWaits
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} cannot repair its
+          damage, for example because another member is down. "quoratectl endpoint status"
+          and its log show the reason.'
+        summary: A repair cannot proceed.
+      expr: quorate_repair_waiting{namespace="default",job="quorate-peers"} == 1
+      for: 5m
+      labels:
+        severity: warning
+    - alert: quorateRepairLimitReached
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} has needed too many
+          repairs in one day, and is damaged again. Replace its disk, and then the member.'
+        summary: A member has stopped repairing itself.
+      expr: quorate_repair_limit_reached{namespace="default",job="quorate-peers"} ==
+        1
+      labels:
+        severity: critical
+    - alert: quorateMemberRepaired
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} has repaired the part
+          "{{ $labels.part }}" within the last day. Check its disk and its memory.'
+        summary: A member has repaired damage.
+      expr: increase(quorate_repairs_total{namespace="default",job="quorate-peers"}[1d])
+        > 0
+      labels:
+        severity: info
 ---
 # Source: quorate/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1
