@@ -5,7 +5,9 @@
 
 use crate::damage::read_sectors;
 use crate::footer::Footer;
-use crate::frame::{FrameKind, FrameScan, ScanResult, checkpoint_end, u32_at, usize_of};
+use crate::frame::{
+    FrameKind, FrameScan, RaftPosition, ScanResult, checkpoint_end, u32_at, usize_of,
+};
 use crate::record::{self, Kind, RecordRef};
 use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
 use crate::{Bucket, Error, KeyValue, Result, Revision, RevisionKey};
@@ -173,6 +175,8 @@ pub struct Files {
     spare: Vec<Arc<StoreFile>>,
     /// The size of the files that the store uses.
     pub bytes: u64,
+    /// The raft index from which on the store needs no revision that a rewrite has removed; `u64::MAX` if it is unknown.
+    pub complete_from: u64,
 }
 
 impl Files {
@@ -194,16 +198,19 @@ impl Files {
                 files.spare.push(file);
             } else {
                 files.bytes += file.file.len()?;
+                if name.generation > 0 {
+                    let position = Footer::read(&*file.file, name.first, file.file.len()?)?
+                        .map(|footer| footer.position);
+                    let position =
+                        position.filter(|position| position.term == RaftPosition::REWRITE_TERM);
+                    files.complete_from = files
+                        .complete_from
+                        .max(position.map_or(u64::MAX, |position| position.index));
+                }
                 files.used.push(file);
             }
         }
         Ok(files)
-    }
-
-    /// Returns true if a rewrite may have removed obsolete revisions.
-    #[must_use]
-    pub fn has_rewrites(&self) -> bool {
-        self.used.iter().any(|file| file.name.generation > 0)
     }
 
     /// Returns the last readable raft index, or 0.

@@ -277,7 +277,7 @@ fn invalidate(old: &std::fs::File) -> io::Result<()> {
 }
 
 /// Reports the progress of a step.
-struct Meter<'a, 'w> {
+pub(super) struct Meter<'a, 'w> {
     progress: Progress,
     /// The value of `progress.done` at the last report.
     reported: u64,
@@ -285,13 +285,17 @@ struct Meter<'a, 'w> {
 }
 
 impl<'a, 'w> Meter<'a, 'w> {
-    fn new(step: &'static str, total: u64, report_progress: &'a mut ProgressCallback<'w>) -> Self {
+    pub(super) fn new(
+        step: &'static str,
+        total: u64,
+        report_progress: &'a mut ProgressCallback<'w>,
+    ) -> Self {
         let progress = Progress { step, done: 0, total };
         report_progress(progress);
         Self { progress, reported: 0, report_progress }
     }
 
-    fn add(&mut self, bytes: usize) {
+    pub(super) fn add(&mut self, bytes: usize) {
         self.progress.done += bytes as u64;
         if self.progress.done - self.reported >= PROGRESS_REPORT_BYTES.get() {
             self.reported = self.progress.done;
@@ -300,7 +304,7 @@ impl<'a, 'w> Meter<'a, 'w> {
     }
 
     /// Reports the step as complete, even if `done` differs from the total, which can be an estimate.
-    fn finish(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.progress.done = self.progress.total;
         (self.report_progress)(self.progress);
     }

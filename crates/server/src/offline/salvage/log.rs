@@ -1,6 +1,8 @@
 //! [`Log`]: the intact entries in a log and its `.broken` files, and the keys that their requests use.
 
 use crate::Fatal;
+use crate::offline::ProgressCallback;
+use crate::offline::directory::Meter;
 use crate::offline::restore::FIRST_TERM;
 use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request;
@@ -38,7 +40,12 @@ pub(super) struct Log {
 
 impl Log {
     /// Reads the log in `dir`, without the entries up to `restored`, which do not produce the data of a restored backup.
-    pub(super) fn read(fs: &Arc<dyn Fs>, dir: &Path, restored: u64) -> Result<Self, Fatal> {
+    pub(super) fn read(
+        fs: &Arc<dyn Fs>,
+        dir: &Path,
+        restored: u64,
+        report_progress: &mut ProgressCallback<'_>,
+    ) -> Result<Self, Fatal> {
         let mut log = Self::read_segments(&**fs, dir)?;
         for name in fs.read_dir(dir).map_err(Fatal::disk(dir))? {
             let Some((original, _)) = name.split_once(".broken") else { continue };
@@ -50,6 +57,8 @@ impl Log {
             log.merge(Self::read_segments(&view, &alone)?);
         }
         let mut previous_term = 0;
+        let bytes = log.entries.values().map(|entry| entry.data().len() as u64).sum();
+        let mut meter = Meter::new("reading the log", bytes, report_progress);
         for (index, entry) in std::mem::take(&mut log.entries) {
             if index <= restored || entry.term() < previous_term {
                 continue;
@@ -62,8 +71,10 @@ impl Log {
                 log.entries.remove(&(index - 1));
             }
             previous_term = entry.term();
+            meter.add(entry.data().len());
             log.add(entry);
         }
+        meter.finish();
         Ok(log)
     }
 

@@ -106,7 +106,7 @@ impl Sources {
                 // Rewritten and imported files can lack the deletions of keys that the base has.
                 let lacks_deletions = span.is_rewritten || previous_index == 0;
                 if base_index == 0 || (index > base_index && !lacks_deletions) {
-                    self.add_span(&mut state, span, Some((index, term)))?;
+                    self.add_span(&mut state, span, Some((index, term)), report_progress)?;
                 } else if index > base_index || !span.versions.is_empty() {
                     return Ok(None);
                 }
@@ -115,7 +115,7 @@ impl Sources {
             progress.done += bytes;
             report_progress(progress);
         }
-        self.add_span(&mut state, span, None)?;
+        self.add_span(&mut state, span, None, report_progress)?;
         Ok(Some(state))
     }
 
@@ -125,6 +125,7 @@ impl Sources {
         state: &mut State,
         mut span: Span,
         end: Option<(u64, u64)>,
+        report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
         let log = &self.log;
         let (index, term) = end.unwrap_or((log.last_index.max(state.index), state.term));
@@ -143,9 +144,9 @@ impl Sources {
             };
             let is_covered = !is_import && has_same_end && log.complete_to(state.index) >= index;
             if span.gap.is_some() {
-                self.fill_gap(state, &mut span, index, is_covered, end.is_none())?;
+                self.fill_gap(state, &mut span, index, is_covered, end.is_none(), report_progress)?;
             } else {
-                self.fill_values(state, &mut span, index, is_covered)?;
+                self.fill_values(state, &mut span, index, is_covered, report_progress)?;
             }
         }
         if span.has_checkpoint {
@@ -167,6 +168,7 @@ impl Sources {
         span: &mut Span,
         to: u64,
         is_covered: bool,
+        report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
         self.restore_values(span, state.index, to, is_covered)?;
         if span.has_checkpoint && !span.versions.iter().any(Version::is_lost) {
@@ -176,7 +178,7 @@ impl Sources {
         if state.may_lack_bucket_changes {
             apply_changes(state, &span.changes);
         }
-        let replayed = self.replay_span(state, span, to)?;
+        let replayed = self.replay_span(state, span, to, report_progress)?;
         for lost in span.versions.iter_mut().filter(|version| version.is_lost()) {
             let change =
                 replayed.changes.get(&lost.key).filter(|change| change.revision == lost.revision);
@@ -196,6 +198,7 @@ impl Sources {
         to: u64,
         mut is_covered: bool,
         is_last: bool,
+        report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
         self.restore_values(span, state.index, to, is_covered)?;
         let limit = if is_last { i64::MAX } else { span.last_revision() };
@@ -209,7 +212,7 @@ impl Sources {
             span.changes.extend_from_slice(changes);
         }
         let complete_to = self.log.complete_to(state.index).min(to);
-        let replayed = self.replay_span(state, span, complete_to)?;
+        let replayed = self.replay_span(state, span, complete_to, report_progress)?;
         state.may_lack_bucket_changes |=
             !is_covered || (is_last && span.last_revision() > replayed.revision);
         // The revision that attached a key to a revoked lease can be among the compacted ones.
@@ -230,14 +233,25 @@ impl Sources {
         }
         if complete_to < to {
             apply_changes(state, &span.changes);
-            state.add_replayed(replay(state, self.log.between(complete_to, to), Trust::Nothing)?);
+            state.add_replayed(replay(
+                state,
+                self.log.between(complete_to, to),
+                Trust::Nothing,
+                report_progress,
+            )?);
         }
         state.uncertain.extend(span.suspects.drain(..));
         state.gaps.extend(span.gap.take());
         Ok(())
     }
 
-    fn replay_span(&self, state: &State, span: &Span, to: u64) -> Result<Replayed, Fatal> {
+    fn replay_span(
+        &self,
+        state: &State,
+        span: &Span,
+        to: u64,
+        report_progress: &mut ProgressCallback<'_>,
+    ) -> Result<Replayed, Fatal> {
         let is_compacted = self.is_compacted(state);
         // If a rewrite has removed a put, a later file need not have the deletion anymore.
         let trust = if state.may_lack_bucket_changes || (is_compacted && span.is_rewritten) {
@@ -247,7 +261,7 @@ impl Sources {
         } else {
             Trust::Everything
         };
-        replay(state, self.log.between(state.index, to), trust)
+        replay(state, self.log.between(state.index, to), trust, report_progress)
     }
 
     /// Returns true if rewrites may have removed revisions that were the newest ones at the index of `state`.
@@ -255,7 +269,7 @@ impl Sources {
         let log = &self.log;
         let lacks_entries =
             log.lacks_end || log.complete_to(state.index) < log.last_index.max(self.store_index);
-        self.store.has_rewrites() && (log.compacted > state.revision || lacks_entries)
+        state.index < self.store.complete_from && (log.compacted > state.revision || lacks_entries)
     }
 
     /// Looks for lost values in the spare files, and in the puts after the index `after` up to `to`.

@@ -113,7 +113,8 @@ fn salvage_on(
         snap_files.iter().filter(|path| path.extension().is_some_and(|suffix| suffix == "snap"));
     let snapshots: Vec<_> = snapshots.filter_map(|path| wal::snap::read(&*fs, path).ok()).collect();
     let restored = snapshots.iter().find(|snapshot| snapshot.term() == FIRST_TERM);
-    let mut log = Log::read(&fs, &wal, restored.map_or(0, raftpb::Snapshot::index))?;
+    let mut log =
+        Log::read(&fs, &wal, restored.map_or(0, raftpb::Snapshot::index), report_progress)?;
     log.last_index = log.last_index.max(snapshots.last().map_or(0, raftpb::Snapshot::index));
     let sources = Sources::new(log, Files::open(&*fs, &member.join("store"))?)?;
     let mut warnings = Vec::new();
@@ -172,8 +173,12 @@ fn best_state(
         let to = sources.log.complete_to(base.index);
         // The entries do not apply to a database that lacks the members.
         if to > 0
-            && let Ok(replayed) =
-                replay(&base, sources.log.between(base.index, to), Trust::Everything)
+            && let Ok(replayed) = replay(
+                &base,
+                sources.log.between(base.index, to),
+                Trust::Everything,
+                report_progress,
+            )
         {
             base.add_replayed(replayed);
             base.index = to;

@@ -4,6 +4,8 @@
 use super::log::{Access, Keys, request_of};
 use super::state::{SmallBuckets, State, in_revision_order};
 use crate::boot::bootstrap::restore;
+use crate::offline::ProgressCallback;
+use crate::offline::directory::Meter;
 use crate::{Config, Fatal};
 use apply::StateMachine;
 use backend::Revision;
@@ -43,13 +45,17 @@ pub(super) fn replay<'a>(
     state: &State,
     entries: impl Iterator<Item = &'a Entry>,
     mut trust: Trust,
+    report_progress: &mut ProgressCallback<'_>,
 ) -> Result<Replayed, Fatal> {
     let entries: Vec<_> = entries.map(|entry| (entry, Access::of(&request_of(entry)))).collect();
     let revoked: BTreeSet<_> =
         entries.iter().filter_map(|(_, access)| access.revoked_lease).collect();
     let mut machine = load(state, entries.iter().map(|(_, access)| access), &revoked)?;
     let (mut changes, mut uncertain) = (BTreeMap::new(), BTreeSet::new());
+    let bytes = entries.iter().map(|(entry, _)| entry.data().len() as u64).sum();
+    let mut meter = Meter::new("applying the log", bytes, report_progress);
     for (entry, access) in &entries {
+        meter.add(entry.data().len());
         let values = access.conditions.iter().filter(|(_, reads_value)| *reads_value);
         if values
             .flat_map(|(keys, _)| within(&state.keys, keys))
@@ -89,6 +95,7 @@ pub(super) fn replay<'a>(
             }
         }
     }
+    meter.finish();
     let (mvcc, store) = machine.mvcc_and_store();
     let buckets = store
         .buckets()
