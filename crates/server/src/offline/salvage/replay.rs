@@ -41,6 +41,15 @@ pub(super) struct Replayed {
     pub has_revoked: bool,
 }
 
+impl State {
+    pub(super) fn add_replayed(&mut self, replayed: Replayed) {
+        replayed.changes.into_values().for_each(|version| self.set_certain(version));
+        self.uncertain.extend(replayed.uncertain);
+        self.has_estimates |= replayed.trust < Trust::Everything;
+        (self.buckets, self.revision) = (replayed.buckets, replayed.revision);
+    }
+}
+
 pub(super) fn replay<'a>(
     state: &State,
     entries: impl Iterator<Item = &'a Entry>,

@@ -1,7 +1,6 @@
 //! [`State`]: the newest version of each key, the small buckets, and the doubts about both.
 
 use super::KeyLoss;
-use super::replay::{Replayed, Trust};
 use crate::Fatal;
 use crate::boot::install::open_database;
 use backend::salvage::Version;
@@ -96,13 +95,6 @@ impl State {
     pub(super) fn set_certain(&mut self, newest: Version) {
         self.uncertain.remove(&newest.key);
         self.set(newest);
-    }
-
-    pub(super) fn add_replayed(&mut self, replayed: Replayed) {
-        replayed.changes.into_values().for_each(|version| self.set_certain(version));
-        self.uncertain.extend(replayed.uncertain);
-        self.has_estimates |= replayed.trust < Trust::Everything;
-        (self.buckets, self.revision) = (replayed.buckets, replayed.revision);
     }
 
     pub(super) fn has_lease(&self, id: i64) -> bool {
