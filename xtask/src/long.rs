@@ -103,6 +103,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-damage",
+        property: "20,000 simulated clusters with damaged and full disks heal without a command",
+        duration: "15 min",
+        steps: &[
+            "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test damage -- --nocapture",
+            "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test damage -- --nocapture",
+        ],
+    },
+    Long {
         name: "hours",
         property: "eight clusters, of Quorate and mixed with etcd, have faults for an hour each and \
                  lose nothing; two of etcd run next to them",

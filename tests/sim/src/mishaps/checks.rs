@@ -31,9 +31,12 @@ impl World {
         if view.revision() == process.revision {
             return;
         }
-        process.revision = view.revision();
         let all =
             view.range(&RangeQuery { key: "0".into(), range_end: "a".into(), ..<_>::default() });
+        if all.is_err() && self.has_damage {
+            return;
+        }
+        process.revision = view.revision();
         let mut records: Vec<_> = all
             .expect("the store is readable")
             .records
@@ -129,6 +132,13 @@ impl World {
             self.serving.insert(n);
         }
         self.check_deletion(n);
+        if self
+            .process(n)
+            .is_none_or(|process| process.revision != process.member.view().revision())
+        {
+            // The member has stopped, or cannot read its keys until they are repaired.
+            return;
+        }
         let has = |n: usize, write| {
             self.hosts[n].process.as_ref().is_some_and(|process| process.writes.contains(write))
         };
@@ -209,6 +219,7 @@ impl World {
         let may_differ = (self.excuse.is_some() || self.has_recovered) && !self.damaged.is_empty();
         let is_copy = n > self.size || self.hosts[n].unmounted.is_some();
         if volume.loss.is_none()
+            && !self.has_damage
             && !is_copy
             && !may_differ
             && self.coverage.count(Point::Forced) == 0

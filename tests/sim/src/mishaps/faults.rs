@@ -87,7 +87,8 @@ impl World {
             }
             30..=37 => {
                 let image = self.member(n).map(|member| member.with_machine(StateMachine::image));
-                self.backups.extend(image.map(database));
+                self.backups
+                    .extend(image.map(|image| database(image).expect("the store is readable")));
             }
             _ => {}
         }
@@ -153,7 +154,7 @@ impl World {
         host.volume = Volume { loss: Some(loss), ..volume };
     }
 
-    fn roll_back(&mut self, n: usize) {
+    pub(super) fn roll_back(&mut self, n: usize) {
         if !self.hosts[n].copies.is_empty() {
             self.coverage.hit(Point::OldCopies);
             let index = self.random_below(self.hosts[n].copies.len());

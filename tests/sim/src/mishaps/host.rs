@@ -2,7 +2,7 @@
 
 use super::coverage::Point;
 use server::Config;
-use server::simulated::{Disk, Findings, Member};
+use server::simulated::{Disk, Findings, Member, Starting};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -23,6 +23,8 @@ pub(super) struct Host {
     pub unmounted: Option<Volume>,
     pub process: Option<Process>,
     pub search: Option<Search>,
+    /// A process that waits for a repair, and its random number.
+    pub starting: Option<(Starting, u64)>,
     /// The time at which the service manager starts the next process.
     pub start_at: Ticks,
     /// Whether the last process has refused to run.
@@ -86,6 +88,7 @@ impl Host {
             unmounted: None,
             process: None,
             search: None,
+            starting: None,
             start_at,
             is_refused: false,
             isolated_until: 0,

@@ -115,11 +115,13 @@ impl World {
 
     pub(super) fn send_snapshot(&mut self, from: usize, message: Message, image: Image) {
         let (id, mut status) = (message.to(), SnapshotStatus::Failure);
-        if let Some(receiver) = self.request(from, id).and_then(|(to, _)| self.process(to)) {
-            let saved = receiver
+        if let Some(receiver) = self.request(from, id).and_then(|(to, _)| self.process(to))
+            && let Some(database) = database(image)
+            && receiver
                 .member
-                .receive_database(&mut &database(image)[..], snapshot_index(&message));
-            saved.expect("the disk works");
+                .receive_database(&mut &database[..], snapshot_index(&message))
+                .is_ok()
+        {
             receiver.member.receive(message);
             status = SnapshotStatus::Finish;
         }
@@ -129,10 +131,8 @@ impl World {
     }
 }
 
-/// Returns an image in the format of etcd's database.
-pub(super) fn database(mut image: Image) -> Vec<u8> {
+/// Returns an image in the format of etcd's database, unless the store is damaged.
+pub(super) fn database(mut image: Image) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut bytes)
-        .expect("the store is readable");
-    bytes
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut bytes).ok().map(|_| bytes)
 }

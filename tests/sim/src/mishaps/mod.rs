@@ -7,9 +7,11 @@
 
 mod checks;
 mod coverage;
+pub mod damage;
 mod faults;
 mod host;
 mod links;
+mod neighbours;
 mod starts;
 mod world;
 

@@ -2,15 +2,19 @@
 
 use super::coverage::Point;
 use super::host::{Process, Search};
+use super::neighbours::Surroundings;
 use super::world::{TICK_MILLIS, World};
 use crate::seeds::Simulated as _;
 use lineage::Exit;
 use server::Fatal;
 use server::simulated::{
-    Change, Decision, Findings, KnownCluster, Launch, Member, Start, StartReply,
+    Change, Decision, Findings, KnownCluster, Launch, Member, Start, StartReply, Starting,
 };
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The length of a tick for the limit of repairs, so that a run has several days.
+const TICK_SECONDS: u64 = 600;
 
 impl World {
     /// Does the next step of a host without a running member.
@@ -19,9 +23,15 @@ impl World {
         if host.process.is_some() || host.start_at > self.now {
             return;
         }
-        let result = if host.search.is_some() { self.search(n) } else { self.start(n) };
+        let result = if host.starting.is_some() {
+            self.advance_start(n, None)
+        } else if host.search.is_some() {
+            self.search(n)
+        } else {
+            self.start(n)
+        };
         let Err(error) = result else { return };
-        self.note(format_args!("{n} does not start: {error:.100}", error = error.to_string()));
+        self.note(format_args!("{n} does not start: {error:.200}", error = error.with_remedy()));
         self.hosts[n].start_at = self.now + 10;
         match error {
             Fatal::Config { field: "force-new-cluster", .. } => {
@@ -29,6 +39,11 @@ impl World {
                 self.hosts[n].config.force_new_cluster = false;
             }
             Fatal::Config { field: "data-dir", .. } | Fatal::Forgotten { .. } => self.refused(n),
+            error if self.has_damage && error.with_remedy().contains("member remove") => {
+                self.refused(n)
+            }
+            // The disk is full, or the power has failed.
+            _ if self.has_damage => self.crash(n, 3),
             error => self.violated("a member starts, or names a remedy", format!("{n}: {error:?}")),
         }
     }
@@ -80,7 +95,9 @@ impl World {
                     .iter()
                     .find_map(|report| self.leader_of(self.resolve(n, &report.url)?))
                 {
-                    Some(leader) => self.request_admission(n, leader),
+                    Some(leader) => self
+                        .request_admission(n, leader)
+                        .map_or(Ok(()), |admitted| self.launch(n, Some(admitted))),
                     None if may_found => self.launch(n, None),
                     None => Ok(()),
                 }
@@ -97,24 +114,26 @@ impl World {
         reply.unwrap_or(StartReply::Failed(String::new()))
     }
 
-    /// Makes the next membership change for host `n`, or starts its member if none is needed.
-    fn request_admission(&mut self, n: usize, leader: usize) -> Result<(), Fatal> {
+    /// Makes the next membership change for host `n`, or returns its id and its cluster if none is needed.
+    pub(super) fn request_admission(
+        &mut self,
+        n: usize,
+        leader: usize,
+    ) -> Option<(u64, KnownCluster)> {
         if leader == self.size {
             self.violated(
                 "members join only their own cluster",
                 format!("{n} joins the other one"),
             );
         }
-        let Some(Process { member, streams, .. }) = &self.hosts[leader].process else {
-            return Ok(());
-        };
+        let Process { member, streams, .. } = self.hosts[leader].process.as_ref()?;
         let (cluster, urls) = (member.cluster(), &self.hosts[n].config.advertise_peer_urls);
         let change = match cluster.members().find(|old| old.peer_urls == *urls) {
-            Some(old) if old.id == member.id() || streams.contains_key(&old.id) => return Ok(()),
+            Some(old) if old.id == member.id() || streams.contains_key(&old.id) => return None,
             Some(old) if member.has_been_active(old) => Change::Remove(old.id),
             Some(own) => {
                 self.coverage.hit(Point::Joins);
-                return self.launch(n, member.report("").map(|report| (own.id, report)));
+                return member.report("").map(|report| (own.id, report));
             }
             None => Change::Add(member::Member {
                 is_learner: true,
@@ -127,19 +146,41 @@ impl World {
             self.change_members(leader, &change);
         }
         self.hosts[n].start_at = self.now + 2;
-        Ok(())
+        None
     }
 
     fn launch(&mut self, n: usize, admitted: Option<(u64, KnownCluster)>) -> Result<(), Fatal> {
-        let (random, clock, host) = (self.rng.next(), Arc::default(), &mut self.hosts[n]);
-        host.search = None;
-        let members = admitted.iter().flat_map(|(_, cluster)| &cluster.members);
+        let (random, host) = (self.rng.next(), &mut self.hosts[n]);
+        let starting =
+            Starting::new(host.config.clone(), &host.volume.disk(), admitted.clone(), random)?;
+        (host.search, host.starting) = (None, Some((starting, random)));
+        self.advance_start(n, admitted.map(|(_, cluster)| cluster))
+    }
+
+    fn advance_start(&mut self, n: usize, admitted: Option<KnownCluster>) -> Result<(), Fatal> {
+        let Some((mut starting, random)) = self.hosts[n].starting.take() else { return Ok(()) };
+        let (clock, now, before) = (Arc::default(), self.now, starting.repair_status());
+        let launch =
+            Launch { clock: Arc::clone(&clock), unix_millis: now * TICK_MILLIS + n as u64, random };
+        let mut surroundings = Surroundings { world: self, from: n, admitted };
+        let member = starting.advance(&mut surroundings, now * TICK_SECONDS, launch)?;
+        let (admitted, status) = (surroundings.admitted, starting.repair_status());
+        if status != before {
+            self.note(format_args!(
+                "{n} has {:?}, repaired {:?}, waits: {:.90}",
+                status.damage,
+                status.repaired,
+                status.waits_for.unwrap_or_default()
+            ));
+        }
+        let host = &mut self.hosts[n];
+        let Some(member) = member else {
+            (host.starting, host.is_refused) = (Some((starting, random)), false);
+            return Ok(());
+        };
+        let members = admitted.iter().flat_map(|cluster| &cluster.members);
         let remotes = members.map(|member| (member.id, member.peer_urls[0].clone())).collect();
-        let unix_millis = self.now * TICK_MILLIS + n as u64;
-        let launch = Launch { clock: Arc::clone(&clock), unix_millis, random };
         let is_joining = admitted.is_some();
-        let member =
-            Member::start_with(host.config.clone(), &host.volume.disk(), admitted, launch)?;
         let (id, greeting) = (member.id(), member.greeting(0));
         if is_joining && !self.damaged.contains(&id) {
             host.volume.loss = None;
@@ -180,6 +221,9 @@ impl World {
 
     /// Stops a member that was removed, or whose guard has decided so.
     pub(super) fn stop(&mut self, n: usize, exit: Option<Exit>) {
+        if self.has_damage && exit == Some(Exit::RolledBack) {
+            return self.restart(n, None);
+        }
         let Some(process) = self.hosts[n].process.take() else { return };
         self.note(format_args!("{n} stops: {exit:x?}"));
         match exit {
@@ -203,16 +247,37 @@ impl World {
             None => self.check_removal(n, process.member.id()),
         }
         process.member.close_directory();
-        self.check_set_aside(n, process.writes);
+        if !self.has_damage {
+            self.check_set_aside(n, process.writes);
+        }
         let pause = self.rng.between(2, 12);
         self.crash(n, pause);
+    }
+
+    pub(super) fn fail(&mut self, n: usize, error: &Fatal) {
+        assert!(self.has_damage, "the disk works: {error:?}");
+        self.restart(n, Some(error));
+    }
+
+    /// Stops a member, so that its next start repairs it.
+    pub(super) fn restart(&mut self, n: usize, failure: Option<&Fatal>) {
+        let Some(Process { mut member, .. }) = self.hosts[n].process.take() else { return };
+        member.stop_for_repair(failure);
+        self.note(format_args!(
+            "{n} restarts: {:?}, {:?}",
+            failure.map(|failure| go::error_text(failure)),
+            member.repair_status().damage
+        ));
+        member.close_directory();
+        self.crash(n, 1);
     }
 
     /// Cuts the power of a host for a time.
     pub(super) fn crash(&mut self, n: usize, ticks: u64) {
         let host = &mut self.hosts[n];
         host.volume = host.volume.copy(self.rng.next());
-        (host.process, host.search, host.start_at) = (None, None, self.now + ticks);
+        (host.process, host.search, host.starting, host.start_at) =
+            (None, None, None, self.now + ticks);
         self.close_broken_streams();
     }
 }

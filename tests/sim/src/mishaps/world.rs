@@ -45,6 +45,8 @@ pub(super) struct World {
     /// Whether a rolled-back member has voted again, after the reports of all voters.
     pub has_recovered: bool,
     pub has_lost_write: bool,
+    /// Whether disks can fail (`damage/`).
+    pub has_damage: bool,
     /// The requests that have succeeded, with their hosts.
     results: Arc<Mutex<Vec<(usize, Request)>>>,
     pub coverage: Coverage,
@@ -66,6 +68,48 @@ impl Simulated for World {
         let mut rng = Rng::new(seed);
         let size = rng.pick(&[2, 3, 3, 3, 3, 5]);
         let has_grown = rng.per_mille(300);
+        Self::of_size(size, has_grown, rng, traced)
+    }
+
+    fn run(&mut self) {
+        let mishaps = self.draw_mishaps();
+        while self.now < FAULT_PHASE && self.violation.is_none() {
+            self.inject_faults(mishaps.get(&self.now).copied());
+            self.tick();
+        }
+        self.end_faults();
+        while self.serving.len() < self.size && self.violation.is_none() {
+            if self.now == FAULT_PHASE + RECOVERY_MAX {
+                return self.check_stalled_cluster();
+            }
+            self.replace_refused_members();
+            self.tick();
+        }
+    }
+
+    fn violated(&mut self, property: &'static str, text: String) {
+        self.violation.get_or_insert(Violation { property, text });
+    }
+
+    fn end(mut self) -> Outcome<Coverage> {
+        Outcome {
+            steps: self.now,
+            coverage: self.coverage,
+            digest: self.rng.next(),
+            violation: self.violation,
+            trace: self.trace.into_lines(),
+        }
+    }
+}
+
+/// Returns the value of a write, which can be found in files.
+pub(super) fn value_of(write: u64) -> Vec<u8> {
+    format!("<{write:.<100}>").into()
+}
+
+impl World {
+    /// If the cluster `has_grown`, its first member has founded it alone.
+    fn of_size(size: usize, has_grown: bool, mut rng: Rng, traced: bool) -> Self {
         let common = Config {
             data_dir: "/data".into(),
             auto_join: rng.per_mille(650),
@@ -102,6 +146,7 @@ impl Simulated for World {
             excuse: None,
             has_recovered: false,
             has_lost_write: false,
+            has_damage: false,
             results: Arc::default(),
             coverage: Coverage::default(),
             violation: None,
@@ -109,38 +154,22 @@ impl Simulated for World {
         }
     }
 
-    fn run(&mut self) {
-        let mishaps = self.draw_mishaps();
-        while self.now < FAULT_PHASE && self.violation.is_none() {
-            self.inject_faults(mishaps.get(&self.now).copied());
-            self.tick();
+    /// Creates a cluster with small files, whose log is shortened often.
+    pub(super) fn with_damage(seed: u64, traced: bool) -> Self {
+        let (mut rng, has_grown) = (Rng::new(seed), false);
+        let mut world = Self::of_size(rng.pick(&[3, 3, 3, 5]), has_grown, rng, traced);
+        let (auto_join, max_wals) = (world.rng.per_mille(200), world.rng.pick(&[1, 5]));
+        world.hosts.truncate(world.size);
+        for host in &mut world.hosts {
+            (host.config.auto_join, host.config.max_wals) = (auto_join, max_wals);
         }
-        self.end_faults();
-        while self.serving.len() < self.size && self.violation.is_none() {
-            if self.now == FAULT_PHASE + RECOVERY_MAX {
-                return self.check_stalled_cluster();
-            }
-            self.replace_refused_members();
-            self.tick();
-        }
+        Self { has_damage: true, ..world }
     }
 
-    fn violated(&mut self, property: &'static str, text: String) {
-        self.violation.get_or_insert(Violation { property, text });
+    pub(super) fn is_sound(&self) -> bool {
+        self.violation.is_none()
     }
 
-    fn end(mut self) -> Outcome<Coverage> {
-        Outcome {
-            steps: self.now,
-            coverage: self.coverage,
-            digest: self.rng.next(),
-            violation: self.violation,
-            trace: self.trace.into_lines(),
-        }
-    }
-}
-
-impl World {
     pub(super) fn note(&mut self, line: Arguments<'_>) {
         self.trace.note(self.now * TICK_MILLIS, line);
     }
@@ -157,14 +186,17 @@ impl World {
         usize::try_from(self.rng.below(bound as u64)).expect("the bound is a usize")
     }
 
-    fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.now += 1;
         let (now, count) = (self.now, self.hosts.len());
         self.close_broken_streams();
         let first = self.random_below(count);
         let order = (0..count).map(|n| (first + n) % count);
         for n in order.clone() {
-            self.start_or_search(n);
+            // With damage, the run checks each start before the member works.
+            if !self.has_damage {
+                self.start_or_search(n);
+            }
             let Some(process) = self.process(n) else { continue };
             process.clock.store((now - process.started) * TICK_MILLIS, Ordering::Relaxed);
             process.member.tick();
@@ -197,7 +229,9 @@ impl World {
         else {
             return;
         };
-        let put = Some(PutRequest { key: self.now.to_string().into(), ..PutRequest::default() });
+        let value = if self.has_damage { value_of(self.now).into() } else { <_>::default() };
+        let put =
+            Some(PutRequest { key: self.now.to_string().into(), value, ..PutRequest::default() });
         let waiter = self.waiter(n, Request::Write(self.now, self.acknowledged.len()));
         process.member.submit(InternalRaftRequest { put, ..<_>::default() }, waiter);
     }
@@ -210,7 +244,9 @@ impl World {
             return;
         }
         for stage in [Stage::Store, Stage::Waiters] {
-            process.member.run(stage).expect("the disk works");
+            if let Err(error) = process.member.run(stage) {
+                return self.fail(n, &error);
+            }
         }
         let (id, has_leader) = (process.member.id(), process.member.raft().lead != 0);
         if process.member.can_exit(|id| process.streams.contains_key(&id)) {
@@ -234,7 +270,9 @@ impl World {
                 if !member.has_work(stage) {
                     break;
                 }
-                member.run(stage).expect("the disk works");
+                if let Err(error) = member.run(stage) {
+                    return self.fail(n, &error);
+                }
                 has_run = true;
             }
         }
@@ -271,7 +309,10 @@ impl World {
         else {
             return;
         };
-        let (work, cluster) = (member.poll_guard().expect("the disk works"), member.cluster());
+        let (work, cluster) = match member.poll_guard() {
+            Ok(work) => (work, member.cluster()),
+            Err(error) => return self.fail(n, &error),
+        };
         for peer in work.greet.into_iter().filter(|peer| cluster.member(*peer).is_some()) {
             self.request(n, peer);
         }

@@ -1,0 +1,28 @@
+//! Coverage points of the runs with damaged files.
+
+crate::coverage::points! {
+    Writes "acknowledged writes",
+    RunsWithoutDamage "runs without damage",
+    MinorityRuns "runs with damage on a minority",
+    RecordRuns "runs with damaged records on all members",
+    MajorityRuns "runs with damaged logs on a majority",
+    FlippedBits "flipped bits",
+    ZeroedSectors "zeroed sectors",
+    MisdirectedWrites "misdirected writes",
+    LostWrites "lost writes",
+    ReadErrors "unreadable sectors",
+    DeletedFiles "deleted files",
+    FullDisks "full disks",
+    OldCopies "old copies of a disk",
+    DamageDuringRepairs "damage during a repair",
+    InterruptedRepairs "power failures during a repair",
+    RepairedRecords "repairs of records",
+    RepairedLogs "repairs of a log or snapshot file",
+    RepairedStores "repairs of a store",
+    NewIds "new ids",
+    Replaced "members without a log or a current id that an operator replaced",
+    WaitingRuns "runs that end with a waiting majority",
+    HiddenLastWrites "starts without the last writes, as after a power failure",
+    LostByLastWrite "runs that lost a write by damage to the last writes",
+    LostByRollback "runs that lost a write by an unknown rollback",
+}
