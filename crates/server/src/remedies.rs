@@ -125,3 +125,78 @@ impl Fatal {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io;
+    use std::path::PathBuf;
+    use vfs::Operation;
+
+    #[test]
+    fn each_refusal_names_a_remedy_and_only_damage_starts_a_repair() {
+        let (path, text) = (|| PathBuf::from("/data"), String::new);
+        let disk = |source: io::Error| vfs::Error::new(Operation::Read, &path(), source);
+        let corrupt =
+            || backend::Error::Corrupt { path: path(), offset: 0, expected: text(), found: text() };
+        let damage: [Fatal; 16] = [
+            wal::Error::Corrupt { path: path(), offset: 0, expected: text(), found: text() }.into(),
+            wal::Error::Torn { path: path(), offset: 0, found: text() }.into(),
+            wal::Error::NoSegment { dir: path(), index: 1 }.into(),
+            wal::Error::MissingSegment { dir: path(), expected: 1, found: 2 }.into(),
+            wal::Error::SnapshotNotFound { index: 1, term: 1 }.into(),
+            wal::Error::SnapshotMismatch { index: 1, expected: 1, found: 2 }.into(),
+            wal::Error::Superseded { start: 1, snapshot: 2 }.into(),
+            wal::Error::Disk(disk(nix::errno::Errno::EIO.into())).into(),
+            wal::snap::Error::NoDatabase { dir: path(), index: 1 }.into(),
+            corrupt().into(),
+            backend::Error::MissingSegment { dir: path(), expected: 1, found: 2 }.into(),
+            mvcc::Error::from(corrupt()).into(),
+            RestoreError::Keys(corrupt().into()).into(),
+            Fatal::Image {
+                path: path(),
+                source: ImageError::Unknown { bucket: Vec::new(), reason: text() },
+            },
+            Fatal::Lost { path: path(), reason: text() },
+            Fatal::LogBehindStore {
+                id: 1,
+                name: text(),
+                peer_urls: text(),
+                log: path(),
+                log_end: 1,
+                store_end: 2,
+            },
+        ];
+        for error in damage {
+            assert!(
+                error.is_damage() && error.with_remedy().contains("etcdctl member remove"),
+                "{error:?}"
+            );
+        }
+        let others: [(Fatal, &str); 11] = [
+            (
+                Fatal::image(&path())(backend::Error::Disk(disk(ErrorKind::StorageFull.into()))),
+                "Free space",
+            ),
+            (
+                wal::Error::Disk(disk(ErrorKind::PermissionDenied.into())).into(),
+                "change their owner",
+            ),
+            (Fatal::disk(&path())(disk(ErrorKind::ReadOnlyFilesystem.into())), "writable"),
+            (wal::Error::Locked { path: path() }.into(), "Stop the other process"),
+            (backend::Error::Locked { dir: path() }.into(), "Stop the other process"),
+            (backend::Error::NewerFormat { path: path() }.into(), "with that version"),
+            (mvcc::Error::BadMeta { key: "" }.into(), "restore a backup"),
+            (Fatal::Entry { index: 1, reason: text() }, "newest release"),
+            (Fatal::Ended { stage: "start" }, "Start the member again"),
+            (Fatal::Inconsistent { member: text() }, "member remove"),
+            (
+                Fatal::Forgotten { id: 1, name: text(), peer_urls: text(), path: path() },
+                "member remove",
+            ),
+        ];
+        for (error, remedy) in others {
+            assert!(!error.is_damage() && error.with_remedy().contains(remedy), "{error:?}");
+        }
+    }
+}

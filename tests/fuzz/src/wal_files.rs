@@ -82,6 +82,16 @@ fn read(fs: &Arc<MemFs>) {
     let dir = Path::new(DIR);
     let start = Snapshot::default();
     drop(wal::read_all(&**fs, dir, &start));
+    for applied in [None, Some(2)] {
+        let remains = wal::Remains::read(&**fs, dir, applied).expect("the disk works");
+        assert!(
+            remains
+                .entries
+                .iter()
+                .zip(remains.start..=u64::MAX)
+                .all(|(entry, previous)| entry.index() - 1 == previous)
+        );
+    }
     let starts = wal::valid_snapshot_entries(&**fs, dir).unwrap_or_default();
     for start in starts.iter().chain([&start]) {
         drop(wal::verify(&**fs, dir, start));

@@ -294,6 +294,11 @@ impl Cluster {
     /// # Panics
     /// If the members differ for longer than [`TIMEOUT`].
     pub async fn equal_hashes(&self) -> i64 {
+        if self.members.iter().any(|member| !member.program().is_quorate()) {
+            let damaged =
+                self.members.iter().map(Server::log).find(|log| log.contains("found damage"));
+            assert_eq!(damaged, None, "a member of etcd causes no repair");
+        }
         equal_hashes(&self.channels()).await
     }
 }

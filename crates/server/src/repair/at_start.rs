@@ -18,7 +18,7 @@ use crate::boot::decisions::{KnownCluster, Start};
 use crate::boot::dirs::Dirs;
 use crate::boot::join::JoinedCluster;
 use crate::{Config, Fatal, RepairMode};
-use lineage::{Exit, Record};
+use lineage::{Exit, Record, Relation};
 use std::collections::BTreeSet;
 
 /// A start that is in progress.
@@ -256,7 +256,10 @@ impl Opening {
         let started = self.dirs.repairs.status().plan.replacement;
         let cluster_id = files.cluster_id.or(started.map(|started| started.cluster_id));
         let is_own = |report: &KnownCluster| {
-            cluster_id.map_or_else(|| report.has_member(files.id), |id| id == report.id)
+            let histories = files.record.as_ref().zip(report.identity.as_ref());
+            let has_same_history = histories
+                .is_some_and(|(own, other)| own.history.relation(&other.history) == Relation::Same);
+            cluster_id.map_or(has_same_history || report.has_member(files.id), |id| id == report.id)
                 && files
                     .record
                     .as_ref()

@@ -13,3 +13,6 @@ pub(crate) mod running;
 pub(crate) mod scrub;
 mod ticket;
 pub(crate) mod whole_store;
+
+#[cfg(test)]
+mod tests;

@@ -57,6 +57,11 @@ pub(super) fn check(
     }
     let others: Vec<&Member> =
         cluster.members.iter().filter(|member| !start.is_own(member)).collect();
+    if others.iter().filter(|member| member.is_learner).count() >= config.max_learners {
+        let reason =
+            "the cluster has as many learners as --max-learners permits: promote or remove one";
+        return Err(Obstacle::Temporary(reason.to_owned()));
+    }
     // Once the old id is removed, the cluster needs the new member more than before.
     if old.is_some() && !config.auto_join {
         for voter in others.iter().filter(|member| !member.is_learner) {

@@ -9,10 +9,12 @@ use crate::shared::Shared;
 use crate::sync::lock;
 use crate::{Fatal, RepairMode, Server};
 use lineage::Exit;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use wal::Remains;
 
 /// Time for which a leader keeps leading with damaged records. Their repair usually takes less.
 const HANDOVER_DELAY: Duration = Duration::from_secs(1);
@@ -79,8 +81,18 @@ async fn request_restart(server: &Server) {
             .wait_for(|status| status.damage.range(Part::Log..=Part::Store).next().is_some())
             .await;
         let shared = Arc::clone(&server.shared);
-        let _ = spawn_blocking(move || shared.remove_obsolete_damage()).await;
-        if (repairs.has(Part::Store) || repairs.has(Part::Log)) && are_others_healthy(server).await
+        let is_safe = spawn_blocking(move || {
+            shared.remove_obsolete_damage();
+            shared.survives_restart()
+        });
+        if !is_safe.await.unwrap_or_default() {
+            repairs.waits(
+                "this process may have data that its files lack: save a backup with `etcdctl snapshot save` before it \
+                 stops. If that fails, use `quorateutl salvage`",
+            );
+            sleep(RESTART_PAUSE).await;
+        } else if (repairs.has(Part::Store) || repairs.has(Part::Log))
+            && are_others_healthy(server).await
         {
             return repairs.update(|status| status.needs_restart = true);
         }
@@ -160,11 +172,25 @@ impl Shared {
         self.save_findings();
     }
 
+    /// Returns true if a start can get all data back. A process can still read a file that was deleted. Blocks.
+    pub(crate) fn survives_restart(&self) -> bool {
+        let (dirs, applied) = (&self.dirs, self.applied_index());
+        let exists = |path: &Path| matches!(dirs.fs.exists(path), Ok(true));
+        let is_complete =
+            |log: Remains| log.start == 0 && log.has_end() && log.last_index() >= applied;
+        let has_store_elsewhere = || {
+            self.cluster().voters().any(|voter| voter.id != self.id)
+                || Remains::read(&*dirs.fs, &dirs.wal, Some(u64::MAX)).is_ok_and(is_complete)
+        };
+        let has_store = !dirs.repairs.has(Part::Store) && exists(&dirs.store);
+        exists(&dirs.history) && exists(&dirs.wal) && (has_store || has_store_elsewhere())
+    }
+
     /// Deletes the damaged snapshot file or file of the log, if the member does not need it. Blocks.
     pub(crate) fn remove_obsolete_damage(&self) {
         let dirs = &self.dirs;
         let Some(finding) = dirs.repairs.status().damage.remove(&Part::Log) else { return };
-        let damaged_file = |dir: &std::path::Path, suffix: &str| {
+        let damaged_file = |dir: &Path, suffix: &str| {
             let names = dirs.fs.read_dir(dir).ok()?;
             let mut newest_first =
                 names.iter().filter(|name| name.ends_with(suffix)).rev().enumerate();

@@ -4,3 +4,4 @@ mod crash;
 mod damage;
 mod format;
 mod purge;
+mod remains;

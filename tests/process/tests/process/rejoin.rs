@@ -1,6 +1,7 @@
 //! `--initial-cluster-state=auto`: members without data create their cluster or join it, without commands of an operator.
 
 mod mishaps;
+mod repairs;
 
 use client::Client;
 use quorate_process::{Options, Server, TIMEOUT, equal_hashes, subject};

@@ -11,13 +11,13 @@ async fn cluster() -> Vec<Server> {
     members
 }
 
-fn stop(member: &mut Server) {
+pub(super) fn stop(member: &mut Server) {
     member.terminate();
     block_in_place(|| member.wait_for_exit());
 }
 
 /// Starts a member that must exit with this text in its log.
-fn assert_refused(member: &mut Server, text: &str) {
+pub(super) fn assert_refused(member: &mut Server, text: &str) {
     member.spawn();
     block_in_place(|| member.wait_for_exit());
     assert!(member.log().contains(text), "{text:?} is not in the log: {}", member.log());
@@ -28,19 +28,19 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Restarts a member, and copies its data directory while it is stopped.
-fn save_copy(member: &mut Server) {
+pub(super) fn save_copy(member: &mut Server) {
     stop(member);
     copy(&member.data_dir(), &member.folder().join("copy"));
     block_in_place(|| member.restart());
 }
 
-fn roll_back(member: &mut Server) {
+pub(super) fn roll_back(member: &mut Server) {
     stop(member);
     member.delete_data();
     copy(&member.folder().join("copy"), &member.data_dir());
 }
 
-async fn id(member: &Server) -> u64 {
+pub(super) async fn id(member: &Server) -> u64 {
     quorate_process::wait_for_status(member)
         .await
         .header

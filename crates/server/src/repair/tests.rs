@@ -1,0 +1,133 @@
+//! A single member gets back everything that its files still have, and never starts silently with less.
+
+use super::findings::Part;
+use crate::simulated::testing::SingleMember;
+use crate::simulated::{
+    Disk, ImageRefusal, ImageRequest, KnownCluster, Launch, Neighbours, Starting,
+};
+use crate::{Config, Fatal};
+use mvcc::{RangeQuery, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use vfs::{Fs as _, MemFs, OpenMode};
+
+const KEYS: usize = 20;
+
+struct Nobody;
+
+impl Neighbours for Nobody {
+    fn report(&mut self, _: &str) -> Option<KnownCluster> {
+        None
+    }
+
+    fn has_quorum(&mut self, _: &str) -> bool {
+        false
+    }
+
+    fn lost_id(&mut self, _: &str) -> Option<u64> {
+        None
+    }
+
+    fn image(&mut self, _: &str, _: &ImageRequest) -> Result<Box<dyn std::io::Read>, ImageRefusal> {
+        Err(ImageRefusal::Unsupported)
+    }
+
+    fn admit(&mut self, _: &[KnownCluster]) -> Result<(u64, KnownCluster), String> {
+        Err(String::new())
+    }
+}
+
+fn config() -> Config {
+    Config { data_dir: "/data".into(), ..Config::default() }
+}
+
+fn disk(fs: &MemFs) -> Disk {
+    Disk {
+        fs: Arc::new(fs.clone()),
+        wal: wal::Options { segment_bytes: 64 << 10, sync: true },
+        store: backend::Options::default(),
+    }
+}
+
+fn filled(fs: &MemFs) -> SingleMember {
+    let mut single = SingleMember::start_on(Arc::new(fs.clone()), config());
+    for number in 0..KEYS {
+        single.put(&format!("key-{number}"), &"v".repeat(100));
+        single.sync_store();
+    }
+    single.member.poll_guard().expect("the disk works");
+    single
+}
+
+fn first_file(fs: &MemFs, dir: &str) -> PathBuf {
+    let dir = Path::new("/data/member").join(dir);
+    dir.join(&fs.read_dir(&dir).expect("the member has run")[0])
+}
+
+fn keys_after_start(fs: &MemFs) -> Result<usize, Fatal> {
+    let launch = Launch { clock: Arc::default(), unix_millis: 1, random: 2 };
+    let member = Starting::new(config(), &disk(fs), None, 2)?.advance(&mut Nobody, 0, launch)?;
+    assert!(member.expect("a single member does not wait").repair_status().damage.is_empty());
+    let single = SingleMember::start_on(Arc::new(fs.duplicate()), config());
+    let all = RangeQuery { key: "key".into(), range_end: "kez".into(), ..<_>::default() };
+    Ok(single.member.view().range(&all)?.records.len())
+}
+
+#[test]
+fn either_the_log_or_the_store_is_enough_and_a_crash_during_the_repair_changes_nothing() {
+    let intact = MemFs::new();
+    drop(filled(&intact));
+    for path in ["wal", "store"].map(|dir| first_file(&intact, dir)) {
+        for (step, offset) in (0..).zip((0..4000).step_by(61)) {
+            let fs = intact.duplicate();
+            match step % 4 {
+                0 => fs.damage(&path, offset, b"?"),
+                1 => fs.damage(&path, offset / 512 * 512, &[0; 512]),
+                2 => fs.make_unreadable(&path, offset.clamp(512, 2048)),
+                _ => fs.open(&path, OpenMode::Write).unwrap().set_len(offset).unwrap(),
+            }
+            fs.fail_power_after(step % 37);
+            drop(keys_after_start(&fs));
+            let keys = keys_after_start(&fs.crash(step));
+            assert!(matches!(keys, Ok(KEYS)), "{keys:?} after step {step} in {}", path.display());
+        }
+    }
+}
+
+#[test]
+fn a_write_that_both_files_have_lost_needs_the_operator() {
+    let fs = MemFs::new();
+    drop(filled(&fs));
+    fs.remove(&first_file(&fs, "store")).unwrap();
+    fs.damage(&first_file(&fs, "wal"), 1024, &[0; 512]);
+    for _ in 0..2 {
+        assert!(keys_after_start(&fs).unwrap_err().with_remedy().contains("quorateutl salvage"));
+    }
+}
+
+#[test]
+fn the_log_of_a_restored_member_does_not_replace_its_store() {
+    let (fs, mut database) = (MemFs::new(), Vec::new());
+    let mut image = filled(&MemFs::new()).member.with_machine(|machine| machine.image());
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();
+    fs.open(Path::new("/backup"), OpenMode::CreateNew).unwrap().write_at(&database, 0).unwrap();
+    disk(&fs).restore(&config(), Path::new("/backup")).unwrap();
+    assert_eq!(keys_after_start(&fs).unwrap(), KEYS);
+    fs.remove_dir_all(Path::new("/data/member/store")).unwrap();
+    let snap = Path::new("/data/member/snap");
+    for name in fs.read_dir(snap).unwrap().iter().filter(|name| name.starts_with("db")) {
+        fs.remove(&snap.join(name)).unwrap();
+    }
+    assert!(keys_after_start(&fs).unwrap_err().with_remedy().contains("backup"));
+}
+
+#[test]
+fn a_process_with_the_last_copy_does_not_restart() {
+    let fs = MemFs::new();
+    let single = filled(&fs);
+    let shared = single.member.shared();
+    shared.dirs.repairs.report(Part::Store, "a file is missing");
+    assert!(shared.survives_restart());
+    fs.damage(&first_file(&fs, "wal"), 1024, &[0; 512]);
+    assert!(!shared.survives_restart());
+}
