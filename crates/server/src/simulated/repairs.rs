@@ -95,6 +95,9 @@ impl Member {
     /// [`ImageRefusal`].
     pub fn image_response(&self, request: &ImageRequest) -> Result<Vec<u8>, ImageRefusal> {
         self.shared().check_image_request(request)?;
+        if self.is_stalled() {
+            return Err(ImageRefusal::Other("it waits for a record".to_owned()));
+        }
         let (reply, mut image) = oneshot::channel();
         self.apply().handle_request(ApplyRequest::Image { reply });
         let (mut image, state) =
