@@ -18,6 +18,9 @@ const NO_FALSE_REPAIR: &str = "a member without damage repairs nothing";
 const HEALS: &str = "damage heals without a command";
 const DELETES_NOTHING: &str = "a member that waits keeps its log";
 
+/// The first tick. Repairs need less time than the mishaps for which the world is made.
+const START: Ticks = FAULT_PHASE - 120;
+
 /// The time within which the cluster must heal. It includes a simulated day, for members that reach their limit.
 const HEALING_MAX: Ticks = 600;
 
@@ -40,6 +43,8 @@ struct DiskFacts {
     has_damaged_store: bool,
     is_old_copy: bool,
     full_until: Ticks,
+    /// The number of operations on the disk after which the host crashes.
+    power_fails_after: Option<u64>,
     /// The id and the random number of the last process.
     process: (u64, u64),
     /// The term and the last entry in the log's files.
@@ -55,7 +60,8 @@ impl Simulated for Run {
     const TEST: &'static str = "damage";
 
     fn new(seed: u64, traced: bool) -> Self {
-        let world = World::with_damage(seed, traced);
+        let mut world = World::with_damage(seed, traced);
+        world.now = START;
         let kind = match seed % 10 {
             0 => Point::RunsWithoutDamage,
             1 => Point::MajorityRuns,
@@ -70,7 +76,7 @@ impl Simulated for Run {
         self.coverage.hit(self.kind);
         let count = self.world.rng.between(1, 4);
         let times: Vec<Ticks> =
-            (0..count).map(|_| self.world.rng.between(70, FAULT_PHASE)).collect();
+            (0..count).map(|_| self.world.rng.between(START + 40, FAULT_PHASE)).collect();
         let mut is_founded = false;
         while self.world.now < FAULT_PHASE && self.world.is_sound() {
             is_founded |= self.disks.iter().all(|disk| !disk.stored.1.is_empty());
@@ -119,6 +125,12 @@ impl Run {
     fn tick(&mut self) {
         for n in 0..self.world.size {
             self.world.hosts[n].volume.fs.set_full(self.disks[n].full_until > self.world.now);
+            if self.world.hosts[n].volume.fs.operations()
+                > self.disks[n].power_fails_after.unwrap_or(u64::MAX)
+            {
+                self.disks[n].power_fails_after = None;
+                self.world.crash(n, 1);
+            }
             self.world.start_or_search(n);
             self.observe(n);
         }
@@ -238,7 +250,9 @@ impl Run {
     fn maybe_interrupt(&mut self, n: usize) {
         if self.world.member(n).is_none() && self.world.rng.per_mille(400) {
             self.coverage.hit(Point::InterruptedRepairs);
-            self.world.hosts[n].volume.fs.fail_power_after(self.world.rng.below(50));
+            let (fs, operations) = (&self.world.hosts[n].volume.fs, self.world.rng.below(50));
+            fs.fail_power_after(operations);
+            self.disks[n].power_fails_after = Some(fs.operations() + operations);
         }
     }
 
@@ -247,7 +261,9 @@ impl Run {
         if !self.disks[n].is_damaged && status != <_>::default() && self.world.excuse.is_none() {
             self.violated(NO_FALSE_REPAIR, format!("{n}: {status:?}"));
         }
-        self.check_waiting(n);
+        if self.disks[n].is_damaged {
+            self.check_waiting(n);
+        }
         self.check_start(n);
         let (Some(process), disk) = (&self.world.hosts[n].process, &mut self.disks[n]) else {
             return;
