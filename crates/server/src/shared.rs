@@ -169,6 +169,7 @@ impl Shared {
         let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
         expiry.load(machine.lessor().list());
         let record_repair = Arc::new(RecordRepair::new(&booted.dirs.repairs, config.repair));
+        record_repair.has_peers.store(machine.cluster().members().len() > 1, Ordering::Relaxed);
         record_repair.attach(&booted.restored.reader);
         Self {
             id,
@@ -278,6 +279,9 @@ impl Shared {
         if *self.cluster() != *machine.cluster() {
             let mut published = self.cluster.write();
             let own = machine.cluster().member(self.id);
+            self.record_repair
+                .has_peers
+                .store(machine.cluster().members().len() > 1, Ordering::Relaxed);
             self.learner.store(own.is_some_and(|own| own.is_learner), Ordering::Release);
             *published = Arc::new(machine.cluster().clone());
         }

@@ -6,7 +6,7 @@ use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, may_serve_clients};
 use crate::boot::bootstrap::Booted;
 use crate::peers::join_all_small::join_all_small;
-use crate::{Config, Fatal};
+use crate::{Config, Fatal, RepairMode};
 use go::format_duration;
 use member::{Cluster, Member};
 use mvcc::View;
@@ -23,6 +23,7 @@ pub(crate) struct InitialCheck {
     keys: View,
     dialer: Dialer,
     timeout: Duration,
+    repair: RepairMode,
 }
 
 impl InitialCheck {
@@ -36,6 +37,7 @@ impl InitialCheck {
             keys: booted.restored.views.latest(),
             dialer: dialer.clone(),
             timeout: config.request_timeout(),
+            repair: config.repair,
         }
     }
 
@@ -52,7 +54,11 @@ impl InitialCheck {
         // Revision 0 means the current one.
         let own = tokio::task::spawn_blocking(move || keys.hash_by_revision(0)).await;
         // The outer error means that the task has panicked or was cancelled. The inner error is that of the store.
-        let own = own.map_err(Fatal::ended("start"))??;
+        let own = match own.map_err(Fatal::ended("start"))? {
+            // Only a running member can repair the record. It compares its state afterwards (`states.rs`).
+            Err(error) if error.is_damage() && self.repair != RepairMode::Off => return Ok(()),
+            own => own?,
+        };
         let others = self.request_hashes(own.hash_revision).await;
         if !may_serve_clients(self.id, own, &others) {
             let error = Fatal::Inconsistent { member: local_member_id };

@@ -123,6 +123,7 @@ impl Opening {
     fn finish(&self, opened: (Booted, Record)) -> Result<(Booted, Record), Fatal> {
         if self.config.force_new_cluster && opened.1.peers.is_empty() {
             self.dirs.repairs.repaired(Part::State, "--force-new-cluster");
+            self.dirs.repairs.update(|status| status.plan.replacement = None);
         }
         self.dirs.repairs.update(|status| {
             (status.lost_id, status.plan.is_store_unusable) = (None, false);
@@ -142,6 +143,16 @@ impl Opening {
         let record = saved_record(&self.dirs)?;
         if start.forces(record.as_ref()) {
             return Ok(None);
+        }
+        // Once the member has requested a new id, the old one may be removed at any time.
+        let requested = self.dirs.repairs.status().plan.replacement.map(|started| started.old_id);
+        if let Some(reason) = damage.get(&Part::Promises).cloned()
+            && record.as_ref().is_some_and(|record| Some(record.id) == requested)
+        {
+            return Ok(Some((
+                Part::Promises,
+                Fatal::Lost { path: self.config.data_dir.clone(), reason },
+            )));
         }
         if let Some(record) =
             record.filter(|record| record.has_forgotten && damage.contains_key(&Part::Promises))
@@ -235,7 +246,8 @@ impl Opening {
         });
         let Some(current) = current else {
             // A member on an old copy of its disk has an intact log, which the others may need (`lineage`).
-            need.is_tolerable |= !need.error.is_damage();
+            need.is_tolerable |=
+                !need.error.is_damage() && self.dirs.repairs.status().plan.replacement.is_none();
             return Err(Obstacle::Temporary(NO_QUORUM.to_owned()));
         };
         let replacement = new_id::check(&self.config, &self.dirs, id, &current, neighbours);

@@ -18,7 +18,7 @@ use backend::{DamageListener, IndexedRecord, Reader};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 
 /// The start of the finding for [`Part::Store`] that this module reports, and withdraws if the records return.
@@ -37,6 +37,8 @@ pub(crate) struct RecordRepair {
     sources: Mutex<BTreeSet<&'static str>>,
     /// Whether a task runs the rounds. Otherwise, no reader waits.
     has_task: AtomicBool,
+    /// Whether watchers wait for a round. Without a peer, it searches the whole log, and they would be silent meanwhile.
+    pub has_peers: AtomicBool,
     has_finding: Notify,
 }
 
@@ -74,6 +76,7 @@ impl RecordRepair {
             progress: Mutex::new(Progress { has_given_up: !is_enabled, ..Progress::default() }),
             sources: Mutex::default(),
             has_task: AtomicBool::new(false),
+            has_peers: AtomicBool::new(false),
             has_finding: Notify::new(),
         }
     }
@@ -104,7 +107,7 @@ impl DamageListener for RecordRepair {
     }
 
     fn is_repairing(&self) -> bool {
-        self.progress().is_repairing()
+        self.has_peers.load(Ordering::Relaxed) && self.progress().is_repairing()
     }
 
     fn wait(&self, is_patched: &dyn Fn() -> bool) {

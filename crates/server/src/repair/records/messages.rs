@@ -80,7 +80,7 @@ impl Shared {
             }
             let value = view.value_for_peer(&key, Revision { main, sub }).unwrap_or_else(|error| {
                 response.is_incomplete |= matches!(error, mvcc::Error::FutureRev)
-                    || (error.is_damage() && view.reader().is_repairing());
+                    || (error.is_damage() && self.record_repair.progress().is_repairing());
                 Vec::new()
             });
             bytes += value.len();

@@ -271,6 +271,13 @@ fn a_watch_waits_for_a_previous_value_or_ends_without_a_compact_revision() {
     for peer in [Some(Subject::new()), None] {
         let (mut subject, (sender, items)) = (Subject::new(), std::sync::mpsc::sync_channel(9));
         subject.destroy("5");
+        subject
+            .single
+            .member
+            .shared()
+            .record_repair
+            .has_peers
+            .store(true, std::sync::atomic::Ordering::Relaxed);
         let stream = subject.single.member.open_watch_stream(Box::new(Outbox(sender)));
         stream.commands().create(WatchOptions {
             key: "k5".into(),

@@ -101,6 +101,28 @@ async fn a_member_on_an_old_copy_replaces_itself_but_a_removed_one_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_initial_check_of_kubeadm_does_not_prevent_the_repair_of_a_record() {
+    let mut members = cluster().await;
+    // A fetched store is sealed, so the start reads none of its records.
+    damage_log(&mut members[2], |bytes, at| bytes[at] ^= 1);
+    start(&mut members[2..]);
+    delete_store(&mut members[2]);
+    start(&mut members[2..]);
+    stop(&mut members[2]);
+    for file in fs::read_dir(members[2].data_dir().join("member/store")).unwrap().flatten() {
+        let mut bytes = fs::read(file.path()).unwrap();
+        if let Some(at) = bytes.windows(6).position(|bytes| bytes == b"marked") {
+            bytes[at] ^= 1;
+            fs::write(file.path(), bytes).unwrap();
+        }
+    }
+    members[2].add_flag("--feature-gates=InitialCorruptCheck=true");
+    start(&mut members[2..]);
+    wait_for_log(&members[2], r#""source":"a peer""#).await;
+    assert_eq!(client(&members[2..]).get("old").await.unwrap().kvs[0].value, "marked value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_member_receives_the_store() {
     let members = cluster().await;
     let body = [&[9][..], &id(&members[1]).await.to_le_bytes()].concat();
