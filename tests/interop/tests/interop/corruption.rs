@@ -143,7 +143,10 @@ fn alter_store(member: &Path) -> usize {
     let open = |dir| backend::open(Arc::new(OsFs), dir, backend::Options::default()).unwrap();
     let (old, mut new) = (open(&store), open(&next));
     for (bucket, key, value) in old.store.buckets().iter() {
-        new.store.set(bucket, key, value);
+        // The first version did not write this mark. It only matters with authentication.
+        if key[..] != *b"quorate_rights_checked" {
+            new.store.set(bucket, key, value);
+        }
     }
     let mut altered = 0;
     let copied = old.reader.pin().for_each(|key, value| {
@@ -309,6 +312,29 @@ async fn a_leader_that_differs_repairs_itself() {
     cluster.members[altered].restart();
     cluster.transfer_leadership(altered).await;
     expect_repair_during_writes(&cluster, altered).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_different_store_of_the_first_version_is_repaired_before_it_is_served() {
+    if subject().name != "quorate" {
+        return;
+    }
+    let mut cluster = start_cluster(&subject(), &["--bcrypt-cost=4"]);
+    let follower = (cluster.leader().await + 1) % 3;
+    let member = &mut cluster.members[follower];
+    put(member, "k3", "v").await;
+    process::users::enable(member).await;
+    member.terminate();
+    member.wait_for_exit();
+    alter(&member.data_dir().join("member"));
+    member.spawn();
+    wait_for_log(member, "serving client traffic").await;
+    let log = member.log();
+    let before = log.split("serving client traffic").next().unwrap();
+    assert!(
+        before.contains("serves no clients until") && before.contains("repaired the damage"),
+        "{log}"
+    );
 }
 
 async fn expect_repair_during_writes(cluster: &Cluster, altered: usize) {
