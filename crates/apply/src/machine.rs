@@ -1,7 +1,7 @@
 //! The state machine with all replicated state of a member, and the methods that apply a batch of entries.
 
 use crate::kv::Failure;
-use crate::recent_states::RecentStates;
+use crate::recent_states::{RecentState, RecentStates};
 use crate::v2_requests::apply_v2_request;
 use crate::{Alarms, Image, Op, Operations, Reply, entry, image};
 use api::etcdserverpb::InternalRaftRequest;
@@ -295,6 +295,23 @@ impl StateMachine {
     /// Returns and removes the queued changes of keys, in order.
     pub fn take_changes(&mut self) -> Vec<Arc<Changes>> {
         std::mem::take(&mut self.changes)
+    }
+
+    /// Returns the state after the entry `index`, or `None` if that entry is too old or not applied yet. Must be called
+    /// between two batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recent_state(&self, index: u64) -> Option<RecentState> {
+        let state =
+            self.recent_states.after(index, self.mvcc.views().latest(), Arc::clone(&self.auth));
+        state.filter(|_| index <= self.consistent_index())
+    }
+
+    /// Starts the recent states with that of a store that was just loaded.
+    fn reset_recent_states(&mut self) {
+        self.recent_states = RecentStates::default();
+        self.lessor.list().for_each(|lease| self.recent_states.add_lease(lease));
+        self.recent_states.record(self.store.consistent_index(), self.mvcc.revision());
     }
 
     /// Returns the damage that has replaced the last reply by an error, although the request was applied.

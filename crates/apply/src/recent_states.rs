@@ -8,7 +8,6 @@
 //!   change of a password;
 //! - the order of permissions, which depends on the version of Go in data from etcd.
 
-use crate::StateMachine;
 use auth::AuthStore;
 use lease::Lease;
 use prost::Message as _;
@@ -77,6 +76,18 @@ struct Run {
 }
 
 impl RecentStates {
+    /// Returns the state after the applied entry `index`, unless it is too old.
+    pub(crate) fn after(
+        &self,
+        index: u64,
+        keys: mvcc::View,
+        auth: Arc<AuthStore>,
+    ) -> Option<RecentState> {
+        let run = self.runs.iter().rfind(|run| run.first <= index)?;
+        let revision = run.revision.saturating_sub_unsigned(run.last.saturating_sub(index));
+        Some(RecentState { revision, keys, leases: run.leases, auth })
+    }
+
     pub(crate) fn add_lease(&mut self, lease: Lease) {
         self.leases = self.leases.wrapping_add(hash_lease(lease));
     }
@@ -109,29 +120,6 @@ impl RecentStates {
                 });
             }
         }
-    }
-}
-
-impl StateMachine {
-    /// Returns the state after the entry `index`, or `None` if that entry is too old or not applied yet. Must be called
-    /// between two batches.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn recent_state(&self, index: u64) -> Option<RecentState> {
-        let run = self.recent_states.runs.iter().rfind(|run| run.first <= index)?;
-        (index <= self.consistent_index()).then(|| RecentState {
-            revision: run.revision.saturating_sub_unsigned(run.last.saturating_sub(index)),
-            keys: self.mvcc.views().latest(),
-            leases: run.leases,
-            auth: Arc::clone(&self.auth),
-        })
-    }
-
-    /// Starts the recent states with that of a store that was just loaded.
-    pub(crate) fn reset_recent_states(&mut self) {
-        self.recent_states = RecentStates::default();
-        self.lessor.list().for_each(|lease| self.recent_states.add_lease(lease));
-        self.recent_states.record(self.store.consistent_index(), self.mvcc.revision());
     }
 }
 

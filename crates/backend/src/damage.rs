@@ -6,84 +6,15 @@
 //! 3. [`Reader::patch`] keeps an intact copy of such a record in memory. Readers use this *patch* at once.
 //! 4. When no record is missing, the [`Compactor`](crate::Compactor) rewrites the file.
 
-use crate::record::{self, Kind};
+use crate::record;
+use crate::sectors::read_sectors;
 use crate::segment::StoreFile;
 use crate::shared::{Shared, Slot};
-use crate::{Error, KeyValue, Liveness, Location, Reader, Result, Revision, RevisionKey};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{DamageListener, Error, IndexedRecord, KeyValue, Liveness, Reader, Result};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use vfs::{File, SECTOR_BYTES};
-
-/// Receives the damage of a store.
-pub trait DamageListener: Send + Sync + std::fmt::Debug {
-    /// Receives damage at a new offset. Must not use the store.
-    fn found(&self, error: &Error);
-
-    /// Returns true while the first attempt to repair some damage is in progress.
-    fn is_repairing(&self) -> bool;
-
-    /// Waits until `is_patched` returns true or the attempt has ended, if the present thread may wait.
-    fn wait(&self, is_patched: &dyn Fn() -> bool);
-}
-
-/// The data that the index has about a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "named as in `RestoredRevision`")]
-pub struct IndexedRecord {
-    pub key: Vec<u8>,
-    pub revision: Revision,
-    pub tombstone: bool,
-    pub create_revision: i64,
-    pub version: i64,
-    pub location: Location,
-}
-
-impl IndexedRecord {
-    /// Returns the key-value pair that this put has with `value` and `lease`.
-    #[must_use]
-    pub fn key_value<'a>(&'a self, value: &'a [u8], lease: i64) -> KeyValue<'a> {
-        let Self { key, create_revision, version, .. } = self;
-        let (create_revision, version) = (*create_revision, *version);
-        KeyValue { key, create_revision, mod_revision: self.revision.main, version, value, lease }
-    }
-
-    fn revision_key(&self) -> RevisionKey {
-        RevisionKey::new(self.revision, self.tombstone)
-    }
-
-    fn encode(&self, value: &[u8]) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        record::encode(&mut bytes, Kind::Revision, self.revision_key().as_bytes(), value);
-        bytes
-    }
-}
-
-/// The known damage of a file. Offsets are those in the file.
-#[derive(Debug, Default)]
-pub(crate) struct FileDamage {
-    /// The first finding.
-    error: Option<Error>,
-    pub offsets: BTreeSet<u64>,
-    /// Whether `missing` includes all damage that readers have reported.
-    is_examined: bool,
-    /// The damaged live records without a patch.
-    missing: BTreeMap<u32, IndexedRecord>,
-    patches: BTreeMap<u32, Vec<u8>>,
-    /// Whether the file must be rewritten.
-    pub is_rewrite_due: bool,
-}
-
-impl FileDamage {
-    /// Adds a finding. Returns true if its offset is new.
-    pub(crate) fn add(&mut self, offset: u64, error: &Error) -> bool {
-        let is_new = self.offsets.insert(offset);
-        self.error.get_or_insert_with(|| error.clone());
-        self.is_examined &= !is_new;
-        is_new
-    }
-}
 
 impl Shared {
     /// Reports an error of a read from `file`. Ignores errors that are not damage.
@@ -291,35 +222,4 @@ fn examine(file: &StoreFile, records: BTreeMap<u32, IndexedRecord>) -> Result<()
         }
     }
     Ok(())
-}
-
-/// Like [`File::read_at`], but fills unreadable sectors with ones. They then fail the CRCs like other damage, and the
-/// data around them stays readable.
-#[inline]
-pub(crate) fn read_sectors(file: &dyn File, buffer: &mut [u8], offset: u64) -> vfs::Result<usize> {
-    file.read_at(buffer, offset).or_else(|error| read_each_sector(file, buffer, offset, error))
-}
-
-#[cold]
-fn read_each_sector(
-    file: &dyn File,
-    buffer: &mut [u8],
-    offset: u64,
-    error: vfs::Error,
-) -> vfs::Result<usize> {
-    if !error.is_unreadable() {
-        return Err(error);
-    }
-    let len = buffer.len().min(crate::frame::usize_of(file.len()?.saturating_sub(offset)));
-    let mut done = 0;
-    while done < len {
-        let at = offset + done as u64;
-        let end = len.min(done + SECTOR_BYTES - crate::frame::usize_of(at) % SECTOR_BYTES);
-        match file.read_at(&mut buffer[done..end], at) {
-            Err(error) if error.is_unreadable() => buffer[done..end].fill(u8::MAX),
-            read => _ = read?,
-        }
-        done = end;
-    }
-    Ok(len)
 }

@@ -25,10 +25,10 @@
 //! Entries are sorted by key and revision, so that [`crate::Restored`] merges the footers of all files without
 //! sorting.
 
-use crate::damage::read_sectors;
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
 use crate::kv::KeyValue;
 use crate::record::RecordRef;
+use crate::sectors::read_sectors;
 use crate::{Error, Location, Result, Revision};
 use go::{push_varint, take_varint};
 use std::path::Path;

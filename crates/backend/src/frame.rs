@@ -25,8 +25,8 @@
 //! `durable` is the number of bytes of this segment that were synced when the frame was created. Damage before that
 //! offset cannot be a write that a power failure interrupted, so [`crate::open()`] reports it.
 
-use crate::damage::read_sectors;
 use crate::record::{self, Kind, RecordRef};
+use crate::sectors::read_sectors;
 use crate::segment::StoreFile;
 use crate::{Location, Result};
 use vfs::File;

@@ -49,6 +49,7 @@ mod error;
 mod flush;
 mod footer;
 mod frame;
+mod known_damage;
 mod kv;
 mod open;
 mod options;
@@ -63,6 +64,7 @@ mod rewind;
 #[doc(hidden)]
 pub mod salvage;
 mod scrub;
+mod sectors;
 mod segment;
 mod shared;
 mod store;
@@ -72,10 +74,10 @@ mod value_cache;
 
 pub use bucket::{Bucket, Buckets};
 pub use compact::{Compactor, Liveness, Step, THOROUGH_PERCENT};
-#[doc(hidden)]
-pub use damage::{DamageListener, IndexedRecord};
 pub use error::{Error, Result};
 pub use flush::{Flusher, Tail};
+#[doc(hidden)]
+pub use known_damage::{DamageListener, IndexedRecord};
 pub use kv::KeyValue;
 pub use open::{Opened, open};
 pub use options::Options;

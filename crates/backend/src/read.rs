@@ -10,12 +10,12 @@
 //! reader, or for a rewrite (the compactor copying the live records of a file to a new one). If a rewrite replaces the
 //! file while it is being read, the old file stays readable.
 
-use crate::damage::read_sectors;
 use crate::frame::usize_of;
 use crate::pin::Pin;
 use crate::read_group::first_group;
 use crate::record::{self, HEAD_BYTES};
 use crate::records::Records;
+use crate::sectors::read_sectors;
 use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, UnwrittenFrame};
 use crate::store::ENCODED_HERE;

@@ -11,11 +11,11 @@
 //!   [`Records`] need not keep the frame in memory. It keeps a frame only if the frame's segment had no file when the
 //!   record was located. This is rare, because the flusher creates the file with the first write.
 
-use crate::damage::read_sectors;
 use crate::frame::usize_of;
 use crate::read_group::first_group;
 use crate::record::{checked, decode_trusted};
 use crate::revision::PUT_KEY_BYTES;
+use crate::sectors::read_sectors;
 use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, State, UnwrittenFrame};
 use crate::store::ENCODED_HERE;

@@ -3,9 +3,9 @@
 //! Files are set aside from the newest one backwards. So after a crash, the store has an earlier state or is still
 //! damaged, and [`rewind`] can run again.
 
-use crate::damage::read_sectors;
 use crate::frame::{FrameKind, FrameScan, RaftPosition, ScanResult, usize_of};
 use crate::open::{copy_path, list_all, lock, read_sealed};
+use crate::sectors::read_sectors;
 use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
 use crate::{Error, Result};
 use std::ops::Range;

@@ -3,12 +3,12 @@
 //! Between intact frames, single records are found by their CRCs. A misdirected write can have put such a record there,
 //! so it is certain only if the footer confirms it.
 
-use crate::damage::read_sectors;
 use crate::footer::Footer;
 use crate::frame::{
     FrameKind, FrameScan, RaftPosition, ScanResult, checkpoint_end, u32_at, usize_of,
 };
 use crate::record::{self, Kind, RecordRef};
+use crate::sectors::read_sectors;
 use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
 use crate::{Bucket, Error, KeyValue, Result, Revision, RevisionKey};
 use bytes::Bytes;

@@ -13,8 +13,9 @@
 //! The *head* is the header of a file: its first 32 bytes. It contains a magic number, the format of the file, the
 //! three numbers of the name, and a CRC.
 
-use crate::damage::{FileDamage, read_sectors};
+use crate::known_damage::FileDamage;
 use crate::record::{self, RecordRef};
+use crate::sectors::read_sectors;
 use crate::{Error, Result};
 use parking_lot::Mutex;
 use std::fmt;

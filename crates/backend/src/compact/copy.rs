@@ -2,9 +2,9 @@
 //! at the positions in the index. So only damage in a live record without a patch stops a rewrite.
 
 use super::{Attempt, COPIED_FRAME_BYTES, Failure, Liveness, Rewrite};
-use crate::damage::IndexedRecord;
 use crate::footer::Footer;
 use crate::frame::{FrameKind, FrameScan, location};
+use crate::known_damage::IndexedRecord;
 use crate::record::{self, Kind, RecordRef};
 use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::shared::Shared;

@@ -3,7 +3,6 @@
 //! A `PeerHash` is the result of one request. It identifies the member, and contains either a `HashError` or a
 //! `MemberHash`, which is the hash together with the member's current revision.
 
-use super::periodic::own_hash;
 use super::{HashError, MemberHash, PeerHash};
 use crate::peer_api::{HashKvRequest, HashKvResponse, Path};
 use crate::peers::join_all_small::join_all_small;
@@ -18,6 +17,12 @@ limits::limit! {
     /// Maximum size in bytes of a member's reply with the hash of its keys. Such a reply contains only a few numbers or
     /// an error text.
     const HASH_REPLY_BYTES_MAX: usize = 4096, random_min 256;
+}
+
+/// Returns the hash of this member's keys at a revision, or at the current one if `revision` is 0.
+pub(super) async fn own_hash(server: &Server, revision: i64) -> Result<KeyHash, Error> {
+    let hash = server.hash_by_revision(revision).await.ok_or(api::Error::Stopped)?;
+    hash.map_err(|error| Error::Other(go::error_text(&error)))
 }
 
 /// Requests the hashes of all other members at `revision`. All requests are sent at the same time.

@@ -154,6 +154,7 @@ mod tests {
             cluster: Cluster::default(),
             keys: single.member.view(),
             dialer: Dialer::plain(),
+            repair: RepairMode::All,
             timeout: Duration::from_secs(20),
         };
         let peer_urls = vec!["invalid".to_owned(), other.url];

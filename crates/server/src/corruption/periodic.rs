@@ -1,12 +1,11 @@
 //! The periodic corruption checks, as in etcd: the leader requests hashes of the keys from all members, and raises the
 //! CORRUPT alarm if they differ. `corruption/mod.rs` compares the hashes.
 
-use super::hash_request::request_hashes;
+use super::hash_request::{own_hash, request_hashes};
 use super::{CompactionHashes, find_corrupt_member};
 use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
 use go::format_duration;
-use mvcc::KeyHash;
 use peer::identity::format_id;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -40,12 +39,6 @@ async fn check_current_keys(server: &Server) -> Result<Option<u64>, Error> {
     server.linearizable().await?;
     let after = own_hash(server, 0).await?;
     Ok(find_corrupt_member(server.id(), before, &others, after))
-}
-
-/// Returns the hash of this member's keys at a revision, or at the current one if `revision` is 0.
-pub(super) async fn own_hash(server: &Server, revision: i64) -> Result<KeyHash, Error> {
-    let hash = server.hash_by_revision(revision).await.ok_or(api::Error::Stopped)?;
-    hash.map_err(|error| Error::Other(go::error_text(&error)))
 }
 
 /// Every `period`, while this member leads, compares the hashes that the members computed during their compactions.
@@ -104,6 +97,7 @@ mod tests {
     use crate::peer_api::{HashKvRequest, HashKvResponse};
     use crate::simulated::testing::put;
     use api::etcdserverpb::{AlarmMember, CompactionRequest};
+    use mvcc::KeyHash;
     use std::sync::{Arc, Mutex};
     use testkit::Logs;
     use tracing::Level;

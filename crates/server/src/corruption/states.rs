@@ -7,8 +7,7 @@
 //! Members that run etcd or another release send no digests. Their keys are compared with etcd's hash, once per sweep.
 
 use super::digest::{Digest, DigestRequest, Verdict};
-use super::hash_request::has_same_keys;
-use super::periodic::own_hash;
+use super::hash_request::{has_same_keys, own_hash};
 use crate::Server;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;

@@ -11,8 +11,7 @@
 //! Later versions mark stores that cannot contain such writes, and do not compare them
 //! (`apply::StateMachine::may_lack_permission_checks`).
 
-use super::hash_request::has_same_keys;
-use super::periodic::own_hash;
+use super::hash_request::{has_same_keys, own_hash};
 use super::states::{self, Progress};
 use crate::peers::join_all_small::join_all_small;
 use crate::repair::findings::Part;

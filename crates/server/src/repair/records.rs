@@ -6,20 +6,16 @@
 
 mod messages;
 mod own_log;
+mod state;
 mod task;
 
+pub(crate) use state::{Progress, RecordRepair};
 pub(crate) use task::{respond, run};
 
-use crate::RepairMode;
 use crate::repair::findings::{Part, Repairs};
 use crate::shared::Shared;
 use crate::stages::inputs::ApplyRequest;
-use backend::{DamageListener, IndexedRecord, Reader};
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Notify;
+use backend::{IndexedRecord, Reader};
 
 /// The start of the finding for [`Part::Store`] that this module reports, and withdraws if the records return.
 const NO_COPY: &str = "neither a peer nor the log has a copy of a damaged record";
@@ -27,92 +23,12 @@ const NO_COPY: &str = "neither a peer nor the log has a copy of a damaged record
 const NO_PEER: &str =
     "no reachable peer has the damaged records: start or reconnect the other members";
 
-/// The state of the repair of records.
-#[derive(Debug)]
-pub(crate) struct RecordRepair {
-    repairs: Arc<Repairs>,
-    is_enabled: bool,
-    progress: Mutex<Progress>,
-    /// The origins of the patches since the last complete repair.
-    sources: Mutex<BTreeSet<&'static str>>,
-    /// Whether a task runs the rounds. Otherwise, no reader waits.
-    has_task: AtomicBool,
-    /// Whether watchers wait for a round. Without a peer, it searches the whole log, and they would be silent meanwhile.
-    pub has_peers: AtomicBool,
-    has_finding: Notify,
-}
-
-/// Counters that change whenever a failed read may have another result.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
-    findings: u64,
-    /// The number of findings for which a round has ended.
-    handled: u64,
-    rounds: u64,
-    /// Whether the missing records are not expected to return.
-    pub has_given_up: bool,
-}
-
-impl Progress {
-    pub(crate) fn is_repairing(self) -> bool {
-        self.handled < self.findings
-    }
-}
-
 /// One attempt to get the missing records.
 #[derive(Debug)]
 pub struct Round {
     reader: Reader,
     started_at: Progress,
     missing: Vec<IndexedRecord>,
-}
-
-impl RecordRepair {
-    pub(crate) fn new(repairs: &Arc<Repairs>, mode: RepairMode) -> Self {
-        let is_enabled = mode != RepairMode::Off;
-        Self {
-            repairs: Arc::clone(repairs),
-            is_enabled,
-            progress: Mutex::new(Progress { has_given_up: !is_enabled, ..Progress::default() }),
-            sources: Mutex::default(),
-            has_task: AtomicBool::new(false),
-            has_peers: AtomicBool::new(false),
-            has_finding: Notify::new(),
-        }
-    }
-
-    /// Makes a store report its damage here.
-    pub(crate) fn attach(self: &Arc<Self>, reader: &Reader) {
-        reader.listen(Arc::clone(self) as _);
-    }
-
-    pub(crate) fn progress(&self) -> Progress {
-        *self.progress.lock()
-    }
-
-    /// Returns true if a round has work.
-    pub(crate) fn is_due(&self) -> bool {
-        self.progress().is_repairing() || self.repairs.has(Part::Records)
-    }
-}
-
-impl DamageListener for RecordRepair {
-    fn found(&self, error: &backend::Error) {
-        self.repairs.report(Part::Records, &go::error_text(error));
-        if self.is_enabled {
-            let mut progress = self.progress.lock();
-            (progress.findings, progress.has_given_up) = (progress.findings + 1, false);
-        }
-        self.has_finding.notify_one();
-    }
-
-    fn is_repairing(&self) -> bool {
-        self.has_peers.load(Ordering::Relaxed) && self.progress().is_repairing()
-    }
-
-    fn wait(&self, is_patched: &dyn Fn() -> bool) {
-        task::wait(self, is_patched);
-    }
 }
 
 impl Shared {
@@ -160,6 +76,7 @@ impl Shared {
         let has_failed = is_missing && !progress.is_repairing();
         progress.has_given_up = !repair.is_enabled || (has_failed && gives_up);
         drop(progress);
+        repair.wake_readers();
         if !is_missing {
             withdraw_failure(repairs);
         }

@@ -212,9 +212,9 @@ impl FileNode {
     /// Overwrites existing bytes in all states of the file, so that neither a sync nor a crash restores them.
     pub(super) fn damage(&mut self, offset: usize, bytes: &[u8]) {
         let overwrite = |start: usize, content: &mut [u8]| {
-            for at in start.max(offset)..(start + content.len()).min(offset + bytes.len()) {
-                content[at - start] = bytes[at - offset];
-            }
+            let old = content.iter_mut().skip(offset.saturating_sub(start));
+            old.zip(bytes.iter().skip(start.saturating_sub(offset)))
+                .for_each(|(old, new)| *old = *new);
         };
         overwrite(0, &mut self.durable);
         overwrite(0, &mut self.live);

@@ -5,7 +5,7 @@
 
 use super::*;
 use crate::replay::{REPLAYED_BYTES_MAX, REPLAYED_SMALL_BYTES};
-use crate::scan::{LOG_READ_BYTES, Source};
+use crate::scan::{LOG_READ_BYTES, Scan, Source};
 use crate::{read_all, repair};
 use testkit::Logs;
 use tracing::Level;

@@ -108,6 +108,7 @@ impl Shared {
         });
         if missing.len() < before {
             self.record_repair.sources.lock().insert("a peer");
+            self.record_repair.wake_readers();
         }
         !response.is_incomplete
     }

@@ -1,7 +1,7 @@
 //! Runs the rounds of the repair in a server, serves the requests of peers, and lets readers wait.
 
+use super::Round;
 use super::messages::{BATCH_BYTES, RecordsRequest};
-use super::{RecordRepair, Round};
 use crate::Server;
 use crate::peer_api::{Path, request_body};
 use crate::shared::Shared;
@@ -11,15 +11,10 @@ use peer::{PeerRequest, ResponseBody, http_error, http_response, method_not_allo
 use prost::Message as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::{JoinSet, block_in_place, spawn_blocking};
+use std::time::Duration;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-/// The longest time that a reader waits for a record.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time between two checks of a waiting reader.
-const READ_POLL_PERIOD: Duration = Duration::from_millis(2);
 /// Time between two rounds while a file is rewritten.
 const REWRITE_POLL_PERIOD: Duration = Duration::from_millis(50);
 /// Time between two rounds while records are missing.
@@ -27,8 +22,6 @@ const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// Number of rounds in a row in which no peer has a record, before the member gives up. During these rounds, it can
 /// finish the compaction that has removed the record from the peers.
 const FAILED_ROUNDS_MAX: u32 = 4;
-/// The threads of the stages. They never wait, because the repair and other clients need them.
-const STAGE_THREADS: [&str; 4] = ["raft", "apply", "store", "watch"];
 
 /// Repairs records until the member aborts this task.
 pub(crate) async fn run(server: Server) {
@@ -121,21 +114,4 @@ pub(crate) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
         Some(response) => http_response(StatusCode::OK, "application/protobuf", response),
         None => http_error(StatusCode::SERVICE_UNAVAILABLE, "the member is stopping"),
     }
-}
-
-/// Blocks a reader until its record is patched or the round has ended, unless this would block the repair.
-pub(super) fn wait(repair: &RecordRepair, is_patched: &dyn Fn() -> bool) {
-    let is_stage = std::thread::current().name().is_some_and(|name| STAGE_THREADS.contains(&name));
-    let is_only_thread = Handle::try_current()
-        .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread);
-    let is_pending = || repair.progress().is_repairing() && !is_patched();
-    if is_stage || is_only_thread || !repair.has_task.load(Ordering::Relaxed) || !is_pending() {
-        return;
-    }
-    let started = Instant::now();
-    block_in_place(|| {
-        while is_pending() && started.elapsed() < READ_TIMEOUT {
-            std::thread::sleep(READ_POLL_PERIOD);
-        }
-    });
 }

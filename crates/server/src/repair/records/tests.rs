@@ -4,13 +4,14 @@ use super::*;
 use crate::repair::rewind::make_openable;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, put};
-use crate::{Config, Fatal, WatchItem, WatchOptions, WatchOutbox};
+use crate::{Config, Fatal, RepairMode, WatchItem, WatchOptions, WatchOutbox};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, RequestOp, TxnRequest,
 };
 use mvcc::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use vfs::{Fs, MemFs, OpenMode, SECTOR_BYTES};
 

@@ -1,0 +1,116 @@
+//! [`RecordRepair`]: receives the findings of the store, and lets readers wait for a round.
+
+use crate::RepairMode;
+use crate::repair::findings::{Part, Repairs};
+use backend::{DamageListener, Reader};
+use parking_lot::{Condvar, Mutex};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Notify;
+use tokio::task::block_in_place;
+
+/// The longest time that a reader waits for a record.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The threads of the stages. They never wait, because the repair and other clients need them.
+const STAGE_THREADS: [&str; 4] = ["raft", "apply", "store", "watch"];
+
+/// The state of the repair of records.
+#[derive(Debug)]
+pub(crate) struct RecordRepair {
+    pub(super) repairs: Arc<Repairs>,
+    pub(super) is_enabled: bool,
+    pub(super) progress: Mutex<Progress>,
+    /// The origins of the patches since the last complete repair.
+    pub(super) sources: Mutex<BTreeSet<&'static str>>,
+    /// Whether a task runs the rounds. Otherwise, no reader waits.
+    pub(super) has_task: AtomicBool,
+    /// Whether watchers wait for a round. Without a peer, it searches the whole log, and they would be silent meanwhile.
+    pub has_peers: AtomicBool,
+    pub(super) has_finding: Notify,
+    /// Wakes the readers that wait. They hold the mutex while they check for their record.
+    readers: (Mutex<()>, Condvar),
+}
+
+/// Counters that change whenever a failed read may have another result.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(super) findings: u64,
+    /// The number of findings for which a round has ended.
+    pub(super) handled: u64,
+    pub(super) rounds: u64,
+    /// Whether the missing records are not expected to return.
+    pub has_given_up: bool,
+}
+
+impl Progress {
+    pub(crate) fn is_repairing(self) -> bool {
+        self.handled < self.findings
+    }
+}
+
+impl RecordRepair {
+    pub(crate) fn new(repairs: &Arc<Repairs>, mode: RepairMode) -> Self {
+        let is_enabled = mode != RepairMode::Off;
+        Self {
+            repairs: Arc::clone(repairs),
+            is_enabled,
+            progress: Mutex::new(Progress { has_given_up: !is_enabled, ..Progress::default() }),
+            sources: Mutex::default(),
+            has_task: AtomicBool::new(false),
+            has_peers: AtomicBool::new(false),
+            has_finding: Notify::new(),
+            readers: <_>::default(),
+        }
+    }
+
+    /// Makes a store report its damage here.
+    pub(crate) fn attach(self: &Arc<Self>, reader: &Reader) {
+        reader.listen(Arc::clone(self) as _);
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        *self.progress.lock()
+    }
+
+    pub(super) fn wake_readers(&self) {
+        let _checks = self.readers.0.lock();
+        self.readers.1.notify_all();
+    }
+
+    /// Returns true if a round has work.
+    pub(crate) fn is_due(&self) -> bool {
+        self.progress().is_repairing() || self.repairs.has(Part::Records)
+    }
+}
+
+impl DamageListener for RecordRepair {
+    fn found(&self, error: &backend::Error) {
+        self.repairs.report(Part::Records, &go::error_text(error));
+        if self.is_enabled {
+            let mut progress = self.progress.lock();
+            (progress.findings, progress.has_given_up) = (progress.findings + 1, false);
+        }
+        self.has_finding.notify_one();
+    }
+
+    fn is_repairing(&self) -> bool {
+        self.has_peers.load(Ordering::Relaxed) && self.progress().is_repairing()
+    }
+
+    fn wait(&self, is_patched: &dyn Fn() -> bool) {
+        let is_stage =
+            std::thread::current().name().is_some_and(|name| STAGE_THREADS.contains(&name));
+        let is_only_thread = Handle::try_current()
+            .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread);
+        let is_pending = || self.progress().is_repairing() && !is_patched();
+        if !is_stage && !is_only_thread && self.has_task.load(Ordering::Relaxed) && is_pending() {
+            let (checks, changed) = &self.readers;
+            block_in_place(|| {
+                changed.wait_while_for(&mut checks.lock(), |()| is_pending(), READ_TIMEOUT)
+            });
+        }
+    }
+}
