@@ -126,7 +126,8 @@ impl Opening {
             self.dirs.repairs.update(|status| status.plan.replacement = None);
         }
         self.dirs.repairs.update(|status| {
-            (status.lost_id, status.plan.is_store_unusable) = (None, false);
+            (status.lost_id, status.plan.is_store_unusable, status.plan.lost_index) =
+                (None, false, 0);
             if let Some(admitted) = status.plan.replacement.take_if(|started| started.is_admitted) {
                 status.plan.must_promote = admitted.is_voter;
             }
@@ -137,22 +138,33 @@ impl Opening {
     /// Returns the damage that the previous process has found, and that opening the files need not reveal.
     fn earlier_finding(&self) -> Result<Option<(Part, Fatal)>, Fatal> {
         let (damage, start) = (self.dirs.repairs.status().damage, Start { config: &self.config });
-        if damage.is_empty() || self.tolerates_findings || !has_log(&self.dirs)? {
+        if damage.is_empty() || self.tolerates_findings || self.joined.is_some() {
             return Ok(None);
+        }
+        let lost = |reason| Fatal::Lost { path: self.config.data_dir.clone(), reason };
+        let plan = self.dirs.repairs.status().plan;
+        if !has_log(&self.dirs)? {
+            // The flags would give the member its first id again.
+            let error = plan
+                .must_promote
+                .then(|| lost("the log of the member's new id is missing".to_owned()));
+            return Ok(error.map(|error| (Part::Promises, error)));
         }
         let record = saved_record(&self.dirs)?;
         if start.forces(record.as_ref()) {
             return Ok(None);
         }
         // Once the member has requested a new id, the old one may be removed at any time.
-        let requested = self.dirs.repairs.status().plan.replacement.map(|started| started.old_id);
-        if let Some(reason) = damage.get(&Part::Promises).cloned()
-            && record.as_ref().is_some_and(|record| Some(record.id) == requested)
-        {
-            return Ok(Some((
-                Part::Promises,
-                Fatal::Lost { path: self.config.data_dir.clone(), reason },
-            )));
+        let is_replaced = plan
+            .replacement
+            .zip(record.as_ref())
+            .is_some_and(|(started, record)| started.old_id == record.id);
+        let lacks_entry = plan.lost_index > 0
+            && wal::Remains::read(&*self.dirs.fs, &self.dirs.wal, Some(plan.lost_index))?
+                .last_index()
+                < plan.lost_index;
+        if let Some(reason) = damage.get(&Part::Promises).filter(|_| is_replaced || lacks_entry) {
+            return Ok(Some((Part::Promises, lost(reason.clone()))));
         }
         if let Some(record) =
             record.filter(|record| record.has_forgotten && damage.contains_key(&Part::Promises))
@@ -164,15 +176,7 @@ impl Opening {
                 || (self.config.repair != RepairMode::Off && !self.tried.contains(part))
         };
         let mut parts = [Part::State, Part::Store, Part::Log].into_iter().filter(matters);
-        Ok(parts.find_map(|part| {
-            Some((
-                part,
-                Fatal::Lost {
-                    path: self.config.data_dir.clone(),
-                    reason: damage.get(&part)?.clone(),
-                },
-            ))
-        }))
+        Ok(parts.find_map(|part| Some((part, lost(damage.get(&part)?.clone())))))
     }
 
     /// Makes one repair, or sets `need`. `earlier` is the part of an earlier finding. Returns `error` if no repair applies.
@@ -187,6 +191,11 @@ impl Opening {
         let Some(files) = OwnFiles::read(config, dirs)? else { return Err(error) };
         let part = files.damaged_part().max(earlier.unwrap_or(Part::Log));
         dirs.repairs.report(part, &error.finding());
+        if part == Part::Promises && !files.is_alone {
+            dirs.repairs.update(|status| {
+                status.plan.lost_index = status.plan.lost_index.max(files.lost_index())
+            });
+        }
         journal::save(dirs)?;
         if self.tried.insert(part) {
             if part == Part::Log {

@@ -72,6 +72,9 @@ pub(crate) struct Plan {
     /// Whether the member is a learner that replaces a voter.
     #[prost(bool, tag = "4")]
     pub must_promote: bool,
+    /// An entry that the store had, and the log has lost. Further damage can remove it from the store too.
+    #[prost(uint64, tag = "5")]
+    pub lost_index: u64,
 }
 
 impl Plan {

@@ -117,6 +117,15 @@ impl OwnFiles {
             && (log.start..=log.last_index()).contains(&committed)
     }
 
+    /// Returns the last entry of the store if the log lacks it, or 0.
+    pub(super) fn lost_index(&self) -> u64 {
+        self.store
+            .as_ref()
+            .map(|store| store.applied.index)
+            .filter(|applied| *applied > self.log.last_index())
+            .unwrap_or_default()
+    }
+
     /// Returns the last term and entry of the log.
     pub(super) fn progress(&self) -> Progress {
         let (term, index) = (self.log.state.term(), self.log.last_index());
