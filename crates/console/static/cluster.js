@@ -39,7 +39,7 @@ export function open(main) {
       const cluster = await readCluster({ signal, isBackground });
       fill(errors);
       // The buttons keep the focus if nothing has changed.
-      const text = JSON.stringify(cluster);
+      const text = JSON.stringify(cluster, (_, value) => (value instanceof Error ? value.message : value));
       if (text !== drawn) draw(cluster);
       drawn = text;
     } catch (error) {

@@ -318,7 +318,7 @@ impl Server {
         std::fs::remove_dir_all(self.data_dir()).expect("the data directory can be deleted");
     }
 
-    /// Deletes the store of a stopped member of Quorate, and damages its first entries, so that only other members can
+    /// Deletes the store of a stopped member of Quorate, and overwrites its entries, so that only a quorum can
     /// repair it.
     ///
     /// # Panics
@@ -329,7 +329,7 @@ impl Server {
         std::fs::remove_dir_all(member.join("store")).expect("the store exists");
         let log = member.join("wal/0000000000000000-0000000000000000.wal");
         let log = std::fs::OpenOptions::new().write(true).open(log).expect("the log exists");
-        log.write_all_at(&[0xff; 64], 200).expect("the disk works");
+        log.write_all_at(&vec![0xff; 1 << 20], 200).expect("the disk works");
     }
 
     /// Makes a server without data join the existing members `others` (`name=url,...`) at its next start.

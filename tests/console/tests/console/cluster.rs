@@ -56,8 +56,7 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     browser.see("The cluster has lost its quorum: no response from m1, m2");
     console.cluster.members[2].damage_store_and_log();
     console.cluster.members[2].spawn();
-    browser.see("Damaged");
-    browser.see("repair waits: ");
+    browser.see("damage in promises: ");
     console.cluster.members[1].restart();
     browser.see_no("lost its quorum");
 }
