@@ -57,6 +57,7 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     console.cluster.members[2].damage_store_and_log();
     console.cluster.members[2].spawn();
     browser.see("damage in promises: ");
+    console.cluster.members[2].kill();
     console.cluster.members[1].restart();
     browser.see_no("lost its quorum");
 }
