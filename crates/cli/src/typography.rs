@@ -49,7 +49,7 @@ pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
     text.contains(SPACES).then_some("a non-breaking space or an invisible character")
 }
 
-/// Returns a hint for a rejected line that contains one of [`DASHES`], [`QUOTES`] or [`SPACES`], because such a line
+/// Returns a hint for a rejected line that contains a typographic dash, quote or space, because such a line
 /// can look correct. Returns `None` for other lines.
 pub fn typography_hint(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
