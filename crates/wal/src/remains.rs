@@ -25,6 +25,8 @@ pub struct Remains {
     pub entries: Vec<Entry>,
     /// The last gap that is not taken for an interrupted write.
     pub gap: Option<Gap>,
+    /// The last entry whose data was left out.
+    without_data_to: u64,
     may_lack_state: bool,
     may_lack_entries: bool,
     /// The highest commit index in all hard states.
@@ -55,6 +57,12 @@ impl Remains {
     #[must_use]
     pub fn has_end(&self) -> bool {
         !self.may_lack_state && !self.may_lack_entries
+    }
+
+    /// Returns the index after which all entries are present with their data.
+    #[must_use]
+    pub fn data_start(&self) -> u64 {
+        self.start.max(self.without_data_to)
     }
 
     /// Returns the index of the last entry.
@@ -143,7 +151,7 @@ impl Remains {
             self.restart_after(previous);
         }
         if entry.index() <= applied {
-            entry.data = None;
+            (entry.data, self.without_data_to) = (None, entry.index());
         }
         self.entries.push(entry);
     }

@@ -382,6 +382,7 @@ fn open_log_and_store(
     let Disk { dirs, snapshotter } = disk;
     // Every process locks the log before the store. So once the log is locked here, no other process uses the store.
     let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
+    recover::check_log_without_store(dirs)?;
     let mut store = install::open_store(dirs)?;
     let store_index = store.store.consistent_index();
     let newer = etcd_directory::find_newer(dirs, store_index, start.index())?;

@@ -39,6 +39,11 @@ pub(crate) struct Dirs {
 }
 
 impl Dirs {
+    /// Returns true if the store has a segment file.
+    pub(crate) fn has_store(&self) -> bool {
+        self.fs.read_dir(&self.store).unwrap_or_default().iter().any(|name| name.contains(".seg"))
+    }
+
     /// Returns the directory `member`.
     pub(crate) fn member(&self) -> &Path {
         self.history.parent().expect("the file is in a directory")

@@ -181,6 +181,19 @@ pub(crate) fn log_behind_store_error(
     }
 }
 
+/// Fails if a member has lost its store, and its log has a gap. Only the store would show whether the gap is an
+/// interrupted write, or has hidden acknowledged ones.
+pub(crate) fn check_log_without_store(dirs: &Dirs) -> Result<(), Fatal> {
+    if dirs.has_store() || !dirs.fs.exists(&dirs.history).map_err(Fatal::disk(&dirs.history))? {
+        return Ok(());
+    }
+    if wal::Remains::read(&*dirs.fs, &dirs.wal, None)?.gap.is_none_or(|gap| !gap.may_be_torn) {
+        return Ok(());
+    }
+    let reason = "the store is missing, and the log has a gap".to_owned();
+    Err(Fatal::Lost { path: dirs.store.clone(), reason })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

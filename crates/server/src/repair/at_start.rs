@@ -16,6 +16,7 @@ use crate::boot::bootstrap::{Booted, has_log};
 use crate::boot::checked::{boot, saved_record};
 use crate::boot::decisions::{KnownCluster, Start};
 use crate::boot::dirs::Dirs;
+use crate::boot::history_file;
 use crate::boot::join::JoinedCluster;
 use crate::{Config, Fatal, RepairMode};
 use lineage::{Exit, Record, Relation};
@@ -125,6 +126,10 @@ impl Opening {
             self.dirs.repairs.repaired(Part::State, "--force-new-cluster");
             self.dirs.repairs.update(|status| status.plan.replacement = None);
         }
+        if self.dirs.repairs.status().plan.is_admitted() {
+            // Otherwise, only the new log would have the new id.
+            history_file::write(&self.dirs, &opened.1)?;
+        }
         self.dirs.repairs.update(|status| {
             (status.lost_id, status.plan.is_store_unusable, status.plan.lost_index) =
                 (None, false, 0);
@@ -209,7 +214,7 @@ impl Opening {
             }
         }
         let is_tolerable = earlier == Some(Part::Store)
-            && part == Part::Store
+            && files.damaged_part() == Part::Log
             && !dirs.repairs.status().plan.is_store_unusable;
         if !files.is_alone {
             self.need = Some(Need { part: part.max(Part::Store), files, error, is_tolerable });
@@ -322,7 +327,7 @@ impl Opening {
         let request = ImageRequest {
             id: files.id,
             ticket: repairs.ticket,
-            index_min: files.log.start,
+            index_min: files.log.data_start(),
             progress: files.progress(),
         };
         let majority = repairs.status().majority;

@@ -62,8 +62,9 @@ pub(super) fn check(
             "the cluster has as many learners as --max-learners permits: promote or remove one";
         return Err(Obstacle::Temporary(reason.to_owned()));
     }
-    // Once the old id is removed, the cluster needs the new member more than before.
-    if old.is_some() && !config.auto_join {
+    // Once the old id is removed, the cluster needs the new member more than before. A learner from an
+    // unfinished repair takes the place that another damaged member needs.
+    if old.is_some_and(|old| !(old.is_learner && plan.must_promote)) && !config.auto_join {
         for voter in others.iter().filter(|member| !member.is_learner) {
             // Two damaged members of five must not wait for each other.
             let is_known = |url: &String| {

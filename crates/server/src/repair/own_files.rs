@@ -171,7 +171,7 @@ impl OwnFiles {
     /// Replaces the log by one that starts at the last entry of `store`, with the same vote and the same later entries.
     pub(super) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
         let Position { term, index } = store.applied;
-        assert!(index >= self.log.start, "the store has the entries before the log");
+        assert!(index >= self.log.data_start(), "the store has the data that the log lacks");
         let (entries, mut state) = (self.log.entries_after(index, term), self.log.state);
         let last_term = entries.last().map_or(term, raftpb::Entry::term);
         if last_term > state.term() {
@@ -199,8 +199,7 @@ impl OwnFiles {
 /// Renames the store to `store.damaged`. Call this only if all its data is available again, because it replaces the
 /// store of the previous repair.
 pub(super) fn set_store_aside(dirs: &Dirs) -> Result<(), Fatal> {
-    let names = dirs.fs.read_dir(&dirs.store).unwrap_or_default();
-    if !names.iter().any(|name| name.contains(".seg")) {
+    if !dirs.has_store() {
         // An interrupted repair has set the store aside already.
         return install::remove_dir(&*dirs.fs, &dirs.store);
     }
