@@ -75,7 +75,7 @@ limits::limit! {
     const COPIED_FRAME_BYTES: usize = 512 << 10, random_min 1;
     /// Steps that the compactor skips after its new file could not be written, which takes a few seconds in a server. A
     /// lower number would retry too often on a full disk.
-    const COMPACTION_REST_STEPS: u32 = 200, random_min 1;
+    const COMPACTION_REST_STEPS: u32 = 40, random_min 1;
     /// Percentage of the store that kept deletions must use before a sweep rewrites all files with unused records.
     const SWEEP_PERCENT: u64 = 10, random_min 1;
     /// The share of a file that must be unused for a thorough rewrite, such as in a defragmentation, in percent.

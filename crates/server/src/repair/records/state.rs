@@ -37,7 +37,7 @@ pub(crate) struct RecordRepair {
 /// Counters that change whenever a failed read may have another result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    pub(super) findings: u64,
+    pub findings: u64,
     /// The number of findings for which a round has ended.
     pub(super) handled: u64,
     pub(super) rounds: u64,

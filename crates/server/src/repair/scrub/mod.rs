@@ -110,6 +110,7 @@ impl Shared {
         }
         if is_complete {
             if clears_finding
+                && self.record_repair.progress().findings == 0
                 && self.reader().damage().is_none()
                 && !damaged.iter().any(|path| path.starts_with(&self.dirs.store))
             {
