@@ -32,6 +32,18 @@ fn damage_loses_no_write_and_heals_without_a_command() {
 }
 
 #[test]
+fn rare_sequences_heal_too() {
+    for (seed, sequence) in [
+        (7449, "a damaged learner and a voter without a log need the one place for a learner"),
+        (11_873, "the store of the only peer is older than the damaged one"),
+        (17_223, "a rewrite has failed on a full disk shortly before the damage"),
+        (17_524, "the log of a new id is damaged at once"),
+    ] {
+        assert_eq!(run(seed, false).violation, None, "{sequence}");
+    }
+}
+
+#[test]
 fn a_seed_determines_the_run() {
     let (one, other) = (run(4, true), run(4, true));
     assert_eq!((one.trace, one.digest), (other.trace, other.digest));

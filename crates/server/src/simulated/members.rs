@@ -238,6 +238,12 @@ impl Member {
         self.parts.driver_loop.driver.log_term(index)
     }
 
+    /// Returns true if the log's files have all entries of raft's log in memory.
+    #[must_use]
+    pub fn is_log_stored(&self) -> bool {
+        self.parts.driver_loop.driver.is_log_stored()
+    }
+
     /// Reports the result of sending a snapshot.
     pub fn snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
         self.send_to_driver(Input::SnapshotSent { to, status });

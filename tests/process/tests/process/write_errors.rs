@@ -2,8 +2,8 @@
 //!
 //! Writes fail because of a limit on the size of files, which needs no privileges, unlike a small file system.
 
-use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use quorate_process::{Cluster, Options, Server, TIMEOUT, fill, subject};
 use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 use std::os::unix::fs::symlink;
@@ -78,9 +78,10 @@ async fn failed_writes_of_a_received_snapshot_and_of_the_store_name_their_cause(
 
     limit_files(follower, None);
     follower.wait_ready();
-    // After the snapshot, the follower's store is larger than the limit, and its log is smaller.
-    limit_files(follower, Some(1 << 20));
-    fill(leader, 1, 1).await;
+    // A deletion is one small entry in the log, and a record for each key in the store.
+    limit_files(follower, Some(160 << 10));
+    let all = DeleteRangeRequest { key: "f".into(), range_end: "g".into(), ..<_>::default() };
+    KvClient::new(leader.channel()).delete_range(all).await.unwrap();
     assert_logged(follower, "store is unusable", TOO_LARGE).await;
     assert_logged(follower, "the member has failed", TOO_LARGE).await;
 }

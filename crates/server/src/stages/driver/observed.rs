@@ -35,4 +35,8 @@ impl Driver {
     pub(crate) fn log_term(&self, index: u64) -> Option<u64> {
         self.raw.term(index)
     }
+
+    pub(crate) fn is_log_stored(&self) -> bool {
+        self.raw.stable_index() == self.raw.last_index()
+    }
 }

@@ -150,6 +150,7 @@ async fn beside_etcd_a_lost_store_leads_to_a_new_id_unless_etcd_refuses() {
     wait_for_log(&members[2], "is a voter now").await;
     assert!(writer.check(members).await > 0);
     let commands = format!("etcdctl member remove {:x}", id(&members[2]).await);
+    client(&members[2..]).put("old", "marked value").await.unwrap();
     users::enable(&members[0]).await;
     damage_log(&mut members[2], Vec::truncate);
     members[2].spawn();

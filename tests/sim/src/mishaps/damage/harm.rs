@@ -37,6 +37,8 @@ pub(super) fn apply(harm: Point, fs: &MemFs, path: &Path, rng: &mut Rng) -> Opti
     let end = bytes.iter().rposition(|byte| *byte != 0)? + 1;
     let mut place = || usize::try_from(rng.below(end as u64)).expect("the bound is a usize");
     let (at, other) = (place(), place());
+    // Damage to the last writes is the hardest to tell from a power failure.
+    let at = if end > 2 * SECTOR_BYTES && other % 5 == 0 { end - 1 - at % 150 } else { at };
     let sector = |at: usize| at - at % SECTOR_BYTES;
     match harm {
         Point::FlippedBits => fs.damage(path, at as u64, &[bytes[at] ^ 1 << (other % 8)]),

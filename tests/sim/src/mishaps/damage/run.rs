@@ -9,7 +9,6 @@ use crate::seeds::Simulated;
 use crate::world::Outcome;
 use lineage::{Position, Progress};
 use server::DamagedPart;
-use server::simulated::Stage;
 use std::path::PathBuf;
 use vfs::Fs as _;
 
@@ -269,7 +268,7 @@ impl Run {
             return;
         };
         let (member, raft) = (&process.member, process.member.raft());
-        if !member.has_work(Stage::Log) && member.log_durable() == raft.last_index {
+        if member.is_log_stored() && member.log_durable() == raft.last_index {
             let entry = Position {
                 term: member.log_term(raft.last_index).unwrap_or_default(),
                 index: raft.last_index,
