@@ -333,7 +333,7 @@ flags! {
 }
 "Features" {
     Repair: Choice(&["all", "keep-id", "off"]), "repair" = "all",
-        "Repairs: 'all', 'keep-id' or 'off' (not in etcd)";
+        "What to repair: all, keep-id or off (not in etcd)";
     CorruptCheckTime: Duration, "corrupt-check-time" = "0s",
         "Time between corruption checks; 0s for none";
     CompactHashCheckTime: Duration, "compact-hash-check-time" = "1m0s",
