@@ -129,8 +129,7 @@ impl<'a> Permissions<'a> {
     }
 
     /// Checks a transaction. `checked_leases` collects the leases that have passed [`Permissions::check_lease`], so
-    /// that each is checked only once: a transaction can have many puts with one lease, and each check visits all keys
-    /// of the lease.
+    /// that each is checked only once: a transaction can have many puts with one lease.
     fn check_txn_with_leases(
         &self,
         txn: &TxnRequest,
@@ -191,8 +190,13 @@ impl<'a> Permissions<'a> {
         if self.auth.check_admin(self.auth_info).is_ok() {
             return Ok(());
         }
-        let mut keys = self.lessor.and_then(|lessor| lessor.keys(id)).into_iter().flatten();
-        keys.try_for_each(|key| self.check_write(key, &Bytes::new()))
+        // One key of each permitted range is enough, so the cost does not grow with the size of the lease.
+        let key_from = |start: &Bytes| self.lessor?.key_from(id, start);
+        let mut next = key_from(&Bytes::new());
+        while let Some(key) = next {
+            next = self.auth.writable_until(self.auth_info, key)?.and_then(key_from);
+        }
+        Ok(())
     }
 
     fn check_read(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Error> {

@@ -115,6 +115,11 @@ impl Intervals {
 
     /// Returns true if any interval contains the key.
     pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
+        self.containing(key).is_some()
+    }
+
+    /// Returns one of the intervals that contain the key.
+    pub(crate) fn containing(&self, key: &[u8]) -> Option<&Interval> {
         let mut at = self.root;
         while at != NONE && key_position(key, &self.nodes[at].interval).is_ne() {
             let [left, right] = self.nodes[at].children;
@@ -122,7 +127,7 @@ impl Intervals {
             let goes_left = left != NONE && compare(&self.nodes[left].max, key).is_gt();
             at = if goes_left { left } else { right };
         }
-        at != NONE
+        self.nodes.get(at).map(|node| &node.interval)
     }
 
     /// Returns true if the intervals together contain all keys of a range.

@@ -182,6 +182,22 @@ impl AuthStore {
         self.check(auth_info, key, range_end, |permissions| &permissions.write)
     }
 
+    /// Checks that the user may write `key`, and returns the exclusive end of the permitted range that contains it.
+    /// `None` means that the user may write all later keys.
+    ///
+    /// # Errors
+    /// Same as [`check_write`](Self::check_write).
+    #[doc(hidden)]
+    pub fn writable_until(
+        &self,
+        auth_info: AuthInfo<'_>,
+        key: &Bytes,
+    ) -> Result<Option<&Bytes>, api::Error> {
+        self.check_write(auth_info, key, &Bytes::new())?;
+        let range = self.permissions(auth_info)?.and_then(|user| user.write.containing(key));
+        Ok(range.map(|range| &range.end).filter(|end| !end.is_empty()))
+    }
+
     /// Returns the ranges of keys that a user may read, which can overlap. Returns `None` if the user may read all
     /// keys, because the user has the role root or authentication is disabled. The list is empty if the user may
     /// read no key.

@@ -239,6 +239,13 @@ impl Expiry {
         self.leases.len()
     }
 
+    /// Returns true if the lease exists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn contains(&self, id: i64) -> bool {
+        self.leases.contains_key(&id)
+    }
+
     /// Returns the terms of the last two leaders.
     #[must_use]
     pub fn terms(&self) -> Terms {

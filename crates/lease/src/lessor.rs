@@ -226,6 +226,13 @@ impl Lessor {
         self.leases.get(&id).map(|entry| entry.keys.iter())
     }
 
+    /// Returns the first key of a lease that is not below `start`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_from(&self, id: i64, start: &Bytes) -> Option<&Bytes> {
+        self.leases.get(&id)?.keys.range::<Bytes, _>(start..).next()
+    }
+
     /// Returns the lease to which a key is attached, or 0.
     #[must_use]
     pub fn lease_of(&self, key: &[u8]) -> i64 {
