@@ -1,6 +1,7 @@
 //! Applies a decoded request: checks alarms, permissions and the quota, and passes the request to the part of the state
 //! that it concerns (keys, leases, alarms, members or users).
 
+use crate::deferred::Reads;
 use crate::image;
 use crate::kv::{self, Failure};
 use crate::machine::StateMachine;
@@ -15,7 +16,7 @@ use api::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
     InternalRaftRequest,
 };
-use mvcc::Changes;
+use mvcc::{Changes, DeferredRange};
 use std::sync::Arc;
 
 impl StateMachine {
@@ -24,6 +25,7 @@ impl StateMachine {
         &mut self,
         request: &InternalRaftRequest,
         has_waiting_client: impl FnOnce() -> bool,
+        deferred: Option<&mut Vec<DeferredRange>>,
     ) -> Result<Reply, Failure> {
         let auth_info = permission::auth_info_of(request);
         permission::check_admin(&self.auth, auth_info, request)?;
@@ -35,7 +37,7 @@ impl StateMachine {
         }
         Permissions::new(&self.auth, &self.lessor, auth_info).check(request)?;
         let is_over_quota = quota::needs_space(request) && !self.has_space(request);
-        let reply = self.route(request, has_waiting_client)?;
+        let reply = self.route(request, has_waiting_client, deferred)?;
         if is_over_quota {
             // Compat: as in etcd, the change remains applied, although the client receives an error. The quota and the
             // store size differ between members, so this check must not affect the replicated state. `no_space` makes
@@ -52,6 +54,7 @@ impl StateMachine {
         &mut self,
         request: &InternalRaftRequest,
         has_waiting_client: impl FnOnce() -> bool,
+        deferred: Option<&mut Vec<DeferredRange>>,
     ) -> Result<Reply, Failure> {
         if let Some(put) = &request.put {
             let has_waiting_client = put.prev_kv && has_waiting_client();
@@ -65,16 +68,16 @@ impl StateMachine {
             });
         }
         if let Some(request) = &request.txn {
-            let has_waiting_client = has_waiting_client();
+            let mut reads = Reads::new(has_waiting_client(), deferred);
             return self.write(|txn, lessor, counters| {
-                txn::apply(txn, lessor, request, has_waiting_client, counters).map(Reply::Txn)
+                txn::apply(txn, lessor, request, &mut reads, counters).map(Reply::Txn)
             });
         }
         if let Some(delete) = &request.delete_range {
-            let has_waiting_client = delete.prev_kv && has_waiting_client();
+            let mut reads = Reads::new(delete.prev_kv && has_waiting_client(), deferred);
             return self.write(|txn, _, counters| {
                 let mut operations = Operations::default();
-                let reply = kv::delete_range(txn, delete, has_waiting_client, &mut operations);
+                let reply = reads.delete_range(txn, delete, &mut operations);
                 counters.add_txn(operations);
                 reply.map(Reply::DeleteRange)
             });

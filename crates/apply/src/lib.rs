@@ -19,6 +19,7 @@
 
 mod alarm;
 mod convert;
+mod deferred;
 mod dispatch;
 mod entry;
 mod image;
@@ -40,6 +41,8 @@ mod v2_requests;
 pub use alarm::Alarms;
 pub use convert::{decode_record, range_query, range_response};
 #[doc(hidden)]
+pub use deferred::PLACEHOLDER;
+#[doc(hidden)]
 pub use entry::decode as decode_request;
 pub use entry::{EntryError, check_entry, check_new_name, encode_request, is_quick, request_id};
 pub use image::{Image, ImageError, database_index, import, import_at_start};
@@ -55,3 +58,5 @@ pub use quota::{GRANT_COST, put_cost, txn_cost};
 pub use recent_states::RecentState;
 pub use reply::Reply;
 pub use txn::{is_read_only, range_bytes, read, response_bytes};
+#[doc(hidden)]
+pub use txn::{range_bytes_up_to, read_or_defer, response_bytes_up_to};

@@ -235,6 +235,21 @@ impl StateMachine {
         entry: &Entry,
         has_waiting_client: impl Fn(u64) -> bool,
     ) -> Result<Option<AppliedRequest>, ApplyError> {
+        self.apply_or_defer(entry, has_waiting_client, None)
+    }
+
+    /// Like [`Self::apply`]. With `deferred`, the reply to a transaction or a deletion is only an outline, and its reads
+    /// are added to that list.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub fn apply_or_defer(
+        &mut self,
+        entry: &Entry,
+        has_waiting_client: impl Fn(u64) -> bool,
+        deferred: Option<&mut Vec<mvcc::DeferredRange>>,
+    ) -> Result<Option<AppliedRequest>, ApplyError> {
         let data = entry.data.clone().unwrap_or_default();
         let was_applied = entry.index() <= self.store.consistent_index();
         if data.is_empty() || was_applied {
@@ -252,7 +267,7 @@ impl StateMachine {
             Some(header) => header.id,
             None => request.id,
         };
-        let reply = match self.dispatch(&request, || has_waiting_client(id)) {
+        let reply = match self.dispatch(&request, || has_waiting_client(id), deferred) {
             Ok(reply) => {
                 self.token_events.extend(token_event(&request, entry.index()));
                 Ok(reply)

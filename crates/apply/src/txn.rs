@@ -8,6 +8,7 @@
 //!   never rejected after it has changed a key.
 
 use crate::convert::{range_query, range_response};
+use crate::deferred::{Reads, range_outline};
 use crate::kv::{self, Failure};
 use crate::op::Operations;
 use crate::reply::header;
@@ -19,7 +20,7 @@ use api::etcdserverpb::{Compare, RequestOp, ResponseOp, TxnRequest, TxnResponse}
 use backend::KeyValue;
 use bytes::Bytes;
 use lease::Lessor;
-use mvcc::{KeyRange, RangeOutcome, RangeQuery, Read, Txn, View};
+use mvcc::{DeferredRange, KeyRange, RangeOutcome, RangeQuery, Read, Txn, View};
 use std::cmp::Ordering;
 
 /// Returns true if both branches contain only ranges, so that the transaction need not be in the log.
@@ -33,15 +34,14 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
 /// The selected branch of each executed transaction, in depth-first order: true for `success`, false for `failure`.
 type Branches = Vec<bool>;
 
-/// Applies a transaction, and adds its operations to `total`, for metrics. If `has_waiting_client` is false, the
-/// response lacks the results of ranges and all previous values, because no client of this member needs them.
+/// Applies a transaction, and adds its operations to `total`, for metrics.
 ///
 /// `request` is the client's transaction, and `txn` is the write transaction of the store in which it is applied.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     lessor: &Lessor,
     request: &TxnRequest,
-    has_waiting_client: bool,
+    reads: &mut Reads<'_>,
     total: &mut Operations,
 ) -> Result<TxnResponse, Failure> {
     let (mut branches, mut check_operations, mut operations) =
@@ -60,8 +60,7 @@ pub(crate) fn apply(
     total.add_txn(check_operations);
     checked?;
     let (mut branches, mut damage) = (branches.iter().copied(), None);
-    let mut response =
-        execute(txn, request, &mut branches, has_waiting_client, &mut operations, &mut damage)?;
+    let mut response = execute(txn, request, &mut branches, reads, &mut operations, &mut damage)?;
     total.add_txn(operations);
     if let Some(error) = damage {
         return Err(Failure::Response(error));
@@ -80,6 +79,19 @@ pub fn read(
     request: &TxnRequest,
     total: &mut Operations,
 ) -> Result<TxnResponse, mvcc::Error> {
+    read_or_defer(view, request, total, None)
+}
+
+/// Like [`read`]. With `deferred`, adds the ranges to that list, and returns only an outline.
+///
+/// # Errors
+/// The same.
+pub fn read_or_defer(
+    view: &View,
+    request: &TxnRequest,
+    total: &mut Operations,
+    mut deferred: Option<&mut Vec<DeferredRange>>,
+) -> Result<TxnResponse, mvcc::Error> {
     let (mut branches, mut operations) = (Branches::new(), Operations::default());
     let mut run = || -> Result<TxnResponse, Failure> {
         select_branches(view, request, &mut branches, &mut operations)?;
@@ -90,8 +102,10 @@ pub fn read(
             let response = match &op.request {
                 Some(Request::RequestRange(range)) => {
                     operations.ranges += 1;
-                    let result = view.range(&range_query(range))?;
-                    Some(Response::ResponseRange(range_response(result)))
+                    Some(Response::ResponseRange(match &mut deferred {
+                        Some(ranges) => range_outline(view.clone(), range, ranges),
+                        None => range_response(view.range(&range_query(range))?),
+                    }))
                 }
                 _ => None,
             };
@@ -117,27 +131,33 @@ pub fn read(
 /// counted.
 #[must_use]
 pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
+    response_bytes_up_to(view, request, u64::MAX)
+}
+
+/// Like [`response_bytes`], but stops at `max`, which also limits its time.
+#[must_use]
+pub fn response_bytes_up_to(view: &View, request: &TxnRequest, max: u64) -> u64 {
     // Nested transactions can have many operations in total, even if each branch has few.
     let is_nested = |op: &RequestOp| matches!(op.request, Some(Request::RequestTxn(_)));
     let branches = [&request.success, &request.failure];
     let has_few = |ops: &Vec<RequestOp>| ops.len() <= UNCOUNTED_READS_MAX.get();
     let counts_single_keys = !branches.iter().all(|ops| has_few(ops) && !ops.iter().any(is_nested));
-    counted_bytes(view, request, counts_single_keys)
+    counted_bytes(view, request, counts_single_keys, max)
 }
 
 /// See [`response_bytes`]. Ranges of a single key and the previous values of puts are only counted if
 /// `counts_single_keys` is true.
-fn counted_bytes(view: &View, request: &TxnRequest, counts_single_keys: bool) -> u64 {
+fn counted_bytes(view: &View, request: &TxnRequest, counts_single_keys: bool, max: u64) -> u64 {
     let previous_bytes = |key: &Bytes, range_end: &Bytes| {
         let (key, range_end) = (key.clone(), range_end.clone());
-        range_bytes(view, &RangeQuery { key, range_end, ..RangeQuery::default() })
+        range_bytes_up_to(view, &RangeQuery { key, range_end, ..RangeQuery::default() }, max)
     };
     let branch_bytes = |ops: &[RequestOp]| {
-        let bytes = ops.iter().map(|op| match &op.request {
+        let mut bytes = ops.iter().map(|op| match &op.request {
             Some(Request::RequestRange(range))
                 if counts_single_keys || !range.range_end.is_empty() =>
             {
-                range_bytes(view, &range_query(range))
+                range_bytes_up_to(view, &range_query(range), max)
             }
             Some(Request::RequestPut(put)) if counts_single_keys && put.prev_kv => {
                 previous_bytes(&put.key, &Bytes::new())
@@ -145,10 +165,12 @@ fn counted_bytes(view: &View, request: &TxnRequest, counts_single_keys: bool) ->
             Some(Request::RequestDeleteRange(delete)) if delete.prev_kv => {
                 previous_bytes(&delete.key, &delete.range_end)
             }
-            Some(Request::RequestTxn(nested)) => counted_bytes(view, nested, counts_single_keys),
+            Some(Request::RequestTxn(nested)) => {
+                counted_bytes(view, nested, counts_single_keys, max)
+            }
             _ => 0,
         });
-        bytes.sum::<u64>()
+        bytes.try_fold(0, |sum, bytes| Some(sum + bytes).filter(|sum| *sum < max)).unwrap_or(max)
     };
     branch_bytes(&request.success).max(branch_bytes(&request.failure))
 }
@@ -168,6 +190,20 @@ pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
     match view.range_within(query, 0) {
         Ok(RangeOutcome::NeedsMemory(memory)) => memory.complete_bytes,
         Ok(RangeOutcome::Complete(_)) | Err(_) => 0,
+    }
+}
+
+/// Like [`range_bytes`], but returns at most `max`, and does not visit the keys if their number is enough for that.
+#[must_use]
+pub fn range_bytes_up_to(view: &View, query: &RangeQuery, max: u64) -> u64 {
+    /// The memory for a record without its key and value.
+    const RECORD_BYTES_MIN: u64 = 64;
+    let limit = if query.visits_all_keys() { i64::MAX } else { query.limit };
+    let keys = if query.count_only { 0 } else { view.count(query.keys()).min(limit) };
+    if keys.cast_unsigned() * RECORD_BYTES_MIN >= max {
+        max
+    } else {
+        range_bytes(view, query).min(max)
     }
 }
 
@@ -298,7 +334,7 @@ fn execute(
     txn: &mut Txn<'_>,
     request: &TxnRequest,
     branches: &mut impl Iterator<Item = bool>,
-    has_waiting_client: bool,
+    reads: &mut Reads<'_>,
     operations: &mut Operations,
     damage: &mut Option<mvcc::Error>,
 ) -> Result<TxnResponse, Failure> {
@@ -306,30 +342,29 @@ fn execute(
     let mut responses = Vec::new();
     for op in branch(request, succeeded) {
         let response = match &op.request {
-            Some(Request::RequestRange(_)) if !has_waiting_client => None,
+            Some(Request::RequestRange(_)) if matches!(reads, Reads::Never) => None,
             Some(Request::RequestRange(range)) => {
                 operations.ranges += 1;
-                match kv::range(txn, range) {
+                match reads.range(txn, range) {
                     Ok(reply) => Some(Response::ResponseRange(reply)),
                     Err(failure) => execute_without_response(txn, op, failure, damage)?,
                 }
             }
             Some(Request::RequestPut(put)) => {
                 operations.ranges += u64::from(kv::reads_previous_value(put));
-                match kv::put(txn, put, has_waiting_client, operations) {
+                match reads.put(txn, put, operations) {
                     Ok(reply) => Some(Response::ResponsePut(reply)),
                     Err(failure) => execute_without_response(txn, op, failure, damage)?,
                 }
             }
             Some(Request::RequestDeleteRange(delete)) => {
-                match kv::delete_range(txn, delete, has_waiting_client, operations) {
+                match reads.delete_range(txn, delete, operations) {
                     Ok(reply) => Some(Response::ResponseDeleteRange(reply)),
                     Err(failure) => execute_without_response(txn, op, failure, damage)?,
                 }
             }
             Some(Request::RequestTxn(nested)) => {
-                let mut response =
-                    execute(txn, nested, branches, has_waiting_client, operations, damage)?;
+                let mut response = execute(txn, nested, branches, reads, operations, damage)?;
                 // Compat: the response of a nested transaction has a header, in which all fields are 0.
                 response.header = header(0);
                 Some(Response::ResponseTxn(response))

@@ -84,6 +84,8 @@ pub use options::Options;
 pub use pin::{Pin, PinScan};
 pub use read::{Reader, Record};
 pub use record::Location;
+#[doc(hidden)]
+pub use records::Locator;
 pub use records::{LOCATED_RECORD_BYTES, Records};
 pub use restore::{Restored, RestoredRevision};
 pub use revision::{Revision, RevisionKey};

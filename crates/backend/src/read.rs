@@ -14,7 +14,7 @@ use crate::frame::usize_of;
 use crate::pin::Pin;
 use crate::read_group::first_group;
 use crate::record::{self, HEAD_BYTES};
-use crate::records::Records;
+use crate::records::{Locator, Records};
 use crate::sectors::read_sectors;
 use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, UnwrittenFrame};
@@ -150,7 +150,14 @@ impl Reader {
     /// # Errors
     /// [`crate::Error::Compacted`] if a compaction has removed a record.
     pub fn find(&self, locations: Vec<Location>) -> Result<Records> {
-        Records::find(&self.shared, locations)
+        self.locator().find(locations)
+    }
+
+    /// Keeps all present records readable until the result is dropped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn locator(&self) -> Locator {
+        Locator { shared: Arc::clone(&self.shared), state: self.shared.snapshot() }
     }
 
     /// Finds the position of each record in a copy of the state, so that writers do not wait for the lookups.

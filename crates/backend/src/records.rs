@@ -46,16 +46,32 @@ enum Source {
     Frame(Arc<UnwrittenFrame>),
 }
 
+/// Locates the records that the store had at one moment, even after a later compaction.
+#[derive(Debug)]
+pub struct Locator {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) state: State,
+}
+
+impl Locator {
+    /// See [`Reader::find`](crate::Reader::find).
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if an earlier compaction has removed a record.
+    pub fn find(&self, locations: Vec<Location>) -> Result<Records> {
+        Records::find(self, locations)
+    }
+}
+
 impl Records {
     /// Locates records, each of which must be a put.
     ///
     /// # Errors
     /// [`Error::Compacted`] if a compaction has removed a record, and [`Error::Corrupt`] for known damage.
-    pub(crate) fn find(shared: &Arc<Shared>, mut locations: Vec<Location>) -> Result<Self> {
-        let state = shared.snapshot();
+    fn find(Locator { shared, state }: &Locator, mut locations: Vec<Location>) -> Result<Self> {
         let mut sources = Sources::default();
         for location in &mut locations {
-            *location = sources.find(&state, *location)?;
+            *location = sources.find(state, *location)?;
         }
         locations.shrink_to_fit();
         let records = Self { shared: Arc::clone(shared), sources: sources.list, locations };

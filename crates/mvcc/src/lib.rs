@@ -55,6 +55,8 @@ pub use explore::{
 };
 pub use hash::KeyHash;
 pub use index::KeyRange;
+#[doc(hidden)]
+pub use parts::DeferredRange;
 pub use parts::LocatedRange;
 pub use past_changes::{PastChange, PastChanges, PastHash};
 pub use range::{RangeMemory, RangeOutcome, RangeQuery, RangeResult, Scope, SortOrder, SortTarget};

@@ -9,8 +9,9 @@ use crate::Result;
 use crate::range::{RangeQuery, RangeResult, locate};
 use crate::read::Read as _;
 use crate::view::View;
-use backend::Records;
+use backend::{Locator, Records};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The result of a range request, with records that are not read yet.
 #[derive(Debug)]
@@ -30,10 +31,48 @@ impl View {
     /// # Errors
     /// The same as [`crate::Read::range`], except errors of reading records.
     pub fn locate_range(&self, query: &RangeQuery) -> Result<LocatedRange> {
+        self.locate_with(query, &self.reader().locator())
+    }
+
+    fn locate_with(&self, query: &RangeQuery, locator: &Locator) -> Result<LocatedRange> {
         let (locations, RangeResult { count, more, revision, .. }) = locate(self.scope(), query)?;
-        let records =
-            self.reader().find(locations).map_err(|error| self.read_error(error.into()))?;
+        let records = locator.find(locations).map_err(|error| self.read_error(error.into()))?;
         Ok(LocatedRange { records, count, more, revision })
+    }
+}
+
+/// A read of a transaction that is executed after the transaction, so that it does not delay the next writes.
+#[derive(Debug)]
+pub struct DeferredRange {
+    /// The keys after the preceding operations of the transaction.
+    pub view: View,
+    /// The read.
+    pub query: RangeQuery,
+    locator: Option<Arc<Locator>>,
+}
+
+impl DeferredRange {
+    /// Records a read.
+    #[must_use]
+    pub fn new(view: View, query: RangeQuery) -> Self {
+        Self { view, query, locator: None }
+    }
+
+    /// Protects the reads of one transaction from later compactions. The store must have committed the transaction.
+    pub fn pin(ranges: &mut [Self]) {
+        let locator = ranges.first().map(|first| Arc::new(first.view.reader().locator()));
+        ranges.iter_mut().for_each(|range| range.locator.clone_from(&locator));
+    }
+
+    /// See [`View::locate_range`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn locate(&self) -> Result<LocatedRange> {
+        match &self.locator {
+            Some(locator) => self.view.locate_with(&self.query, locator),
+            None => self.view.locate_range(&self.query),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use crate::index::{Item, KeyRange};
 use crate::range::Scope;
 use crate::read::{self, Read};
 use crate::store::Mvcc;
-use crate::{Change, Changes, Result};
+use crate::{Change, Changes, Result, View};
 use backend::{KeyValue, Location, Revision, Store};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -68,41 +68,46 @@ impl Txn<'_> {
     /// Deletes `key`, or all keys of a range, with `range_end` as in requests. The keys are deleted in ascending order.
     /// Returns the number of deleted keys.
     pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> i64 {
-        let current_revision = self.mvcc.revision;
-        let mut deleted = Vec::new();
+        let Self { mvcc, store, start_revision, changes } = self;
+        let (keys, first) = (KeyRange::new(key, range_end), changes.len());
+        // Growing lists would double the memory for a large deletion.
+        let expected = if range_end.is_empty() {
+            1
+        } else {
+            usize::try_from(mvcc.index.count(keys, mvcc.revision)).unwrap_or_default()
+        };
+        let mut tombstones = Vec::with_capacity(expected);
+        changes.reserve(expected);
         // The argument 0 makes `visit` include all keys of the range, regardless of when they last changed.
-        let _ = self.mvcc.index.visit(KeyRange::new(key, range_end), 0, |key, history| {
-            if history.at(current_revision).is_some() {
-                let previous = history.at(self.start_revision).map(Item::location);
-                deleted.push((Bytes::copy_from_slice(key), previous));
+        let _ = mvcc.index.visit(keys, 0, |key, history| {
+            if history.at(mvcc.revision).is_some() {
+                let revision = Revision { main: *start_revision + 1, sub: signed(changes.len()) };
+                // The stored tombstone contains only the key. The record for watchers also has the revision of the deletion.
+                let stored = KeyValue { key, ..KeyValue::default() };
+                tombstones.push(store.put_tombstone(revision, &stored.encode()));
+                changes.push(Change {
+                    key: Bytes::copy_from_slice(key),
+                    revision,
+                    tombstone: true,
+                    record: KeyValue { mod_revision: revision.main, ..stored }.encode().into(),
+                    version: 0,
+                    lease: 0,
+                    previous: history.at(*start_revision).map(Item::location),
+                });
             }
             ControlFlow::Continue(())
         });
-        let count = deleted.len();
-        for (key, previous) in deleted {
-            self.delete(key, previous);
+        for (change, location) in changes[first..].iter().zip(tombstones) {
+            mvcc.revision = change.revision.main;
+            mvcc.index.push(&change.key, Item::tombstone(change.revision, location));
         }
-        i64::try_from(count).expect("counts fit into 63 bits")
-    }
-
-    /// Deletes a live key. `previous` is the location of its record before the transaction, if it existed then.
-    fn delete(&mut self, key: Bytes, previous: Option<Location>) {
-        let revision = self.next_revision();
-        // The stored tombstone contains only the key. The record for watchers also has the revision of the deletion.
-        let stored = KeyValue { key: &key, ..KeyValue::default() };
-        let location = self.store.put_tombstone(revision, &stored.encode());
-        let for_watchers = KeyValue { mod_revision: revision.main, ..stored };
-        let record = Bytes::from(for_watchers.encode());
-        self.mvcc.index.push(&key, Item::tombstone(revision, location));
-        let (tombstone, version, lease) = (true, 0, 0);
-        self.changes.push(Change { key, revision, tombstone, record, version, lease, previous });
+        signed(changes.len() - first)
     }
 
     /// Returns the revision of the next change, and advances the current revision to that of the transaction.
     fn next_revision(&mut self) -> Revision {
         self.mvcc.revision = self.start_revision + 1;
-        let sub = i64::try_from(self.changes.len()).expect("counts fit into 63 bits");
-        Revision { main: self.start_revision + 1, sub }
+        Revision { main: self.start_revision + 1, sub: signed(self.changes.len()) }
     }
 
     /// Returns true if the transaction has changed a key.
@@ -112,11 +117,22 @@ impl Txn<'_> {
         !self.changes.is_empty()
     }
 
+    /// Returns the keys with the changes so far. Their records are readable after the next commit of the store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view(&self) -> View {
+        self.mvcc.views.unpublished(self.mvcc.state())
+    }
+
     /// Finishes the transaction. Returns its changes, or `None` if there are none.
     pub fn end(self) -> Option<Changes> {
         let revision = self.start_revision + 1;
         (!self.changes.is_empty()).then_some(Changes { revision, list: self.changes })
     }
+}
+
+fn signed(count: usize) -> i64 {
+    i64::try_from(count).expect("counts fit into 63 bits")
 }
 
 impl Read for Txn<'_> {

@@ -74,6 +74,10 @@ impl Views {
         View { state: self.state(), views: self.clone() }
     }
 
+    pub(crate) fn unpublished(&self, state: KeyState) -> View {
+        View { state: Arc::new(state), views: self.clone() }
+    }
+
     /// Returns the last published revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
