@@ -112,6 +112,15 @@ impl MessageReader {
         self.prefix_len > 0
     }
 
+    /// Returns the announced length of an incomplete message, or 0.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn announced_len(&self) -> usize {
+        let [_, len @ ..] = self.prefix;
+        if self.prefix_len == PREFIX_LEN { u32::from_be_bytes(len) as usize } else { 0 }
+    }
+
     /// Returns the memory that is allocated for an incomplete message, in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {

@@ -46,6 +46,14 @@ impl ReceiveWindow {
         Some(u32::try_from(update).expect("a window is smaller than 2^31"))
     }
 
+    /// Enlarges the window to `size`. Returns the increment for a WINDOW_UPDATE, unless the window has that size.
+    #[must_use]
+    pub(crate) fn enlarge(&mut self, size: usize) -> Option<u32> {
+        let increment = size.min(i32::MAX as usize).saturating_sub(self.size);
+        (self.size, self.available) = (self.size + increment, self.available + increment);
+        u32::try_from(increment).ok().filter(|increment| *increment > 0)
+    }
+
     /// Counts all received bytes as consumed. Returns the increment for a WINDOW_UPDATE, if one is due.
     #[must_use]
     pub(crate) fn consume_all(&mut self) -> Option<u32> {

@@ -32,6 +32,12 @@ pub trait Handler: Send + 'static {
     /// that stores a small field of the message for a long time should therefore copy that field.
     fn message(&mut self, call: &mut Self::Call, message: Bytes);
 
+    /// Called when the message of a unary call starts, if its `len` exceeds the window of a stream. The client may
+    /// send the rest at once, unless the handler pauses the call ([`Responder::pause`]).
+    fn large_message_started(&mut self, call: &mut Self::Call, len: usize) {
+        let _ = (call, len);
+    }
+
     /// Called when the client of a [`Route::Streaming`] call has sent its last message.
     fn half_closed(&mut self, call: &mut Self::Call);
 
@@ -77,6 +83,10 @@ impl<H: Handler> Handler for Option<H> {
 
     fn message(&mut self, call: &mut H::Call, message: Bytes) {
         self.as_mut().expect("only a handler opens fast calls").message(call, message);
+    }
+
+    fn large_message_started(&mut self, call: &mut H::Call, len: usize) {
+        self.as_mut().expect("only a handler opens fast calls").large_message_started(call, len);
     }
 
     fn half_closed(&mut self, call: &mut H::Call) {

@@ -328,6 +328,14 @@ impl<T: StreamData> Connection<T> {
         }
     }
 
+    /// Lets the client send `size` bytes on a stream without waiting for the server.
+    pub(crate) fn enlarge_stream_window(&mut self, key: Key, size: usize) {
+        let stream = self.streams.get_mut(key).filter(|stream| !stream.request_ended);
+        if let Some(increment) = stream.and_then(|stream| stream.receive_window.enlarge(size)) {
+            self.put_window_update(key.id, increment);
+        }
+    }
+
     fn reopen_connection_window(&mut self, len: usize) {
         if let Some(increment) = self.receive_window.consume(len) {
             self.put_window_update(0, increment);

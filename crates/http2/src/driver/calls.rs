@@ -12,7 +12,7 @@ use crate::responder::{CallState, OutboxEntry, Responder};
 use crate::status;
 use crate::streams::Key;
 use bytes::Bytes;
-use grpc::{Code, MessageReader, Status};
+use grpc::{Code, MessageReader, PREFIX_LEN, Status};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -134,6 +134,7 @@ where
             _ => unreachable!("each open stream has a call"),
         };
         let (mut error, max) = (None, self.options.message_bytes_max);
+        let was_announced = fast.message_reader.announced_len() > 0;
         // An ended call accepts no messages, and a unary call accepts only one.
         while error.is_none() && fast.code.is_none() && !(fast.is_unary && fast.has_message) {
             match fast.message_reader.next_message(&mut data, fast.compressed, max) {
@@ -145,6 +146,15 @@ where
                 Err(status) => error = Some(status),
             }
         }
+        let announced = if fast.is_unary && error.is_none() && !was_announced {
+            fast.message_reader.announced_len()
+        } else {
+            0
+        };
+        let is_large = announced > self.options.stream_window as usize;
+        if is_large {
+            self.handler.large_message_started(&mut fast.call, announced);
+        }
         let is_paused = fast.state.is_paused();
         if is_paused {
             if fast.withheld == 0 && len > 0 {
@@ -154,6 +164,9 @@ where
         }
         self.connection.consume_connection_window(key, len);
         if !is_paused {
+            if is_large {
+                self.connection.enlarge_stream_window(key, PREFIX_LEN + announced);
+            }
             self.connection.reopen_stream_window(key, len);
         }
         match error {
@@ -236,14 +249,21 @@ where
     pub(super) fn reopen_windows(&mut self) {
         let mut index = 0;
         while let Some(&key) = self.paused_streams.get(index) {
-            let withheld = match self.connection.stream_data(key) {
+            let (withheld, announced) = match self.connection.stream_data(key) {
                 Some(Call::Fast(fast)) if fast.state.is_paused() => {
                     index += 1;
                     continue;
                 }
-                Some(Call::Fast(fast)) => std::mem::take(&mut fast.withheld),
-                _ => 0,
+                Some(Call::Fast(fast)) => {
+                    let is_receiving = fast.is_unary && fast.code.is_none();
+                    (
+                        std::mem::take(&mut fast.withheld),
+                        if is_receiving { fast.message_reader.announced_len() } else { 0 },
+                    )
+                }
+                _ => (0, 0),
             };
+            self.connection.enlarge_stream_window(key, PREFIX_LEN + announced);
             self.connection.reopen_stream_window(key, withheld);
             self.paused_streams.swap_remove(index);
         }
