@@ -30,6 +30,7 @@ mod help;
 mod hint;
 mod kind;
 mod logging;
+mod memory;
 mod normalize;
 mod note;
 mod old_flags;

@@ -140,6 +140,10 @@ flags! {
     MemoryMlock: Switch, "memory-mlock" = "false", "Lock the memory of the process in RAM";
     QuotaBackendBytes: Int64, "quota-backend-bytes" = "0",
         "Database size limit in bytes; 0 is 2 GiB, -1 is none";
+    CompactNearQuota: Switch, "compact-near-quota" = "false",
+        "Compact when the store is nearly full (not in etcd)";
+    MemoryBudget: Exact, "memory-budget" = "auto",
+        "Memory for clients, such as 1GiB (not in etcd)";
     BackendBboltFreelistType: Text, "backend-bbolt-freelist-type" = "map",
         "Type of bbolt's free list",
         effect Ignored("", "Quorate's database does not use bbolt");

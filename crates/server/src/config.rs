@@ -1,6 +1,7 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
 //! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
+use crate::container::MEMORY_LIMIT;
 use crate::{AuthToken, AutoCompaction};
 use member::InitialCluster;
 use net::TlsOptions;
@@ -66,6 +67,10 @@ pub struct Config {
     pub max_wals: usize,
     /// Maximum size of the store in bytes; `None` for no limit.
     pub quota_bytes: Option<u64>,
+    /// Whether the member compacts the older half of the history when its store is nearly full.
+    pub compact_near_quota: bool,
+    /// Bytes of memory for the requests, responses and watches of all clients.
+    pub memory_budget: u64,
     /// Maximum size of a request in bytes.
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction.
@@ -188,6 +193,9 @@ impl Default for Config {
             max_snapshots: 5,
             max_wals: 5,
             quota_bytes: Some(2 << 30),
+            compact_near_quota: false,
+            // The other half is for the index of the keys, the log, and the page cache.
+            memory_budget: MEMORY_LIMIT.map_or(512 << 20, |limit| limit / 2),
             // 1.5 MiB.
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,

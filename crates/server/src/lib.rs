@@ -16,6 +16,7 @@ mod background;
 mod backup;
 mod boot;
 mod config;
+mod container;
 mod corruption;
 pub mod describe;
 mod error;

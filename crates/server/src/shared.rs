@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::repair::records::RecordRepair;
 use crate::requests::apply_lag::ApplyLag;
 use crate::requests::change_observer;
+use crate::requests::deferred_reads::DeferredReads;
 use crate::requests::ids::IdGenerator;
 use crate::requests::permitted_promotions::PermittedPromotions;
 use crate::requests::rejected_requests::RejectedRequests;
@@ -39,6 +40,9 @@ pub(crate) struct Shared {
     pub ids: IdGenerator,
     /// The callbacks of proposals and linearizable reads that wait for their result.
     pub waiters: Waiters,
+    pub deferred_reads: Arc<DeferredReads>,
+    /// See [`Server::rules_version`](crate::Server::rules_version).
+    pub rules_version: AtomicU64,
     /// Decides whether the apply stage lags so much that new requests are rejected.
     pub apply_lag: ApplyLag,
     /// The input queue of the driver, which is the stage that runs raft.
@@ -100,8 +104,8 @@ pub(crate) struct Shared {
     clock: Clock,
     /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,
-    /// Whether a voter has confirmed that this member was removed (`tasks/own_removal.rs`).
-    pub is_removal_confirmed: AtomicBool,
+    /// The time at which a voter has confirmed that this member was removed (`tasks/own_removal.rs`).
+    pub removal_confirmed_at: OnceLock<Duration>,
     /// The ids of the requests to remove this member, which wait for that confirmation.
     pub own_removals: Mutex<Vec<u64>>,
     /// Becomes true when the member stops.
@@ -177,6 +181,8 @@ impl Shared {
             cluster_id: booted.cluster_id,
             ids,
             waiters: Waiters::new(Arc::clone(&metrics)),
+            deferred_reads: Arc::default(),
+            rules_version: AtomicU64::new(1),
             apply_lag: ApplyLag::default(),
             inbox,
             apply,
@@ -208,7 +214,7 @@ impl Shared {
             guard_has_work: Notify::new(),
             is_directory_closed: Mutex::new(false),
             clock,
-            is_removal_confirmed: false.into(),
+            removal_confirmed_at: OnceLock::new(),
             own_removals: Mutex::new(Vec::new()),
             leaving: watch::Sender::new(false),
             stopping: watch::Sender::new(false),

@@ -17,7 +17,6 @@ use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
 use crate::repair::{self, at_start::Opening, journal, network::Ports};
-use crate::requests::no_space;
 use crate::server::Running;
 use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
@@ -148,6 +147,7 @@ impl Server {
         let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
         // The real clock, not a simulated one. It measures the time since the start of the member.
         let clock = Clock::Since(Instant::now());
+        let restored_alarms = tasks::space::restored_alarms(&booted.0.restored.machine);
         let raft_thread = RaftThread::start();
         let parts = assemble(config, booted, metrics, (clock, unix_millis), |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
@@ -203,6 +203,7 @@ impl Server {
             root_password,
         )));
         tasks.spawn(boxed(snapshots.run()));
+        tasks.spawn(boxed(tasks::space::manage_alarms(server.clone_for_task(), restored_alarms)));
         tasks.spawn(boxed(batches::forward_batches(server.clone_for_task(), renewal_queue)));
         let (guarding, guard_reporter) =
             (guard::task::run(server.clone_for_task()), reporter.clone());
@@ -256,7 +257,7 @@ impl Server {
         tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
         tasks.spawn(boxed(repair::records::run(server())));
-        tasks.spawn(boxed(no_space::raise_alarm(server())));
+        tasks.spawn(boxed(tasks::space::reclaim(server())));
         tasks
     }
 

@@ -19,6 +19,8 @@ mod figures;
 mod leases;
 pub mod prefix;
 mod report;
+#[doc(hidden)]
+pub mod rule;
 mod table;
 mod tables;
 mod usage;

@@ -16,6 +16,7 @@ mod greetings;
 mod http2_clients;
 mod input;
 mod peer_streams;
+mod rules;
 mod snap_files;
 mod wal_files;
 
@@ -23,7 +24,7 @@ mod wal_files;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("wal", wal_files::run),
     ("snap", snap_files::run),
     ("peer-message", peer_streams::message),
@@ -32,6 +33,7 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("backend", backend_files::run),
     ("bolt", bolt_files::run),
     ("certificates", certificates::run),
+    ("rule", rules::run),
     ("http2-frames", http2_clients::frames),
     ("http2-fields", http2_clients::fields),
     ("http2-messages", http2_clients::messages),

@@ -204,6 +204,8 @@ fn all_flags_are_applied() {
     sets("--initial-cluster-state=existing", &|c| c.new_cluster = false);
     sets("--initial-cluster-state=auto", &|c| c.auto_join = true);
     sets("--repair=keep-id", &|c| c.repair = server::RepairMode::KeepId);
+    sets("--memory-budget=1GiB", &|c| c.memory_budget = 1 << 30);
+    sets("--compact-near-quota", &|c| c.compact_near_quota = true);
     sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
     sets("--force-new-cluster", &|c| c.force_new_cluster = true);
     sets("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());

@@ -10,7 +10,6 @@ use crate::boot::{history_file, removed_data};
 use crate::shared::Shared;
 use crate::sync::{MutexGuard, lock};
 use lineage::{Channel, Greeting, Guard, Record};
-use std::sync::atomic::Ordering;
 
 impl Shared {
     /// Locks the guard. The driver waits for this lock, so do no I/O while it is held.
@@ -79,7 +78,7 @@ impl Shared {
             tracing::warn!(error = go::error_text(&error), "failed to save the member's history");
         }
         if (Start { config: &self.config })
-            .sets_aside(self.is_removal_confirmed.load(Ordering::Acquire), exit)
+            .sets_aside(self.removal_confirmed_at.get().is_some(), exit)
         {
             removed_data::set_aside(&*self.dirs.fs, &self.config);
         }

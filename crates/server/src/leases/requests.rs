@@ -145,6 +145,13 @@ impl Server {
         self.shared.expiry().count()
     }
 
+    /// Returns true if a lease exists in the state that this member has applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_lease(&self, id: i64) -> bool {
+        self.shared.expiry().contains(id)
+    }
+
     /// Returns a new, positive id for a lease for which the client specifies none.
     #[must_use]
     pub fn new_lease_id(&self) -> i64 {

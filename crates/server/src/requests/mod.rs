@@ -6,6 +6,7 @@
 pub(crate) mod apply_lag;
 mod automatic_changes;
 pub(crate) mod change_observer;
+pub(crate) mod deferred_reads;
 pub(crate) mod downgrade;
 pub(crate) mod etcd_3_4;
 pub(crate) mod forward;

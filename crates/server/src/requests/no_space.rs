@@ -8,24 +8,8 @@ use crate::shared::Shared;
 use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
 
-/// Background task: when a request is rejected for lack of space, activates the alarm if it is not active yet, and then
-/// sends the response.
-pub(crate) async fn raise_alarm(server: Server) {
-    let shared = &server.shared;
-    loop {
-        // Wait until the response to a rejected request is added to the queue.
-        shared.rejected_for_space.added().await;
-        if !is_active(shared)
-            && let Err(error) = server.activate_alarm(AlarmType::Nospace, shared.id).await
-        {
-            tracing::warn!(error = go::error_text(&error), "failed to raise the NOSPACE alarm");
-        }
-        shared.rejected_for_space.respond_to_all();
-    }
-}
-
 /// Returns true if a NOSPACE alarm is active for this member. Alarms of other members do not count.
-fn is_active(shared: &Shared) -> bool {
+pub(crate) fn is_active(shared: &Shared) -> bool {
     let kind = AlarmType::Nospace as i32;
     shared.alarms().iter().any(|alarm| alarm.member_id == shared.id && alarm.alarm == kind)
 }
@@ -48,7 +32,7 @@ impl Server {
             return Ok(());
         }
         if !is_active(&self.shared) {
-            // This wakes `raise_alarm`. The closure does nothing, because the caller sends the response itself, through
+            // This wakes `tasks/space.rs`. The closure does nothing, because the caller sends the response itself, through
             // `after_nospace_alarm`.
             self.shared.rejected_for_space.add(Box::new(|| {}));
         }

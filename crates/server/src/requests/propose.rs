@@ -12,11 +12,13 @@ mod older_members;
 use crate::requests::waiters::{Outcome, RequestKind, RequestResult, Waiter};
 use crate::shared::Shared;
 use crate::stages::driver::Input;
+use crate::stages::inputs::Priority;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use apply::{Op, Reply};
 use bytes::Bytes;
 use crossbeam_channel::TrySendError;
+use mvcc::DeferredRange;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -44,9 +46,33 @@ impl Server {
         self.shared.submit(request, waiter);
     }
 
+    /// Like [`Server::submit`], for a request with a large response. The waiter receives an outline
+    /// (`apply::PLACEHOLDER`) and the reads that complete it. With older members, the reply is complete.
+    #[doc(hidden)]
+    pub fn submit_with_deferred_reads(
+        &self,
+        request: InternalRaftRequest,
+        waiter: Box<dyn FnOnce(Outcome, Vec<DeferredRange>) + Send>,
+    ) {
+        let reads = Arc::clone(&self.shared.deferred_reads);
+        let waiter = Box::new(move |outcome: Outcome| {
+            let mut ranges = reads.take(apply::request_id(&outcome.data));
+            // The apply stage calls this after its commit, and before the next step of a compaction.
+            DeferredRange::pin(&mut ranges);
+            waiter(outcome, ranges);
+        });
+        if self.older_members_may_differ(&request) {
+            return self.submit_with_older_members(request, waiter);
+        }
+        self.shared.submit_with(request, waiter, |id, data| {
+            self.shared.deferred_reads.request(id);
+            Input::Propose { id, data }
+        });
+    }
+
     /// Passes an input to the driver without waiting.
     pub(crate) fn send_to_driver(&self, input: Input) -> Result<(), Error> {
-        self.shared.send_to_driver(input)
+        self.shared.send_to_driver(input, Priority::Upkeep)
     }
 
     /// Registers a waiter for the request `id`, passes `input` to the driver, and waits for the request's result.
@@ -88,13 +114,16 @@ impl Shared {
         waiter: Waiter,
         input: impl FnOnce(u64, Bytes) -> Input,
     ) -> u64 {
-        if self.apply_lag.is_too_long(self.committed(), self.applied_index(), || self.now()) {
+        let op = Op::of(&request);
+        if Priority::of(op) == Priority::Ordinary
+            && self.apply_lag.is_too_long(self.committed(), self.applied_index(), || self.now())
+        {
             let data = apply::encode_request(&request);
             let result = Err(api::Error::TooManyRequests.into());
             waiter(Outcome { data, ..Outcome::at_once(result) });
             return 0;
         }
-        let (id, op) = (self.ids.next(), Op::of(&request));
+        let id = self.ids.next();
         request.header.get_or_insert_default().id = id;
         let data = apply::encode_request(&request);
         if data.len() > self.config.max_request_bytes {
@@ -133,15 +162,20 @@ impl Shared {
     /// Registers a waiter for the request `id`, and then passes `input` to the driver. If either step fails, the waiter
     /// receives the error at once.
     pub(crate) fn register(&self, id: u64, kind: RequestKind, input: Input, waiter: Waiter) {
+        let priority = match kind {
+            RequestKind::Entry(op, _) => Priority::of(op),
+            RequestKind::Read => Priority::Read,
+            RequestKind::Change => Priority::Upkeep,
+        };
         if self.waiters.register(id, kind, self.now(), self.config.request_timeout(), waiter)
-            && let Err(error) = self.send_to_driver(input)
+            && let Err(error) = self.send_to_driver(input, priority)
         {
             self.waiters.complete(|| self.now(), [(id, Err(error))]);
         }
     }
 
-    fn send_to_driver(&self, input: Input) -> Result<(), Error> {
-        self.inbox.try_send(input).map_err(|error| match error {
+    fn send_to_driver(&self, input: Input, priority: Priority) -> Result<(), Error> {
+        self.inbox.try_request(input, priority).map_err(|error| match error {
             TrySendError::Full(_) => api::Error::TooManyRequests.into(),
             TrySendError::Disconnected(_) => api::Error::Stopped.into(),
         })

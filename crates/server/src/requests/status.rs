@@ -161,6 +161,14 @@ impl Server {
         self.shared.cluster()
     }
 
+    /// Returns a positive number that increases after the keys with the rules of `quoratectl limit` have changed.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn rules_version(&self) -> u64 {
+        self.shared.rules_version.load(Ordering::Acquire)
+    }
+
     /// Returns the active alarms, as last applied here.
     #[must_use]
     pub fn alarms(&self) -> Arc<Vec<AlarmMember>> {
@@ -169,11 +177,16 @@ impl Server {
 
     /// Activates an alarm of a member.
     pub(crate) async fn activate_alarm(&self, kind: AlarmType, member: u64) -> Result<(), Error> {
-        let alarm = AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id: member,
-            alarm: kind as i32,
-        };
+        self.change_alarm(AlarmAction::Activate, kind, member).await
+    }
+
+    pub(crate) async fn change_alarm(
+        &self,
+        action: AlarmAction,
+        kind: AlarmType,
+        member: u64,
+    ) -> Result<(), Error> {
+        let alarm = AlarmRequest { action: action as i32, member_id: member, alarm: kind as i32 };
         let request = InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() };
         self.propose(request).await.map(drop)
     }

@@ -181,15 +181,6 @@ impl SingleMember {
         self.millis.fetch_add(millis, Ordering::Relaxed);
     }
 
-    /// Makes the member reject requests, as if too many entries had been waiting for the apply stage for a second.
-    pub(crate) fn reject_requests(&self) {
-        let shared = self.member.shared();
-        shared.raft.committed.store(u64::MAX, Ordering::Release);
-        // The first check only records when the backlog started. Later checks reject requests once it is old enough.
-        assert!(!shared.apply_lag.is_too_long(u64::MAX, shared.applied_index(), || shared.now()));
-        self.advance_clock(Duration::from_secs(1));
-    }
-
     /// Writes all applied entries to the store's files.
     pub(crate) fn sync_store(&mut self) {
         while self.member.store_synced() < self.member.applied() {

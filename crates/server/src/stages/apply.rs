@@ -274,8 +274,9 @@ impl<O: EventHandler> ApplyStage<O> {
             audit.before_entry(entry.data(), self.machine.lessor());
         }
         let revision = self.machine.mvcc().revision();
-        let applied = match self.machine.apply(entry, |id| needs_response && waiters.has_waiter(id))
-        {
+        let mut deferred = self.shared.deferred_reads.is_requested(entry).then(Vec::new);
+        let has_waiter = |id| needs_response && waiters.has_waiter(id);
+        let applied = match self.machine.apply_or_defer(entry, has_waiter, deferred.as_mut()) {
             Ok(applied) => applied,
             Err(ApplyError::Store(error))
                 if error.is_damage() && self.machine.mvcc().revision() == revision =>
@@ -287,6 +288,9 @@ impl<O: EventHandler> ApplyStage<O> {
         if let Some(applied) = applied {
             if let Some(audit) = audit {
                 audit.after_entry(entry.data(), &applied);
+            }
+            if let Some(ranges) = deferred {
+                self.shared.deferred_reads.supply(applied.id, ranges);
             }
             self.measure(entry, &applied);
             replies.push((applied.id, applied.reply.map_err(|error| self.reply_error(error))));
@@ -390,6 +394,9 @@ impl<O: EventHandler> ApplyStage<O> {
             snapshot::request_snapshot(shared);
         }
         let changed = self.machine.take_changes();
+        if changed.iter().flat_map(|txn| &txn.list).any(|change| usage::rule::is_key(&change.key)) {
+            shared.rules_version.fetch_add(1, Ordering::Release);
+        }
         let compacted = self.machine.mvcc().compact_revision();
         if !changed.is_empty() {
             self.event_handler.changed(changed, compacted);
@@ -449,6 +456,7 @@ impl<O: EventHandler> ApplyStage<O> {
         self.shared.unchecked.send_replace(self.machine.may_lack_permission_checks());
         self.shared.suspected_from.send_replace(0);
         self.shared.publish_cluster(&self.machine);
+        self.shared.rules_version.fetch_add(1, Ordering::Release);
         self.update_peers(&before);
         let mvcc = self.machine.mvcc();
         self.compacted = mvcc.compact_revision();

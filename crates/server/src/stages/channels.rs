@@ -43,9 +43,9 @@ pub(crate) struct Senders {
 /// The driver's ends of the channels.
 #[derive(Debug)]
 pub(crate) struct DriverChannels {
-    /// Requests, messages and reports.
+    /// Requests, including those that followers forward.
     pub inputs: Receiver<Input>,
-    /// Results of the log and the apply stage.
+    /// Results of the log and the apply stage, raft's messages, and reports.
     pub results: Receiver<Input>,
     /// Notified after each input and result. A notification that arrives while the driver is busy is kept.
     pub wake: Arc<Notify>,
@@ -95,10 +95,10 @@ pub(crate) struct TaskChannels {
 /// Creates all channels of a member.
 pub(crate) fn create() -> (Senders, DriverChannels, StageReceivers, TaskChannels) {
     let wake = Arc::<Notify>::default();
-    let (inbox, inputs) = Inbox::channel(Arc::clone(&wake));
     let (appends, appends_rx) = appends_channel();
     let (applies, applies_rx) = bounded(APPLIES_MAX.get());
     let (results, results_rx) = Results::channel(Arc::clone(&wake));
+    let (inbox, inputs) = Inbox::channel(results.clone());
     let (wal, wal_snapshots) = bounded(1);
     let (log_nudge, log_nudges) = bounded(1);
     let (apply_nudge, apply_nudges) = bounded(1);

@@ -115,6 +115,7 @@ pub(crate) struct Driver {
     /// with the snapshot.
     installing: Option<(u64, Vec<Message>)>,
     log_retention: LogRetention,
+    memory_budget: u64,
     /// The id of the leader in raft's last soft state, or `raft::NONE`.
     lead: u64,
     fast_election: FastElection,
@@ -160,6 +161,7 @@ impl Driver {
             outstanding_applies: 0,
             installing: None,
             log_retention,
+            memory_budget: config.memory_budget,
             lead: raft::NONE,
             fast_election: FastElection::default(),
             lost_proposals: LostProposals::default(),

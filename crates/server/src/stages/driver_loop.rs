@@ -24,7 +24,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 limits::limit! {
-    /// Maximum number of requests and messages that the driver takes from its queue in one turn. A higher limit would
+    /// Maximum number of requests that the driver takes from its queue in one turn. A higher limit would
     /// delay ticks, and the results of the log and the apply stage.
     const DRIVER_BATCH_MAX: usize = 1024, random_min 1;
     /// Maximum number of committed entries that the driver's thread applies itself in one turn. For a larger batch, it

@@ -2,56 +2,121 @@
 
 use crate::stages::driver::Input;
 use crate::sync::{Receiver, Sender, unbounded};
-use apply::Image;
+use apply::{Image, Op};
 use backend::{Compactor, Flusher};
 use bytes::Bytes;
 use crossbeam_channel::{SendError, TrySendError};
+use raftpb::{Entry, EntryType, Message, MessageType};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests and messages that wait for the driver. If the queue is full, requests are rejected,
-    /// and messages of other members are dropped. With a higher limit, a client would wait longer than its timeout.
+    /// Maximum number of ordinary requests that wait for the driver, and separately of raft's messages. Further requests
+    /// are rejected, and messages are dropped. With a higher limit, a client would wait longer than its timeout.
     /// With a limit below the number of members, votes that arrive together would be dropped in each election.
     const DRIVER_INPUTS_MAX: usize = 16_384, random_min 8;
 }
 
-/// The sending end of the driver's queue of requests and messages. The channel is unbounded, and `try_send` enforces
-/// the limit, because a bounded channel would allocate all its memory at the start, even for an idle member.
+/// The length up to which the driver's queue accepts a request, in multiples of its limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Ordinary = 1,
+    /// Health checks and renewals need a read index.
+    Read = 2,
+    /// Requests that end an overload or an outage.
+    Upkeep = 3,
+}
+
+impl Priority {
+    pub(crate) fn of(op: Op) -> Self {
+        match op {
+            Op::Compaction | Op::Alarm | Op::LeaseRevoke | Op::LeaseCheckpoint => Self::Upkeep,
+            _ => Self::Ordinary,
+        }
+    }
+
+    /// Returns `None` unless a follower forwards the request of a client in this message.
+    fn of_forwarded(message: &Message) -> Option<Self> {
+        /// The size above which an entry is not decoded, because it cannot be upkeep.
+        const UPKEEP_BYTES_MAX: usize = 128;
+        let is_upkeep = |entry: &Entry| {
+            let data = entry
+                .data
+                .as_ref()
+                .filter(|data| data.len() <= UPKEEP_BYTES_MAX && !apply::is_quick(data));
+            let request = data.and_then(|data| apply::decode_request(data).ok());
+            entry.r#type() != EntryType::EntryNormal
+                || request.is_some_and(|request| Self::of(Op::of(&request)) == Self::Upkeep)
+        };
+        (message.r#type() == MessageType::MsgProp).then(|| {
+            if message.entries.iter().any(is_upkeep) { Self::Upkeep } else { Self::Ordinary }
+        })
+    }
+}
+
+/// The sending end of the driver's two queues. Requests have their own queue, so that a flood of them can neither delay
+/// nor displace heartbeats and votes. The channels are unbounded, and this type enforces the limits, because a bounded
+/// channel would allocate all its memory at the start. Each thread that sends at the same time can exceed a limit by one.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    inputs: Sender<Input>,
+    requests: Sender<Input>,
+    messages: Results,
     inputs_max: usize,
-    /// Wakes the driver. See [`DriverChannels::wake`](crate::stages::channels::DriverChannels::wake).
-    wake: Arc<Notify>,
 }
 
 impl Inbox {
-    #[allow(clippy::disallowed_methods, reason = "`try_send` has a limit")]
-    pub(crate) fn channel(wake: Arc<Notify>) -> (Self, Receiver<Input>) {
-        let (inputs, receiver) = unbounded();
-        (Self { inputs, inputs_max: DRIVER_INPUTS_MAX.get(), wake }, receiver)
+    /// Returns the receiver of the requests. Messages share the queue of the `results`, which the driver empties first.
+    #[allow(clippy::disallowed_methods, reason = "`send_within` has a limit")]
+    pub(crate) fn channel(results: Results) -> (Self, Receiver<Input>) {
+        let (requests, receiver) = unbounded();
+        (Self { requests, messages: results, inputs_max: DRIVER_INPUTS_MAX.get() }, receiver)
     }
 
-    /// Sends an input, or returns it if the queue is full. Each thread that sends at the same time can exceed the limit
-    /// by one.
+    /// Sends a request, or returns it if its queue is full.
+    pub(crate) fn try_request(
+        &self,
+        input: Input,
+        priority: Priority,
+    ) -> Result<(), TrySendError<Input>> {
+        self.send_within(&self.requests, input, self.inputs_max * priority as usize)
+    }
+
+    /// Sends a message or a report, or returns it if its queue is full.
     ///
     /// Two inputs are always accepted, because they are sent only once for each snapshot: the result of a transfer,
     /// without which raft sends no entries to the follower, and the request to remove entries from memory.
     pub(crate) fn try_send(&self, input: Input) -> Result<(), TrySendError<Input>> {
+        if let Input::Step(message) = &input
+            && let Some(priority) = Priority::of_forwarded(message)
+        {
+            return self.try_request(input, priority);
+        }
         let must_arrive = matches!(input, Input::SnapshotSent { .. } | Input::Compact { .. });
-        if self.inputs.len() >= self.inputs_max && !must_arrive {
+        self.send_within(
+            &self.messages.results,
+            input,
+            if must_arrive { usize::MAX } else { self.inputs_max },
+        )
+    }
+
+    fn send_within(
+        &self,
+        queue: &Sender<Input>,
+        input: Input,
+        max: usize,
+    ) -> Result<(), TrySendError<Input>> {
+        if queue.len() >= max {
             return Err(TrySendError::Full(input));
         }
-        self.inputs.send(input).map_err(|SendError(input)| TrySendError::Disconnected(input))?;
-        self.wake.notify_one();
+        queue.send(input).map_err(|SendError(input)| TrySendError::Disconnected(input))?;
+        self.messages.wake.notify_one();
         Ok(())
     }
 }
 
-/// The sending end of the driver's second queue, in which the log stage and the apply stage return their results. The
-/// channel needs no limit: there is one result for each append and each batch, and the driver limits their number.
+/// The sender with which the log stage and the apply stage return their results to the driver. It needs no limit: there
+/// is one result for each append and each batch, and the driver limits their number.
 #[derive(Clone, Debug)]
 pub(crate) struct Results {
     results: Sender<Input>,
@@ -165,9 +230,33 @@ mod tests {
     }
 
     #[test]
+    fn a_flood_of_writes_displaces_no_heartbeat_read_or_compaction() {
+        let _limit = DRIVER_INPUTS_MAX.set(1);
+        let (results, messages) = Results::channel(Arc::default());
+        let (inbox, requests) = Inbox::channel(results);
+        let receives = |kind: MessageType, request| {
+            let entries =
+                vec![Entry { data: Some(apply::encode_request(&request)), ..<_>::default() }];
+            let message = Message { r#type: Some(kind.into()), entries, ..<_>::default() };
+            inbox.try_send(Input::Step(Box::new(message))).is_ok()
+        };
+        assert!(receives(MessageType::MsgProp, put("a", "1")));
+        assert!(!receives(MessageType::MsgProp, put("a", "2")));
+        assert!(receives(MessageType::MsgHeartbeat, <_>::default()));
+        assert!(inbox.try_request(Input::Read(1), Priority::Read).is_ok());
+        let compaction = Some(<_>::default());
+        assert!(receives(
+            MessageType::MsgProp,
+            api::etcdserverpb::InternalRaftRequest { compaction, ..<_>::default() }
+        ));
+        assert_eq!((messages.len(), requests.len()), (1, 3));
+    }
+
+    #[test]
     fn a_full_queue_of_the_driver_accepts_results_of_snapshots() {
         let _limit = DRIVER_INPUTS_MAX.set(1);
-        let (inbox, inputs) = Inbox::channel(Arc::default());
+        let (results, inputs) = Results::channel(Arc::default());
+        let (inbox, _requests) = Inbox::channel(results);
         assert!(inbox.try_send(Input::Unreachable(2)).is_ok());
         assert!(inbox.try_send(Input::Unreachable(2)).is_err());
         let status = raft::SnapshotStatus::Failure;

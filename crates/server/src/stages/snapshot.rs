@@ -20,6 +20,9 @@ use wal::snap::Snapshotter;
 /// Time before the store is checked again, if it has not reached the snapshot's index.
 const RETRY: Duration = Duration::from_millis(50);
 
+/// Approximate maximum of the entries before a snapshot whose files stay despite `--max-wals`.
+const LOCKED_LOG_BYTES: u64 = 32 << 20;
+
 limits::limit! {
     /// A snapshot is due once more than this many bytes of entries were applied since the last snapshot, even if
     /// `--snapshot-count` is not reached. This limits memory, because entries stay in memory until a snapshot. With a
@@ -92,7 +95,11 @@ impl SnapshotWriter {
         let snapshot = Snapshot { data: Some(state.data.clone()), metadata: Some(metadata) };
         save_snap(&self.shared.metrics, &self.snapshotter, &snapshot)?;
         let record = raftpb::wal::Snapshot { index, term, conf_state };
-        let keep = self.shared.config.snapshot_catch_up_entries;
+        let last = &self.shared.last_snapshot;
+        let bytes = state.applied_bytes.saturating_sub(last.applied_bytes.load(Ordering::Relaxed));
+        let entries = state.index.saturating_sub(last.index.load(Ordering::Relaxed));
+        let fitting = LOCKED_LOG_BYTES.saturating_mul(entries) / bytes.max(1);
+        let keep = self.shared.config.snapshot_catch_up_entries.min(fitting);
         let (lock_to, applied_bytes) = (state.index.saturating_sub(keep), state.applied_bytes);
         Ok(Some(SavedSnapshot { snapshot, record, lock_to, applied_bytes }))
     }

@@ -8,6 +8,7 @@ pub(crate) mod own_removal;
 #[cfg(test)]
 mod periods;
 pub(crate) mod publish;
+pub(crate) mod space;
 mod timeouts;
 
 pub(crate) use timeouts::expire_waiters;

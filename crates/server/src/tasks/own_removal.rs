@@ -5,7 +5,8 @@
 //! exits only when both of these conditions hold:
 //! - a voter has confirmed the removal, by rejecting a connection with status 410 or a message with 403. That voter has
 //!   synced the commit (`stages/driver/removal_sync.rs`), so the remaining voters can elect a leader;
-//! - no voter is connected any more. A voter disconnects when it applies the removal.
+//! - no voter is connected any more. A voter disconnects when it applies the removal. This condition ends after the
+//!   request timeout, because two removed members that have missed both removals would wait for each other.
 //!
 //! A client that has requested the removal from this member also waits for the confirmation, because it may switch off
 //! the machine after the response.
@@ -35,13 +36,14 @@ impl Shared {
         self.leave();
         let requests = lock(&self.own_removals).split_off(0);
         self.waiters.complete(|| self.now(), requests.into_iter().map(|id| (id, Ok(Reply::Done))));
-        self.is_removal_confirmed.store(true, Ordering::Release);
+        self.removal_confirmed_at.get_or_init(|| self.now());
     }
 
     /// Returns true if this member was removed, and the others no longer need it.
     pub(crate) fn can_exit(&self, is_connected: impl Fn(u64) -> bool) -> bool {
-        self.is_removal_confirmed.load(Ordering::Acquire)
-            && !self.cluster().voters().any(|voter| voter.id != self.id && is_connected(voter.id))
+        let Some(confirmed_at) = self.removal_confirmed_at.get() else { return false };
+        self.now() > *confirmed_at + self.config.request_timeout()
+            || !self.cluster().voters().any(|voter| voter.id != self.id && is_connected(voter.id))
     }
 }
 
@@ -123,5 +125,7 @@ mod tests {
         assert_eq!(result.try_recv(), Ok(Ok(Reply::Done)));
         assert!(!shared.can_exit(|id| id == other_id), "a voter is still connected");
         assert!(shared.can_exit(|_| false));
+        single.advance_clock(2 * shared.config.request_timeout());
+        assert!(shared.can_exit(|_| true), "the connected voter may be removed too");
     }
 }

@@ -92,9 +92,15 @@ impl Server {
                 || request.delete_range.is_some()
                 || request.lease_revoke.is_some()
                 || apply::needs_admin(request));
-        // A member with local reads has no peers that could decide differently.
-        can_differ
-            && !self.has_local_reads()
+        can_differ && self.may_have_members_before_3_7()
+    }
+
+    /// Returns true if a member may run a version before etcd 3.7.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_members_before_3_7(&self) -> bool {
+        // A member with local reads has no peers.
+        !self.has_local_reads()
             && self.cluster().version().is_none_or(|version| version < SAME_DECISIONS)
     }
 

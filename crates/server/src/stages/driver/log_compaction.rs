@@ -5,7 +5,7 @@ use raftpb::Snapshot;
 
 limits::limit! {
     /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
-    /// Followers that need older entries receive a snapshot.
+    /// Followers that need older entries receive a snapshot. A quarter of the memory budget is a second maximum.
     pub(super) const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
     /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. The leader removes entries beyond this maximum only if all members
     /// have acknowledged them, so that no follower needs a snapshot as a result.
@@ -24,7 +24,10 @@ impl Driver {
         // Fails if a newer snapshot has been received since. Then there are no entries to remove.
         if storage.create_snapshot(index, conf_state, data).is_ok() {
             let over_limits_to = storage
-                .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get())
+                .compact_index_for_bytes(
+                    index,
+                    COMPACTED_LOG_BYTES_MAX.get().min(self.memory_budget / 4),
+                )
                 .max(index.saturating_sub(keep))
                 .max(1);
             // Empty unless this member leads. Other members do not know which entries the others have.

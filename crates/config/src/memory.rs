@@ -1,0 +1,32 @@
+//! The value of `--memory-budget`.
+
+use bytesize::ByteSize;
+
+/// A smaller budget is probably a number without its unit.
+const BUDGET_MIN: u64 = 16 << 20;
+
+pub(crate) fn budget(text: &str) -> Result<u64, String> {
+    if text.is_empty() || text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(server::Config::default().memory_budget);
+    }
+    let bytes =
+        text.trim().parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| *bytes >= BUDGET_MIN);
+    bytes.ok_or_else(|| {
+        format!("--memory-budget: {} is not auto or a size of at least 16MiB", go::quote(text))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_budget_needs_a_plausible_size() {
+        for text in ["256MiB", "256Mi", " 256 mib", "268435456"] {
+            assert_eq!(budget(text), Ok(256 << 20), "{text}");
+        }
+        for text in ["512", "-1", "much"] {
+            assert!(budget(text).unwrap_err().contains("at least 16MiB"), "{text}");
+        }
+    }
+}

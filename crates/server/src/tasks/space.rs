@@ -1,0 +1,197 @@
+//! Keeps the store below its quota, raises the NOSPACE alarm if that fails, and clears the alarm when there is room.
+//!
+//! Invariant: an alarm that an operator has activated stays. So a member notes each alarm that it raises in the file
+//! `member/no-space`, with the free bytes at that time as a decimal number.
+
+use crate::Server;
+use crate::boot::history_file::replace_file;
+use crate::requests::no_space::is_active;
+use crate::shared::Shared;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmType, CompactionRequest};
+use mvcc::{Read as _, SizeQuery};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+/// Time between two checks while entries are applied, or the store is nearly full.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// The share of the quota from which a store is nearly full.
+const NEARLY_FULL_PERCENT: u64 = 75;
+
+/// The share of the quota that justifies a rewrite, a compaction, or the end of an alarm.
+const GAIN_PERCENT: u64 = 5;
+
+impl Shared {
+    fn percent_of_quota(&self, percent: u64) -> u64 {
+        self.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(self.file_bytes())
+    }
+
+    fn alarm_note_path(&self) -> PathBuf {
+        self.dirs.member().join("no-space")
+    }
+}
+
+/// Frees space in a store that is nearly full.
+pub(crate) async fn reclaim(server: Server) {
+    let (shared, mut applied) = (&server.shared, server.shared.applied.subscribe());
+    let (nearly_full, gain) =
+        (shared.percent_of_quota(NEARLY_FULL_PERCENT), shared.percent_of_quota(GAIN_PERCENT));
+    let (mut defragmented_at, mut examined_at) = (None, None);
+    loop {
+        sleep(PERIOD).await;
+        if shared.file_bytes() < nearly_full {
+            // The sender lives as long as the member.
+            let _ = applied.changed().await;
+            continue;
+        }
+        let (usage, compacted) = (shared.usage(), *shared.compacted.borrow());
+        let is_compacting = compacted < server.view().compact_revision();
+        if usage.file_bytes.saturating_sub(usage.in_use_bytes()) >= gain
+            && defragmented_at != Some(compacted)
+        {
+            defragmented_at = server.defragment().await.ok().map(|()| compacted);
+        } else if shared.config.compact_near_quota
+            && !is_compacting
+            && usage.in_use_bytes() + gain >= nearly_full
+        {
+            let state = (server.revision(), compacted);
+            if examined_at != Some(state) {
+                examined_at = compact_older_half(&server, gain).await.map(|()| state);
+            }
+        }
+    }
+}
+
+/// Compacts if the history has at least `bytes_min` bytes. Otherwise, watchers would lose their events for nothing.
+/// Returns `None` after a failure.
+async fn compact_older_half(server: &Server, bytes_min: u64) -> Option<()> {
+    let (view, started) = (server.view(), Instant::now());
+    let revision = (view.compact_revision() + 1).midpoint(view.revision());
+    let all = SizeQuery { prefix: <_>::default(), depth: 1, rows: 1 };
+    let (_, sizes) = spawn_blocking(move || view.key_sizes(&all, || false)).await.ok()??;
+    if sizes.old_bytes < bytes_min {
+        // The visits of all keys may take a small part of the time.
+        sleep(started.elapsed() * 20).await;
+        return Some(());
+    }
+    server.compact(CompactionRequest { revision, physical: true }).await.ok()?;
+    tracing::warn!(
+        revision,
+        "compacted the older half of the history, because the store is nearly full"
+    );
+    Some(())
+}
+
+/// Returns the members whose alarms came with a backup. A restored store has term 1 until it applies an entry.
+pub(crate) fn restored_alarms(machine: &apply::StateMachine) -> Vec<u64> {
+    let alarms = machine.alarms().list(AlarmType::Nospace.into());
+    alarms
+        .iter()
+        .map(|alarm| alarm.member_id)
+        .filter(|id| *id != 0 && machine.term() <= 1)
+        .collect()
+}
+
+/// Raises and clears alarms. One task does both, so that they cannot overtake each other.
+pub(crate) async fn manage_alarms(server: Server, restored: Vec<u64>) {
+    let shared = &server.shared;
+    let note = shared.dirs.history_fs.read(&shared.alarm_note_path()).ok();
+    let free_at_alarm = note.and_then(|note| str::from_utf8(&note).ok()?.parse().ok());
+    let mut alarms = Alarms { server: &server, free_at_alarm, restored };
+    if alarms.restored.contains(&shared.id) {
+        alarms.note(Some(0)).await;
+    }
+    let mut applied = shared.applied.subscribe();
+    loop {
+        let is_idle = alarms.free_at_alarm.is_none() && shared.alarms().is_empty();
+        let next_check = async {
+            if is_idle {
+                let _ = applied.changed().await;
+            }
+            sleep(PERIOD).await;
+        };
+        tokio::select! {
+            () = shared.rejected_for_space.added() => alarms.raise().await,
+            () = next_check => {}
+        }
+        alarms.clear_own().await;
+        alarms.clear_those_without_member().await;
+    }
+}
+
+struct Alarms<'a> {
+    server: &'a Server,
+    /// The content of the note, if this member has raised an alarm.
+    free_at_alarm: Option<u64>,
+    restored: Vec<u64>,
+}
+
+impl Alarms<'_> {
+    /// Activates the alarm if it is not active yet, and then responds to the rejected requests.
+    async fn raise(&mut self) {
+        let shared = &self.server.shared;
+        if !is_active(shared) {
+            self.note(Some(shared.free_bytes())).await;
+            if let Err(error) = self.server.activate_alarm(AlarmType::Nospace, shared.id).await {
+                tracing::warn!(error = go::error_text(&error), "failed to raise the NOSPACE alarm");
+            }
+        }
+        shared.rejected_for_space.respond_to_all();
+    }
+
+    async fn clear_own(&mut self) {
+        let (shared, Some(free_at_alarm)) = (&self.server.shared, self.free_at_alarm) else {
+            return;
+        };
+        // A rewrite can end between the rejection and the note, so room for the largest request is enough too.
+        let needed = free_at_alarm.min(shared.config.max_request_bytes as u64)
+            + shared.percent_of_quota(GAIN_PERCENT);
+        if is_active(shared) && shared.free_bytes() >= needed {
+            self.clear(shared.id, "the store has room again").await;
+        }
+        // After a restart, the entry with the alarm may not be applied yet.
+        if !is_active(shared) && self.server.linearizable().await.is_ok() && !is_active(shared) {
+            self.note(None).await;
+        }
+    }
+
+    async fn clear_those_without_member(&self) {
+        let cluster = self.server.cluster();
+        for alarm in self.server.alarms().iter().filter(|alarm| alarm.alarm() == AlarmType::Nospace)
+        {
+            let id = alarm.member_id;
+            if cluster.is_removed(id)
+                || (self.restored.contains(&id) && cluster.member(id).is_none())
+            {
+                self.clear(id, "its member no longer exists").await;
+            }
+        }
+    }
+
+    /// After a failure, the next check tries again.
+    async fn clear(&self, id: u64, reason: &str) {
+        if self.server.change_alarm(AlarmAction::Deactivate, AlarmType::Nospace, id).await.is_ok() {
+            tracing::info!(member_id = member::format_id(id), reason, "cleared the NOSPACE alarm");
+        }
+    }
+
+    /// Errors are ignored: the file only matters after a restart, and without it an operator clears the alarm.
+    async fn note(&mut self, free_bytes: Option<u64>) {
+        self.free_at_alarm = free_bytes;
+        let (fs, path) =
+            (Arc::clone(&self.server.shared.dirs.history_fs), self.server.shared.alarm_note_path());
+        let _ = spawn_blocking(move || match free_bytes {
+            Some(bytes) => drop(replace_file(&*fs, &path, bytes.to_string().as_bytes())),
+            None => drop(fs.remove(&path)),
+        })
+        .await;
+    }
+}
