@@ -8,9 +8,18 @@ use api::quoratepb as pb;
 // These calls only read, so they are safe to retry (`repeatable`).
 const ACTIVITY: Method = Method::repeatable("/quoratepb.Usage/Activity");
 const LEASE_CLIENTS: Method = Method::repeatable("/quoratepb.Usage/LeaseClients");
+const LIMIT_EFFECTS: Method = Method::repeatable("/quoratepb.Limits/Effects");
 const STORAGE: Method = Method::repeatable("/quoratepb.Usage/Storage");
 
 impl Client {
+    /// Returns the clients whose requests one member has delayed or rejected within the last minute.
+    ///
+    /// # Errors
+    /// As for [`Client::activity`].
+    pub async fn limit_effects(&self) -> Result<pb::EffectsResponse> {
+        self.caller().unary(LIMIT_EFFECTS, &pb::EffectsRequest {}).await
+    }
+
     /// Returns the clients, prefixes or users that cause the load of one member. Use [`Client::at`] to select the
     /// member.
     ///

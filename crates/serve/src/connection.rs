@@ -12,7 +12,7 @@
 
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
-use crate::call::budget::Budget;
+use crate::call::budget::REQUEST_WINDOW_BYTES;
 use crate::call::caller::{Caller, FIELD_NAMES};
 use crate::call::connection::Connection;
 use crate::call::resources::Resources;
@@ -25,6 +25,7 @@ use crate::grpc::service::GrpcService;
 use crate::http::Http;
 use crate::http::responses::not_found;
 use crate::metrics::RequestMetrics;
+use crate::overload::account::Account;
 use crate::unread_body::UnreadBody;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
@@ -88,11 +89,14 @@ impl Api {
         limits: Http2Limits,
     ) -> Self {
         let options = options(server.config().max_request_bytes, limits);
-        let budget = Budget::default();
         // `turns` is a concurrency limit: only a few large responses are produced at the same time, so that they do not
         // delay small calls. The gRPC handlers and the HTTP/2 connections share this limit.
-        let resources =
-            Resources::new(server.clone(), budget, options.turns.clone(), metrics.usage.clone());
+        let resources = Resources::new(
+            server.clone(),
+            options.turns.clone(),
+            metrics.usage.clone(),
+            Arc::clone(&metrics.effects),
+        );
         Self::new(Some(GrpcService { resources, metrics }), None, options)
     }
 
@@ -200,6 +204,7 @@ impl Api {
             .with_usage(
                 self.usage().map(|usage| usage.connect_with_certificate(client.address, name)),
             )
+            .with_account(Account::new(client.address.map(|address| address.ip()), name))
             .with_permit(permit)
             .with_draining(stopping.clone())
             .with_local_address(local);
@@ -209,8 +214,12 @@ impl Api {
         // as unauthenticated.
         let common_name = certificate.map(|certificate| certificate.common_name);
         let credentials = Credentials { token: None, common_name };
-        let caller =
-            Caller { connection: Arc::clone(&connection_state), credentials, needs_leader: false };
+        let caller = Caller {
+            connection: Arc::clone(&connection_state),
+            credentials,
+            needs_leader: false,
+            accepts_parts: false,
+        };
         let router = RequestRouter { api: self.clone(), caller, secure };
         let mut stream = ClientStream::new(stream, Arc::clone(&connection_state));
         // After the preface, the HTTP/2 handshake has the same time again (`handshake_timeout`).
@@ -351,6 +360,7 @@ fn options(max_request_bytes: usize, limits: Http2Limits) -> http2::Options {
         ping_interval_min: limits.keepalive_min_time,
         handshake_timeout: FIRST_BYTES_TIMEOUT.get(),
         names: FIELD_NAMES,
+        stream_window: REQUEST_WINDOW_BYTES,
         ..http2::Options::default()
     }
 }

@@ -22,6 +22,7 @@ pub mod limits;
 pub mod member;
 mod methods;
 pub mod metrics;
+mod overload;
 /// Re-exports the handler of the HTTP API between members. The `server` crate implements and serves that API.
 pub mod peer_port {
     pub use server::PeerPaths;

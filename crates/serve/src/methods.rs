@@ -89,6 +89,7 @@ methods! {
     UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin Ignored;
     UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
+    LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
 }
 
 /// The number of methods that support fast calls (`fast_calls`). They are the first rows of the table, because each
@@ -229,6 +230,13 @@ impl Method {
     /// Returns true for a put, a range, a transaction and a deletion.
     pub(crate) fn is_key_request(self) -> bool {
         matches!(self, Self::Put | Self::Range | Self::Txn | Self::DeleteRange)
+    }
+
+    /// Returns true for the calls that keep a cluster and its leases alive, and that an operator needs. No rule limits them.
+    pub(crate) fn is_upkeep(self) -> bool {
+        self.load() == Load::Ignored
+            || self.access() == Access::Admin
+            || matches!(self, Self::LeaseKeepAlive | Self::LeaseRevoke | Self::Authenticate)
     }
 
     /// Returns true if the method has one request and one response.

@@ -570,6 +570,19 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 4, name: "total", json_name: "total", kind: Kind::Message(122), repeated: false, oneof: None },
         Field { number: 5, name: "error", json_name: "error", kind: Kind::Double, repeated: false, oneof: None },
     ] },
+    Message { name: "quoratepb.Effect", fields: &[
+        Field { number: 1, name: "limit", json_name: "limit", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 2, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 3, name: "delayed", json_name: "delayed", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 4, name: "rejected", json_name: "rejected", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 5, name: "reported", json_name: "reported", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.EffectsRequest", fields: &[
+    ] },
+    Message { name: "quoratepb.EffectsResponse", fields: &[
+        Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(125), repeated: true, oneof: None },
+    ] },
     Message { name: "quoratepb.HistoryRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
         Field { number: 2, name: "before", json_name: "before", kind: Kind::Int64, repeated: false, oneof: None },
@@ -579,7 +592,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.HistoryResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(133), repeated: true, oneof: None },
+        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(136), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
@@ -603,7 +616,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.LeaseClientsResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(128), repeated: true, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(131), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.ListRequest", fields: &[
         Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -615,7 +628,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.ListResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(127), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(130), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.Revision", fields: &[
@@ -635,7 +648,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.SearchResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(127), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(130), repeated: true, oneof: None },
         Field { number: 3, name: "searched", json_name: "searched", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
@@ -657,8 +670,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.StorageResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(137), repeated: true, oneof: None },
-        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(137), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(140), repeated: true, oneof: None },
+        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(140), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.UndoRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -671,12 +684,12 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.UndoResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(127), repeated: true, oneof: None },
+        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(130), repeated: true, oneof: None },
         Field { number: 3, name: "puts", json_name: "puts", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "deletes", json_name: "deletes", kind: Kind::Int64, repeated: false, oneof: None },
-        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(136), repeated: false, oneof: None },
-        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(136), repeated: false, oneof: None },
-        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(136), repeated: false, oneof: None },
+        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(139), repeated: false, oneof: None },
+        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(139), repeated: false, oneof: None },
+        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(139), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.CampaignRequest", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -685,7 +698,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -701,14 +714,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(144), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -776,18 +789,19 @@ pub static METHODS: &[Method] = &[
     Method { name: "grpc.health.v1.Health/Check", request: 106, response: 107 },
     Method { name: "grpc.health.v1.Health/List", request: 108, response: 109 },
     Method { name: "grpc.health.v1.Health/Watch", request: 106, response: 107 },
-    Method { name: "quoratepb.Explore/History", request: 125, response: 126 },
-    Method { name: "quoratepb.Explore/List", request: 131, response: 132 },
-    Method { name: "quoratepb.Explore/Search", request: 134, response: 135 },
-    Method { name: "quoratepb.Explore/Undo", request: 140, response: 141 },
+    Method { name: "quoratepb.Explore/History", request: 128, response: 129 },
+    Method { name: "quoratepb.Explore/List", request: 134, response: 135 },
+    Method { name: "quoratepb.Explore/Search", request: 137, response: 138 },
+    Method { name: "quoratepb.Explore/Undo", request: 143, response: 144 },
+    Method { name: "quoratepb.Limits/Effects", request: 126, response: 127 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
-    Method { name: "quoratepb.Usage/LeaseClients", request: 129, response: 130 },
-    Method { name: "quoratepb.Usage/Storage", request: 138, response: 139 },
-    Method { name: "v3electionpb.Election/Campaign", request: 142, response: 143 },
-    Method { name: "v3electionpb.Election/Leader", request: 145, response: 146 },
-    Method { name: "v3electionpb.Election/Observe", request: 145, response: 146 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 147, response: 148 },
-    Method { name: "v3electionpb.Election/Resign", request: 149, response: 150 },
-    Method { name: "v3lockpb.Lock/Lock", request: 151, response: 152 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 153, response: 154 },
+    Method { name: "quoratepb.Usage/LeaseClients", request: 132, response: 133 },
+    Method { name: "quoratepb.Usage/Storage", request: 141, response: 142 },
+    Method { name: "v3electionpb.Election/Campaign", request: 145, response: 146 },
+    Method { name: "v3electionpb.Election/Leader", request: 148, response: 149 },
+    Method { name: "v3electionpb.Election/Observe", request: 148, response: 149 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 150, response: 151 },
+    Method { name: "v3electionpb.Election/Resign", request: 152, response: 153 },
+    Method { name: "v3lockpb.Lock/Lock", request: 154, response: 155 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 156, response: 157 },
 ];

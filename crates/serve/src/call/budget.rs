@@ -1,5 +1,11 @@
-//! A shared memory budget for all large responses, so that they cannot exhaust the member's memory, however many there
-//! are.
+//! The memory budget (`--memory-budget`). Each use has its own part, so none can wait for memory that it holds itself:
+//!
+//! | use | sixteenths |
+//! |---|---|
+//! | large requests in progress | 1 |
+//! | large requests that wait for their window, and writes that wait for their turn | 3 and 2 |
+//! | watchers and large responses | 9, at most 8 for either |
+//! | events that clients have not read | 1 |
 //!
 //! A large response waits for a share of the budget, and keeps the share until its last byte is sent. The share covers
 //! the whole response, or, for a response that is read and sent in parts, only the parts that are in memory at the same
@@ -11,6 +17,9 @@
 
 use crate::body::{Body, BoxError, Response};
 use crate::call::connection::Connection;
+use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
+use crate::overload::pool::{Pool, Ticket};
+use crate::overload::watch_memory::WatchMemory;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use hyper::body::Frame;
@@ -22,7 +31,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
@@ -31,9 +39,8 @@ use tokio::time::Instant;
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 limits::limit! {
-    /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
-    /// so that many large responses cannot exhaust the memory.
-    pub(crate) const RESPONSE_BUDGET_KIB: u64 = 262_144, random_min 1;
+    /// Size in bytes from which the response to a transaction or a deletion is read while it is sent.
+    pub(crate) const DEFERRED_RESPONSE_BYTES: u64 = 1 << 20, random_min 1;
 
     /// Size in bytes up to which a response needs no share of the budget. Most responses are smaller, and should not
     /// wait.
@@ -59,7 +66,10 @@ limits::limit! {
     pub(crate) const RANGE_PART_BYTES: usize = 256 << 10, random_min 1;
 }
 
-/// Bytes for each permit of the semaphore.
+/// Bytes of a request that a client may send before it has a share of the budget.
+pub(crate) const REQUEST_WINDOW_BYTES: u32 = 128 << 10;
+
+/// The unit in which responses reserve memory.
 const UNIT_BYTES: u64 = 1 << 10;
 
 /// While a response is encoded, it is in memory twice: as the records from the store, and as the encoded message.
@@ -85,7 +95,7 @@ pub enum MemoryNeed {
 
 impl MemoryNeed {
     /// Returns the number of bytes to reserve.
-    fn bytes(self) -> u64 {
+    pub(crate) fn bytes(self) -> u64 {
         match self {
             Self::Whole(bytes) => bytes.saturating_mul(COPIES),
             Self::Parts { bytes, index_bytes } => {
@@ -103,10 +113,12 @@ pub struct Budget {
 
 #[derive(Debug)]
 struct Shared {
-    /// One permit for each [`UNIT_BYTES`] of the budget.
-    permits: Arc<Semaphore>,
-    /// The total number of permits.
-    units: u64,
+    sixteenth: u64,
+    /// Counts in [`UNIT_BYTES`].
+    responses: Pool,
+    requests: Pool,
+    watches: Arc<WatchMemory>,
+    effects: Arc<Effects>,
     /// The connections that have a share of the budget. A connection that has released its shares stays in the list
     /// until the next call of `retain_holders`.
     holders: Mutex<Vec<Weak<Connection>>>,
@@ -163,7 +175,7 @@ impl MemoryShare {
     /// Returns the size of the response, estimated from the share. Only valid for `MemoryNeed::Whole`, and before
     /// `release_records`.
     pub(crate) fn response_bytes(&self) -> u64 {
-        self.0.permit.lock().num_permits() as u64 * UNIT_BYTES / COPIES
+        self.0.permit.lock().cost() * UNIT_BYTES / COPIES
     }
 
     /// Wraps `bytes` in a `Bytes` that keeps the share until it is dropped. A transport drops the bytes after it has
@@ -187,7 +199,7 @@ impl<T: AsRef<[u8]>> AsRef<[u8]> for BudgetedBytes<T> {
 
 #[derive(Debug)]
 struct ShareState {
-    permit: Mutex<OwnedSemaphorePermit>,
+    permit: Mutex<Ticket>,
     is_prepared: AtomicBool,
     connection: Arc<Connection>,
 }
@@ -213,27 +225,89 @@ impl ShareState {
     fn release_records(&self) {
         self.mark_prepared();
         let mut permit = self.permit.lock();
-        let spare = permit.num_permits() - permit.num_permits() / to_usize(COPIES);
-        drop(permit.split(spare));
-    }
-}
-
-impl Default for Budget {
-    /// Creates the budget of a member.
-    fn default() -> Self {
-        Self::new(RESPONSE_BUDGET_KIB.get() << 10)
+        let remaining = permit.cost() / COPIES;
+        permit.shrink_to(remaining);
     }
 }
 
 impl Budget {
-    /// Creates a budget of `bytes` bytes.
-    #[must_use]
-    pub fn new(bytes: u64) -> Self {
-        // The semaphore acquires at most `u32::MAX` permits at once.
-        let units = (bytes / UNIT_BYTES).clamp(1, u64::from(u32::MAX));
-        let permits = Arc::new(Semaphore::new(to_usize(units)));
-        let shared = Shared { permits, units, holders: Mutex::default() };
+    /// Divides `bytes` among the uses.
+    pub(crate) fn new(bytes: u64, effects: Arc<Effects>) -> Self {
+        let sixteenth = bytes / 16;
+        let shared = Shared {
+            sixteenth,
+            responses: Pool::new(8 * sixteenth / UNIT_BYTES, u64::MAX),
+            requests: Pool::new(sixteenth, 3 * sixteenth),
+            watches: WatchMemory::new(8 * sixteenth, sixteenth),
+            effects,
+            holders: Mutex::default(),
+        };
         Self { shared: Arc::new(shared) }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_responses(bytes: u64) -> Self {
+        Self::new(2 * bytes, Arc::default())
+    }
+
+    pub(crate) fn waiting_writes_bytes(&self) -> u64 {
+        2 * self.shared.sixteenth
+    }
+
+    pub(crate) fn watches(&self) -> &Arc<WatchMemory> {
+        &self.shared.watches
+    }
+
+    /// Requests memory for a request that is larger than [`REQUEST_WINDOW_BYTES`], before the client sends the rest.
+    pub(crate) fn reserve_request(
+        &self,
+        connection: &Connection,
+        bytes: u64,
+    ) -> Result<Ticket, Status> {
+        self.request(&self.shared.requests, connection, bytes, REQUEST_WINDOW_BYTES.into())
+    }
+
+    /// Runs `receive` when there is memory for its request of `bytes`, and returns the share with the result.
+    pub(crate) async fn receive<T>(
+        &self,
+        connection: &Connection,
+        bytes: u64,
+        receive: impl Future<Output = Result<T, Status>>,
+    ) -> Result<(T, Option<Ticket>), Status> {
+        if bytes <= REQUEST_WINDOW_BYTES.into() {
+            return Ok((receive.await?, None));
+        }
+        let mut ticket = self.reserve_request(connection, bytes)?;
+        ticket.granted().await;
+        tokio::select! {
+            request = receive => Ok((request?, Some(ticket))),
+            error = self.request_overdue() => Err(error),
+        }
+    }
+
+    /// Returns the error that ends a large request if its client is too slow to send it while others wait.
+    pub(crate) async fn request_overdue(&self) -> Status {
+        loop {
+            tokio::time::sleep(STALLED_CLIENT_TIMEOUT.get()).await;
+            if self.shared.requests.has_waiters() {
+                return exhausted();
+            }
+        }
+    }
+
+    fn request(
+        &self,
+        pool: &Pool,
+        connection: &Connection,
+        cost: u64,
+        waiting_bytes: u64,
+    ) -> Result<Ticket, Status> {
+        let ticket = pool.request(connection.account.demand(cost, waiting_bytes));
+        if !ticket.as_ref().is_some_and(Ticket::is_granted) {
+            let action = if ticket.is_some() { Action::Delayed } else { Action::Rejected };
+            self.shared.effects.record(MEMORY_BUDGET, connection.account.sender(""), action);
+        }
+        ticket.ok_or_else(exhausted)
     }
 
     /// Waits for a share of the budget for a response on `connection`. A response that exceeds the
@@ -246,19 +320,23 @@ impl Budget {
         connection: &Arc<Connection>,
         need: MemoryNeed,
     ) -> Result<MemoryShare, Status> {
-        let units = (need.bytes() / UNIT_BYTES).clamp(1, self.shared.units);
-        let units = u32::try_from(units).unwrap_or(u32::MAX);
-        let acquisition = Arc::clone(&self.shared.permits).acquire_many_owned(units);
-        tokio::pin!(acquisition);
+        let Shared { sixteenth, responses, watches, .. } = &*self.shared;
+        let bytes = (9 * sixteenth)
+            .saturating_sub(watches.watcher_bytes())
+            .clamp(*sixteenth, 8 * sixteenth);
+        let capacity = (bytes / UNIT_BYTES).max(1);
+        responses.set_capacity(capacity);
+        let mut permit =
+            self.request(responses, connection, (need.bytes() / UNIT_BYTES).clamp(1, capacity), 0)?;
         let deadline = Instant::now() + BUDGET_TIMEOUT;
-        let permit = loop {
+        loop {
             let next_check = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);
-            match tokio::time::timeout_at(next_check, acquisition.as_mut()).await {
-                Ok(permit) => break permit.expect("the semaphore is never closed"),
+            match tokio::time::timeout_at(next_check, permit.granted()).await {
+                Ok(()) => break,
                 Err(_) if Instant::now() >= deadline => return Err(exhausted()),
                 Err(_) => self.close_stalled_connections(),
             }
-        };
+        }
         connection.budget.in_preparation.fetch_add(1, Ordering::Relaxed);
         connection.budget.large_responses.fetch_add(1, Ordering::Relaxed);
         self.add_holder(connection);
@@ -273,7 +351,7 @@ impl Budget {
     /// Returns the number of free bytes.
     #[cfg(test)]
     pub(crate) fn free(&self) -> u64 {
-        self.shared.permits.available_permits() as u64 * UNIT_BYTES
+        self.shared.responses.free() * UNIT_BYTES
     }
 
     /// Adds a connection to the list, unless the list contains it.
@@ -317,10 +395,6 @@ fn retain_holders(holders: &mut Vec<Weak<Connection>>, is_kept: impl Fn(&Connect
 
 fn exhausted() -> Status {
     Status::new(Code::ResourceExhausted, "etcdserver: too many requests")
-}
-
-fn to_usize(number: u64) -> usize {
-    usize::try_from(number).unwrap_or(usize::MAX)
 }
 
 fn millis(duration: Duration) -> u64 {

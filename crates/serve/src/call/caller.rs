@@ -78,6 +78,8 @@ pub(crate) struct Caller {
     pub credentials: Credentials,
     /// The call requires a leader: without one, it is rejected, or its stream ends.
     pub needs_leader: bool,
+    /// Whether the protocol can send a response while its records are read.
+    pub accepts_parts: bool,
 }
 
 impl Caller {

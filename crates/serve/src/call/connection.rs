@@ -1,6 +1,8 @@
 //! The state of a client connection, which all its calls share.
 
 use crate::audit::AuditedClient;
+use crate::overload::account::{Account, Sender};
+use server::Identity;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -11,6 +13,7 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub struct Connection {
     pub(super) budget: BudgetAccount,
+    pub(crate) account: Arc<Account>,
     /// Notified when an HTTP/1 client has closed its side of the connection during a request. Most such clients have
     /// left, but a script can still wait for the response.
     pub(crate) half_closed: Notify,
@@ -51,6 +54,15 @@ impl Connection {
     /// Adds the request statistics of the client.
     pub(crate) fn with_usage(self, usage: Option<usage::Client>) -> Self {
         Self { usage, ..self }
+    }
+
+    pub(crate) fn with_account(self, account: Account) -> Self {
+        Self { account: Arc::new(account), ..self }
+    }
+
+    /// Returns the sender of a request by this user, for fair shares and limits.
+    pub(crate) fn sender<'a>(&'a self, identity: &'a Identity) -> Sender<'a> {
+        self.account.sender(identity.info().username)
     }
 
     /// Adds the audit log.

@@ -13,7 +13,8 @@
 //! - A request for keys passes without an allocation or a shared counter, unless it is traced or has a new token.
 //!
 //! The keys that a request has read or written are known only after its execution. So they enter the usage statistics,
-//! the audit log and the log of slow requests from `services/`, which all protocols share.
+//! the audit log and the log of slow requests from `services/`, which all protocols share. Writes wait for their turn
+//! there too (`services/write.rs`), so that the steps of a lock or an undo count, and its waiting does not.
 
 use crate::audit::PendingCall;
 use crate::call::caller::{Caller, Field, Metadata};
@@ -22,13 +23,14 @@ use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
 use crate::metrics::VersionId;
 use crate::metrics::call_counter::{CallCounter, StartedCall};
+use crate::overload::rules::has_only_rules;
 use crate::spans::{Operation, Span, Traced as _};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use server::Server;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Checks and records the calls of one client.
 pub(crate) struct Gate {
@@ -140,10 +142,18 @@ impl Gate {
         {
             span.start_inner(operation);
         }
-        Ok(Entered {
-            method,
-            call: Call { resources: &self.resources, caller: self.caller(record) },
-        })
+        let call = Call { resources: &self.resources, caller: self.caller(record) };
+        let has_rules = self.resources.rules.may_exist() && self.counter.is_some();
+        let delay = if has_rules { call.check_rules(method, request)? } else { Duration::ZERO };
+        Ok(Entered { method, call, delay })
+    }
+
+    pub(crate) fn resources(&self) -> &Resources {
+        &self.resources
+    }
+
+    pub(crate) fn client(&self) -> &Caller {
+        &self.client
     }
 
     /// Records a message to the client.
@@ -218,6 +228,11 @@ impl OpenCall {
                 self.audit = requester.call(method, message)?;
             }
         }
+        if let Ok(Entered { delay, .. }) = entered
+            && !delay.is_zero()
+        {
+            tokio::time::sleep(delay).await;
+        }
         entered
     }
 
@@ -259,6 +274,8 @@ impl Drop for OpenCall {
 pub(crate) struct Entered<'a> {
     method: Method,
     call: Call<'a>,
+    /// The time for which a rule delays the call.
+    delay: Duration,
 }
 
 impl<'a> Entered<'a> {
@@ -282,6 +299,20 @@ impl<'a> Entered<'a> {
         debug_assert_eq!(self.method.access(), Access::CheckedLater, "{:?}", self.method);
         self.call
     }
+
+    /// Like `authorize_by_keys`, for a call without a task. Starts one only if the call is delayed.
+    #[inline]
+    pub(crate) fn run(self, method: impl FnOnce(Call<'_>) + Send + 'static) {
+        if self.delay.is_zero() {
+            return method(self.authorize_by_keys());
+        }
+        let (resources, caller, delay) =
+            (self.call.resources.clone(), self.call.caller.clone(), self.delay);
+        self.call.resources.runtime.spawn(net::boxed(async move {
+            tokio::time::sleep(delay).await;
+            method(Call { resources: &resources, caller: &caller });
+        }));
+    }
 }
 
 /// A call that has passed the checks. `resources` has the server and the other state that all calls share.
@@ -299,7 +330,29 @@ impl<'a> Call<'a> {
         method: Method,
     ) -> Result<Self, Status> {
         check_learner(resources.server(), method, Request::Stream)?;
-        Entered { method, call: Self { resources, caller } }.authorize().await
+        Entered { method, call: Self { resources, caller }, delay: Duration::ZERO }
+            .authorize()
+            .await
+    }
+
+    /// Applies the rules for the client, and returns the delay of the call.
+    #[cold]
+    fn check_rules(self, method: Method, request: Request<'_>) -> Result<Duration, Status> {
+        let is_exempt = match request {
+            Request::Put(put) => has_only_rules(&put.key, b""),
+            // `etcdctl endpoint health` reads this key.
+            Request::Range(range) if range.key == "health" => range.range_end.is_empty(),
+            Request::Range(range) => has_only_rules(&range.key, &range.range_end),
+            Request::DeleteRange(delete) => has_only_rules(&delete.key, &delete.range_end),
+            _ => method.is_upkeep(),
+        };
+        if is_exempt {
+            return Ok(Duration::ZERO);
+        }
+        let identity = self.server().identify_now(&self.caller.credentials).and_then(Result::ok);
+        self.resources
+            .rules
+            .check_call(self.caller.connection.sender(&identity.unwrap_or_default()))
     }
 
     pub(crate) fn resources(self) -> &'a Resources {

@@ -1,14 +1,19 @@
 //! The resources that all calls share, such as the member, the memory budget, and the limit of concurrent large reads.
 
-use crate::call::budget::{Budget, MemoryNeed, MemoryShare, SMALL_RESPONSE_BYTES};
+use crate::call::budget::{
+    Budget, DEFERRED_RESPONSE_BYTES, MemoryNeed, MemoryShare, SMALL_RESPONSE_BYTES,
+};
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::response_size::ResponseSize;
 use crate::call::slow_requests::SlowRequestLog;
 use crate::call::status::status;
 use crate::methods::Method;
+use crate::overload::effects::Effects;
+use crate::overload::rules::Rules;
+use crate::overload::write_window::WriteWindow;
 use crate::services::usage::requests::UsageRequests;
-use grpc::Status;
+use grpc::{Code, Status};
 use http2::Turns;
 use server::{Headers, Identity, Server};
 use std::sync::Arc;
@@ -20,8 +25,10 @@ use usage::Usage;
 #[derive(Clone)]
 pub(crate) struct Resources {
     pub(crate) server: Server,
-    /// Limits the memory of all large responses together.
     budget: Budget,
+    pub(crate) writes: Arc<WriteWindow>,
+    pub(crate) rules: Arc<Rules>,
+    pub(crate) effects: Arc<Effects>,
     /// Creates the `ResponseHeader` of responses.
     pub(crate) headers: Headers,
     /// A semaphore that limits the number of large reads that run at the same time. A turn is one of its permits.
@@ -42,16 +49,26 @@ pub(crate) struct BudgetedResponse<T> {
     pub share: Option<MemoryShare>,
 }
 
-/// The share of the memory budget for a response (`None` if it is small), and the user.
-pub(crate) type PreparedCall = (Option<MemoryShare>, Identity);
+/// A request whose user and memory are known.
+pub(crate) struct PreparedCall {
+    pub identity: Identity,
+    /// `None` if the response is small or deferred.
+    pub share: Option<MemoryShare>,
+    /// Whether the records are read while the response is sent.
+    pub is_deferred: bool,
+}
 
 impl Resources {
     /// Creates the resources. This must be called in the runtime that runs the tasks of calls.
-    pub(crate) fn new(server: Server, budget: Budget, turns: Turns, usage: Usage) -> Self {
+    pub(crate) fn new(server: Server, turns: Turns, usage: Usage, effects: Arc<Effects>) -> Self {
+        let budget = Budget::new(server.config().memory_budget, Arc::clone(&effects));
         let headers = server.headers();
         let slow_request_threshold = server.config().warning_request;
         let (runtime, usage_requests) = (Handle::current(), Arc::default());
         Self {
+            writes: WriteWindow::new(budget.waiting_writes_bytes()),
+            rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),
+            effects,
             server,
             budget,
             headers,
@@ -69,7 +86,6 @@ impl Resources {
         Self { slow_request_threshold: Duration::MAX, ..self.clone() }
     }
 
-    #[cfg(test)]
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
@@ -89,13 +105,28 @@ impl Resources {
         caller: &Caller,
     ) -> Result<PreparedCall, Status> {
         let identity = self.server.identify(&caller.credentials).await.map_err(status)?;
-        let bytes = request.response_bytes(&self.server, &identity);
+        let mut bytes =
+            request.response_bytes(&self.server, &identity, DEFERRED_RESPONSE_BYTES.get());
+        if bytes >= DEFERRED_RESPONSE_BYTES.get() {
+            if caller.accepts_parts && !self.server.may_have_members_before_3_7() {
+                return Ok(PreparedCall { identity, share: None, is_deferred: true });
+            }
+            // Only a transaction that reads the same keys again and again can exceed this size.
+            let max =
+                (self.server.config().memory_budget / 4).max(3 * self.server.status().size_bytes);
+            bytes = request.response_bytes(&self.server, &identity, max);
+            if bytes >= max {
+                let text =
+                    "the response exceeds --memory-budget: read fewer keys in one transaction";
+                return Err(Status::new(Code::ResourceExhausted, text));
+            }
+        }
         let Some(share) = self.reserve_if_large(bytes, &caller.connection).await? else {
-            return Ok((None, identity));
+            return Ok(PreparedCall { identity, share: None, is_deferred: false });
         };
         // Users and permissions can have changed while the response waited for memory.
         let identity = self.server.identify(&caller.credentials).await.map_err(status)?;
-        Ok((Some(share), identity))
+        Ok(PreparedCall { identity, share: Some(share), is_deferred: false })
     }
 
     /// Reserves memory for a response of `bytes` bytes, and waits if the budget is exhausted. Returns `None` for a
@@ -167,7 +198,7 @@ mod tests {
         let role = AuthRoleAddRequest { name: "a".into() };
         auth::role_add(call, role).await.expect("the role is new");
         drop(all);
-        let (_share, identity) = prepared.await.expect("the memory was released");
+        let PreparedCall { identity, .. } = prepared.await.expect("the memory was released");
         let store = member.server.auth();
         assert_eq!(store.check_write(identity.info(), &delete.key, &delete.range_end), Ok(()));
         member.server.stop().await;

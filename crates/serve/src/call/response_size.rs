@@ -12,19 +12,19 @@ use server::{Identity, Server};
 pub(crate) trait ResponseSize: Sync {
     /// Returns the approximate size of the response in bytes, for the current state of the store. Returns 0 if the
     /// response is known to be small, or if the user may not read its records. For a transaction, also returns 0 if the
-    /// user may not write its keys.
-    fn response_bytes(&self, server: &Server, identity: &Identity) -> u64;
+    /// user may not write its keys. The result is at most `max`.
+    fn response_bytes(&self, server: &Server, identity: &Identity, max: u64) -> u64;
 }
 
 impl ResponseSize for PutRequest {
     /// The response contains at most one previous value, so it counts as small.
-    fn response_bytes(&self, _: &Server, _: &Identity) -> u64 {
+    fn response_bytes(&self, _: &Server, _: &Identity, _: u64) -> u64 {
         0
     }
 }
 
 impl ResponseSize for DeleteRangeRequest {
-    fn response_bytes(&self, server: &Server, identity: &Identity) -> u64 {
+    fn response_bytes(&self, server: &Server, identity: &Identity, max: u64) -> u64 {
         let Self { key, range_end, prev_kv } = self;
         let may_read = || server.auth().check_read(identity.info(), key, range_end).is_ok();
         if !prev_kv || (server.is_auth_enabled() && !may_read()) {
@@ -32,12 +32,12 @@ impl ResponseSize for DeleteRangeRequest {
         }
         let (key, range_end) = (key.clone(), range_end.clone());
         let query = RangeQuery { key, range_end, ..RangeQuery::default() };
-        apply::range_bytes(&server.view(), &query)
+        apply::range_bytes_up_to(&server.view(), &query, max)
     }
 }
 
 impl ResponseSize for TxnRequest {
-    fn response_bytes(&self, server: &Server, identity: &Identity) -> u64 {
+    fn response_bytes(&self, server: &Server, identity: &Identity, max: u64) -> u64 {
         let is_permitted = || {
             Permissions::without_lease_checks(&server.auth(), identity.info())
                 .check_txn(self)
@@ -46,7 +46,7 @@ impl ResponseSize for TxnRequest {
         if server.is_auth_enabled() && !is_permitted() {
             return 0;
         }
-        apply::response_bytes(&server.view(), self)
+        apply::response_bytes_up_to(&server.view(), self, max)
     }
 }
 
@@ -78,7 +78,8 @@ mod tests {
                 .await
                 .expect("the credentials are accepted");
             let requests: [&dyn ResponseSize; 3] = [&txn, &delete, &without_values];
-            requests.map(|request| request.response_bytes(&member.server, &identity) >= 1000)
+            requests
+                .map(|request| request.response_bytes(&member.server, &identity, u64::MAX) >= 1000)
         };
         assert_eq!(includes_value(&Caller::default()).await, [true, true, false]);
         let root = member.enable_auth().await;

@@ -10,6 +10,8 @@ use crate::call::resources::Resources;
 use crate::call::response_size::ResponseSize;
 use crate::call::slow_requests::{RequestDetails, SlowRequestLog};
 use crate::methods::Method;
+use crate::overload::changes::PossibleChanges;
+use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader, ResponseHeader};
 use apply::Reply;
 use bytes::Bytes;
@@ -23,7 +25,7 @@ use usage::{Client, Sender, Usage};
 
 /// A request that changes keys.
 pub(crate) trait Write:
-    CountedWrite<Response: WriteResponse + Send> + ResponseSize + Send + 'static
+    CountedWrite<Response: WriteResponse + Send> + ResponseSize + PossibleChanges + Send + 'static
 {
     const METHOD: Method;
 
@@ -37,6 +39,8 @@ pub(crate) trait Write:
     /// Returns the response in a reply of the state machine, or `None` if it belongs to another
     /// kind of request.
     fn response(reply: Reply) -> Option<Self::Response>;
+
+    fn outline(response: Self::Response) -> Response;
 
     fn header(response: &mut Self::Response) -> &mut Option<ResponseHeader>;
 

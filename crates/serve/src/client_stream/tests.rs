@@ -40,7 +40,7 @@ async fn request_headers_have_a_timeout_and_idle_connections_have_none() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_reads_slowly_does_not_count_as_stalled() {
     for is_vectored in [false, true] {
-        let (budget, need) = (Budget::new(1 << 20), MemoryNeed::Whole(1 << 30));
+        let (budget, need) = (Budget::for_responses(1 << 20), MemoryNeed::Whole(1 << 30));
         let connection = Arc::<Connection>::default();
         let share = budget.reserve(&connection, need).await.expect("the budget has free memory");
         share.mark_prepared();

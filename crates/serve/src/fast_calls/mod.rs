@@ -7,6 +7,7 @@
 //! the connection's task, so this code must not block. It only connects that crate to `call/gate.rs` and to
 //! `services/`, which all protocols share.
 
+mod large_request;
 mod unary;
 
 use crate::call::caller::Caller;
@@ -23,6 +24,7 @@ use crate::services::watch::Watch;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use http2::{Handler, Head, PauseGuard, Route};
+use large_request::LargeRequest;
 use prost::Message;
 use std::sync::Arc;
 
@@ -41,27 +43,31 @@ pub(crate) struct FastCall {
 
 enum Kind {
     Unary(Responder),
+    Large(Responder, LargeRequest),
+    /// A large request that had no memory.
+    Rejected,
     KeepAlive(Session<KeepAlive, Responder>),
     Watch(Session<Watch, Responder>),
 }
 
 impl Calls {
     pub(crate) fn new(resources: Resources, caller: Caller, metrics: Arc<RequestMetrics>) -> Self {
+        let caller = Caller { accepts_parts: true, ..caller };
         Self { gate: Gate::new(resources, caller, Some(CallCounter::for_fast_calls(metrics))) }
     }
 
     /// Decodes the request of a unary call, and passes it through the gate to `execute`.
-    fn start<T: Message + Default>(
+    fn start<T: Message + Default + 'static>(
         &self,
         record: &mut CallRecord,
         message: Bytes,
         responder: Responder,
-        execute: impl FnOnce(Call<'_>, T, Responder),
+        execute: impl FnOnce(Call<'_>, T, Responder) + Send + 'static,
         for_gate: impl FnOnce(&T) -> Request<'_>,
     ) {
         let Ok(request) = T::decode(message) else { return responder.finish(malformed()) };
         match self.gate.enter(record, for_gate(&request)) {
-            Ok(call) => execute(call.authorize_by_keys(), request, responder),
+            Ok(call) => call.run(move |call| execute(call, request, responder)),
             Err(status) => responder.finish(status),
         }
     }
@@ -100,6 +106,11 @@ impl Handler for Calls {
         self.gate.received(record, message.len());
         let responder = match kind {
             Kind::Unary(responder) => responder.clone(),
+            Kind::Large(responder, request) => {
+                request.received();
+                responder.clone()
+            }
+            Kind::Rejected => return,
             Kind::KeepAlive(session) => return session.message(message),
             Kind::Watch(session) => return session.message(message),
         };
@@ -119,12 +130,21 @@ impl Handler for Calls {
         }
     }
 
+    fn large_message_started(&mut self, call: &mut FastCall, len: usize) {
+        if let Kind::Unary(responder) = std::mem::replace(&mut call.kind, Kind::Rejected) {
+            match LargeRequest::start(&self.gate, responder.clone(), len) {
+                Ok(request) => call.kind = Kind::Large(responder, request),
+                Err(status) => responder.finish(status),
+            }
+        }
+    }
+
     fn half_closed(&mut self, call: &mut FastCall) {
         self.gate.received(&call.record, 0);
         match &mut call.kind {
             Kind::KeepAlive(session) => session.half_closed(),
             Kind::Watch(session) => session.half_closed(),
-            Kind::Unary(_) => {}
+            Kind::Unary(_) | Kind::Large(..) | Kind::Rejected => {}
         }
     }
 

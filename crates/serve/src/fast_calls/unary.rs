@@ -4,18 +4,16 @@
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
 use crate::grpc::encode::{CallResponse, range_bytes};
-use crate::grpc::range_message::RangeMessage;
+use crate::grpc::large_message::{Delivered, LargeMessage};
 use crate::services::kv;
-use crate::services::range::{Delivery, RangeReply};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use grpc::Status;
 use http2::Responder;
 use prost::Message as _;
 
 pub(super) fn put(call: Call<'_>, request: PutRequest, responder: Responder<CallResponse>) {
-    kv::put(call, request, move |result| match result {
-        Ok(reply) => responder.send_last(CallResponse::Put(reply.response)),
-        Err(status) => responder.finish(status),
+    kv::put(call, request, move |result| {
+        respond(responder, result, CallResponse::Put, |response| response.encode_to_vec());
     });
 }
 
@@ -36,16 +34,8 @@ pub(super) fn delete_range(
 }
 
 pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<CallResponse>) {
-    kv::range(call, request, Delivery::PartsIfLarge, move |result| match result {
-        Ok(RangeReply::Parts(response)) => {
-            let message = RangeMessage::new(response);
-            let len = message.len();
-            responder.send_in_parts(message, len);
-        }
-        Ok(RangeReply::Whole(response)) => {
-            respond(responder, Ok(response), CallResponse::Range, range_bytes);
-        }
-        Err(status) => responder.finish(status),
+    kv::range(call, request, move |result| {
+        respond(responder, result, CallResponse::Range, range_bytes)
     });
 }
 
@@ -58,17 +48,23 @@ pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<
 /// bytes keep that reservation until they are sent.
 fn respond<T>(
     responder: Responder<CallResponse>,
-    result: Result<BudgetedResponse<T>, Status>,
+    result: Result<Delivered<T>, Status>,
     small: impl FnOnce(T) -> CallResponse,
     encode: impl FnOnce(T) -> Vec<u8>,
 ) {
     match result {
-        Ok(BudgetedResponse { response, share: None }) => responder.send_last(small(response)),
-        Ok(BudgetedResponse { response, share: Some(reservation) }) => {
+        Ok(Delivered::Whole(BudgetedResponse { response, share: None })) => {
+            responder.send_last(small(response))
+        }
+        Ok(Delivered::Whole(BudgetedResponse { response, share: Some(reservation) })) => {
             let bytes = encode(response);
             // The unencoded response is now dropped, so release the part of the reservation that covered it.
             reservation.release_records();
             responder.send_last(CallResponse::Encoded(reservation.attach_to(bytes)));
+        }
+        Ok(Delivered::Parts(response)) => {
+            let len = response.encoded_len();
+            responder.send_in_parts(LargeMessage::protobuf(*response), len);
         }
         Err(status) => responder.finish(status),
     }

@@ -147,7 +147,7 @@ fn put_range(mut result: RangeResult, out: &mut Buffer) {
 }
 
 /// Encodes the fields after the records.
-pub(crate) fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
+fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
     if more {
         out.put_slice(&[RANGE_MORE, 1]);
     }
@@ -155,7 +155,7 @@ pub(crate) fn put_range_end(more: bool, count: i64, out: &mut impl BufMut) {
 }
 
 /// Encodes a record as a field of a range response.
-pub(crate) fn put_record(record: &[u8], out: &mut impl BufMut) {
+fn put_record(record: &[u8], out: &mut impl BufMut) {
     put_field(RANGE_KVS, record, out);
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn field_len(len: usize) -> usize {
     1 + encoded_len_varint(len as u64) + len
 }
 
-fn put_field(tag: u8, bytes: &[u8], out: &mut impl BufMut) {
+pub(crate) fn put_field(tag: u8, bytes: &[u8], out: &mut impl BufMut) {
     out.put_u8(tag);
     encode_varint(bytes.len() as u64, out);
     out.put_slice(bytes);

@@ -17,7 +17,7 @@ use std::task::{Context, Poll};
 const ENCODING_FIELD: &str = "grpc-encoding";
 
 /// The maximum length of a message to a client.
-const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+pub(crate) const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Returns true if the request's header fields announce gzip. Its messages may then be compressed; the prefix of each
 /// message shows whether it is. Fails for an unsupported encoding.
@@ -159,13 +159,17 @@ fn encode_message(reply: &Reply, use_gzip: bool) -> Result<Bytes, Status> {
     Ok(frame.into())
 }
 
-/// Writes the length of a message into its prefix. Rejects a message of more than `max` bytes.
-fn write_len(frame: &mut [u8], max: usize) -> Result<(), Status> {
-    let len = frame.len() - PREFIX_LEN;
-    let encoded_len = u32::try_from(len).ok().filter(|_| len <= max).ok_or_else(|| {
+/// Rejects a message of more than `max` bytes.
+pub(crate) fn checked_len(len: usize, max: usize) -> Result<u32, Status> {
+    u32::try_from(len).ok().filter(|_| len <= max).ok_or_else(|| {
         let text = format!("trying to send message larger than max ({len} vs. {max})");
         Status::new(Code::ResourceExhausted, text)
-    })?;
+    })
+}
+
+/// Writes the length of a message into its prefix. Rejects a message of more than `max` bytes.
+fn write_len(frame: &mut [u8], max: usize) -> Result<(), Status> {
+    let encoded_len = checked_len(frame.len() - PREFIX_LEN, max)?;
     frame[1..PREFIX_LEN].copy_from_slice(&encoded_len.to_be_bytes());
     Ok(())
 }

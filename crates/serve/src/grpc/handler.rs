@@ -6,6 +6,7 @@ use crate::call::budget::MemoryShare;
 use crate::call::gate::OpenCall;
 use crate::call::resources::BudgetedResponse;
 use crate::grpc::encode::CallResponse;
+use crate::grpc::large_message::{Delivered, LargeResponse};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -117,16 +118,18 @@ pub(crate) struct Reply {
     message: Box<dyn Encode>,
     /// The memory that a large message has reserved in the member's budget (`budget.rs`); `None` for other messages.
     pub share: Option<MemoryShare>,
+    /// Replaces `message`, only for a caller that accepts parts.
+    pub parts: Option<Box<LargeResponse>>,
 }
 
 impl Reply {
     pub(crate) fn new(message: impl Message + 'static) -> Self {
-        Self { message: Box::new(message), share: None }
+        Self { message: Box::new(message), share: None, parts: None }
     }
 
     /// Returns the length of the encoded message.
     pub(crate) fn encoded_len(&self) -> usize {
-        self.message.len()
+        self.parts.as_ref().map_or_else(|| self.message.len(), |parts| parts.encoded_len())
     }
 
     pub(crate) fn to_vec(&self) -> Vec<u8> {
@@ -147,11 +150,20 @@ impl<T: Message + 'static> From<BudgetedResponse<T>> for Reply {
     }
 }
 
+impl<T: Message + 'static> From<Delivered<T>> for Reply {
+    fn from(response: Delivered<T>) -> Self {
+        match response {
+            Delivered::Whole(response) => response.into(),
+            Delivered::Parts(parts) => Self { parts: Some(parts), ..Self::new(()) },
+        }
+    }
+}
+
 impl From<CallResponse> for Reply {
     fn from(response: CallResponse) -> Self {
         let mut buffer = Buffer::with_capacity(0);
         ResponseMessage::encode(response, &mut buffer);
-        Self { message: Box::new(Encoded(buffer.to_vec())), share: None }
+        Self { message: Box::new(Encoded(buffer.to_vec())), share: None, parts: None }
     }
 }
 

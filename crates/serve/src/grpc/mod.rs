@@ -4,7 +4,7 @@ pub(crate) mod encode;
 pub(crate) mod errors;
 pub(crate) mod framing;
 pub(crate) mod handler;
-pub(crate) mod range_message;
+pub(crate) mod large_message;
 pub(crate) mod service;
 mod transport;
 

@@ -3,7 +3,6 @@
 //! gRPC requests over HTTP/2 (`transport.rs`) and JSON requests (`http/gateway`) share this code. The frequent calls
 //! that `fast_calls` serves in the task of their connection do not use it.
 
-use crate::call::budget::Budget;
 use crate::call::caller::Caller;
 use crate::call::gate::{Gate, OpenCall};
 use crate::call::resources::Resources;
@@ -42,8 +41,12 @@ impl GrpcService {
         // `Turns` is the semaphore that limits concurrent large reads. The crate `http2` defines it and its default
         // size, because its connections use such a semaphore for large responses.
         let turns = http2::Options::default().turns;
-        let resources =
-            Resources::new(server.clone(), Budget::default(), turns, metrics.usage.clone());
+        let resources = Resources::new(
+            server.clone(),
+            turns,
+            metrics.usage.clone(),
+            Arc::clone(&metrics.effects),
+        );
         Self { resources, metrics }
     }
 

@@ -14,7 +14,8 @@ use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use api::quoratepb::{
-    ActivityRequest, ActivityResponse, LeaseClientsRequest, LeaseClientsResponse,
+    ActivityRequest, ActivityResponse, EffectsRequest, EffectsResponse, LeaseClientsRequest,
+    LeaseClientsResponse,
 };
 use client::{Client, Config, Tls};
 use futures_util::StreamExt as _;
@@ -102,6 +103,13 @@ impl Remote {
                 let path = "/quoratepb.Usage/Activity";
                 let response =
                     forward::<ActivityRequest, ActivityResponse>(&client, path, requests).await?;
+                check_responder(self.id, response.header.as_ref())?;
+                Reply::new(response)
+            }
+            Method::LimitsEffects => {
+                let path = "/quoratepb.Limits/Effects";
+                let response =
+                    forward::<EffectsRequest, EffectsResponse>(&client, path, requests).await?;
                 check_responder(self.id, response.header.as_ref())?;
                 Reply::new(response)
             }

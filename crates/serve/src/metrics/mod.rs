@@ -134,6 +134,7 @@ impl Metrics {
         process::render(&mut page, &process);
         go_runtime::render(&mut page, &process);
         self.requests.render(&mut page);
+        names::usage::limited_requests(&mut page, &self.requests.effects);
         // The page requires no user.
         let shows_prefixes = prefixes == KeyPrefixes::Shown && !server.is_auth_enabled();
         // With many prefixes, this takes milliseconds.

@@ -11,6 +11,7 @@
 use super::connection_counts::{ConnectionCounts, Totals, VersionId};
 use super::text::Page;
 use crate::methods::{Kind, Method};
+use crate::overload::effects::Effects;
 use crate::spans::{Span, Tracer};
 use grpc::Code;
 use parking_lot::Mutex;
@@ -69,6 +70,7 @@ pub struct RequestMetrics {
     connections: Mutex<AllConnections>,
     /// The usage statistics: the requests of each client, of each key prefix and of each user.
     pub(crate) usage: Usage,
+    pub(crate) effects: Arc<Effects>,
     /// Records spans, if tracing is enabled.
     tracer: OnceLock<Tracer>,
 }
@@ -129,6 +131,7 @@ impl RequestMetrics {
             versions,
             connections: Mutex::default(),
             usage: Usage::default(),
+            effects: Arc::default(),
             tracer: OnceLock::new(),
         }
     }

@@ -31,7 +31,8 @@ pub(crate) struct InProcessStore {
 
 impl InProcessStore {
     pub(crate) fn new(call: Call<'_>) -> Self {
-        Self { resources: call.resources().for_inner_requests(), caller: call.caller().clone() }
+        let caller = Caller { accepts_parts: false, ..call.caller().clone() };
+        Self { resources: call.resources().for_inner_requests(), caller }
     }
 
     async fn call<T: Message + Default + 'static>(

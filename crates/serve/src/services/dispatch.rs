@@ -96,6 +96,7 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::ExploreUndo => unary!(explore::undo, Reply::from),
         Method::UsageActivity => unary!(usage::activity),
         Method::UsageLeaseClients => unary!(usage::lease_clients),
+        Method::LimitsEffects => unary!(usage::effects),
         Method::UsageStorage => unary!(usage::storage),
     }
 }

@@ -6,9 +6,11 @@
 
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
-use crate::call::status::{status, wrong_reply_type};
+use crate::call::status::status;
+use crate::grpc::encode::EncodedRange;
+use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
-use crate::services::range::{Delivery, PendingRange, RangeReply};
+use crate::services::range::PendingRange;
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
 use api::etcdserverpb::request_op::Request as Op;
@@ -24,7 +26,7 @@ use tokio::sync::oneshot;
 pub(crate) fn put(
     call: Call<'_>,
     request: PutRequest,
-    done: impl FnOnce(Result<BudgetedResponse<PutResponse>, Status>) + Send + 'static,
+    done: impl FnOnce(Result<Delivered<PutResponse>, Status>) + Send + 'static,
 ) {
     // Compat: the quota is checked before the request is validated.
     let quota = call.server().check_quota(apply::put_cost(&request)).map_err(status);
@@ -38,7 +40,7 @@ pub(crate) fn put(
 pub(crate) fn delete_range(
     call: Call<'_>,
     request: DeleteRangeRequest,
-    done: impl FnOnce(Result<BudgetedResponse<DeleteRangeResponse>, Status>) + Send + 'static,
+    done: impl FnOnce(Result<Delivered<DeleteRangeResponse>, Status>) + Send + 'static,
 ) {
     if let Err(error) = check::delete_range(&request) {
         return done(Err(error.into()));
@@ -50,7 +52,7 @@ pub(crate) fn delete_range(
 pub(crate) fn txn(
     call: Call<'_>,
     request: TxnRequest,
-    done: impl FnOnce(Result<BudgetedResponse<TxnResponse>, Status>) + Send + 'static,
+    done: impl FnOnce(Result<Delivered<TxnResponse>, Status>) + Send + 'static,
 ) {
     let (resources, server, caller) = (call.resources(), call.server(), call.caller());
     let quota = server.check_quota(apply::txn_cost(&request)).map_err(status);
@@ -73,13 +75,12 @@ pub(crate) fn txn(
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
 }
 
-/// Reads keys. A large response can be returned as `RangeReply::Parts`: it is still one gRPC message,
+/// Reads keys. A large response can be returned as `Delivered::Parts`: it is still one gRPC message,
 /// but is read from the store and encoded piece by piece while it is sent.
 pub(crate) fn range(
     call: Call<'_>,
     request: RangeRequest,
-    delivery: Delivery,
-    done: impl FnOnce(Result<RangeReply, Status>) + Send + 'static,
+    done: impl FnOnce(Result<Delivered<EncodedRange>, Status>) + Send + 'static,
 ) {
     if let Err(error) = check::range(&request) {
         return done(Err(error.into()));
@@ -93,21 +94,21 @@ pub(crate) fn range(
         }
         done(result);
     };
-    resources.read(PendingRange::new(request, delivery, slow_log), serializable, caller, done);
+    resources.read(PendingRange::new(request, slow_log), serializable, caller, done);
 }
 
 /// The async version of [`put`].
 pub(crate) async fn put_async(call: Call<'_>, request: PutRequest) -> Result<PutResponse, Status> {
     let (done, response) = callback();
     put(call, request, done);
-    Ok(receive(response).await?.response)
+    Ok(receive(response).await?.into_whole())
 }
 
 /// The async version of [`delete_range`].
 pub(crate) async fn delete_range_async(
     call: Call<'_>,
     request: DeleteRangeRequest,
-) -> Result<BudgetedResponse<DeleteRangeResponse>, Status> {
+) -> Result<Delivered<DeleteRangeResponse>, Status> {
     let (done, response) = callback();
     delete_range(call, request, done);
     receive(response).await
@@ -117,25 +118,25 @@ pub(crate) async fn delete_range_async(
 pub(crate) async fn txn_async(
     call: Call<'_>,
     request: TxnRequest,
-) -> Result<BudgetedResponse<TxnResponse>, Status> {
+) -> Result<Delivered<TxnResponse>, Status> {
     let (done, response) = callback();
     txn(call, request, done);
     receive(response).await
 }
 
-/// The async version of [`range`], without parts.
+/// The async version of [`range`].
 pub(crate) async fn range_async(
     call: Call<'_>,
     request: RangeRequest,
-) -> Result<BudgetedResponse<RangeResponse>, Status> {
+) -> Result<Delivered<RangeResponse>, Status> {
     let (done, response) = callback();
-    range(call, request, Delivery::Whole, done);
-    match receive(response).await? {
-        RangeReply::Whole(BudgetedResponse { response, share }) => {
-            Ok(BudgetedResponse { response: response.into(), share })
+    range(call, request, done);
+    Ok(match receive(response).await? {
+        Delivered::Whole(BudgetedResponse { response, share }) => {
+            Delivered::Whole(BudgetedResponse { response: response.into(), share })
         }
-        RangeReply::Parts(_) => Err(wrong_reply_type()),
-    }
+        Delivered::Parts(parts) => Delivered::Parts(parts),
+    })
 }
 
 /// Removes the history before a revision.
@@ -336,13 +337,13 @@ mod tests {
             RangeRequest { key: "a".into(), range_end: "b".into(), ..RangeRequest::default() };
 
         let call = member.call(&caller, Method::Range).await;
-        let found = wait_for_memory(&member, range_async(call, range.clone())).await.response;
+        let found = wait_for_memory(&member, range_async(call, range.clone())).await.into_whole();
         assert_eq!((found.count, found.kvs[0].value.len()), (1, 300));
 
         let success = vec![RequestOp { request: Some(Op::RequestRange(range)) }];
         let read = TxnRequest { success, ..TxnRequest::default() };
         let call = member.call(&caller, Method::Txn).await;
-        let found = wait_for_memory(&member, txn_async(call, read)).await.response;
+        let found = wait_for_memory(&member, txn_async(call, read)).await.into_whole();
         let Some(Response::ResponseRange(found)) = &found.responses[0].response else {
             panic!("the first response is not a range response");
         };
@@ -351,7 +352,7 @@ mod tests {
         let delete =
             DeleteRangeRequest { key: "a".into(), prev_kv: true, ..DeleteRangeRequest::default() };
         let call = member.call(&caller, Method::DeleteRange).await;
-        let deleted = wait_for_memory(&member, delete_range_async(call, delete)).await.response;
+        let deleted = wait_for_memory(&member, delete_range_async(call, delete)).await.into_whole();
         assert_eq!((deleted.deleted, deleted.prev_kvs[0].value.len()), (1, 300));
         member.server.stop().await;
     }

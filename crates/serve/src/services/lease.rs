@@ -5,6 +5,7 @@ use crate::call::gate::Call;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::status::{status, wrong_reply_type};
 use crate::grpc::encode::CallResponse;
+use crate::overload::changes::WAITING_TASK_BYTES;
 use crate::services::fill_revision;
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
@@ -126,6 +127,16 @@ pub(crate) async fn grant(
     if grant.id == 0 {
         grant.id = server.new_lease_id();
     }
+    let _in_progress =
+        call.resources().rules.check_lease(call.caller().connection.sender(&identity), grant.id)?;
+    let mut write = call
+        .resources()
+        .writes
+        .open(&call.caller().connection.account, 1, WAITING_TASK_BYTES)
+        .ok_or(api::Error::TooManyRequests)?;
+    tokio::time::timeout(server.config().request_timeout(), write.ticket.granted())
+        .await
+        .map_err(|_| api::Error::Timeout)?;
     let (header, lease_grant) = (identity.header(), Some(grant));
     let request = InternalRaftRequest { header, lease_grant, ..Default::default() };
     let Reply::LeaseGrant(mut response) = server.propose(request).await.map_err(status)? else {

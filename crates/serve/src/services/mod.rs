@@ -11,6 +11,7 @@
 pub(crate) mod auth;
 mod check;
 pub(crate) mod cluster;
+mod deferred;
 mod direct;
 pub(crate) mod dispatch;
 pub(crate) mod explore;

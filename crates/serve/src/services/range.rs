@@ -13,35 +13,23 @@ use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats::{self, RangeResponseSize};
 use crate::call::status::{read_status, status};
 use crate::grpc::encode::{EncodedRange, range_len};
-use crate::grpc::range_message::{RangeInParts, message_len};
+use crate::grpc::large_message::{Delivered, LargeResponse};
 use crate::services::read::Read;
-use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::{RangeRequest, RangeResponse};
 use grpc::Status;
 use http2::Turn;
-use mvcc::{LocatedRange, RangeMemory, RangeOutcome, RangeResult, Read as _};
+use mvcc::{LocatedRange, RangeMemory, RangeOutcome, RangeResult, Read as _, View};
 use server::{Identity, describe};
 use std::sync::Arc;
 
-/// The response to a range request.
-pub(crate) enum RangeReply {
-    /// A response whose records are all in memory.
-    Whole(BudgetedResponse<EncodedRange>),
-    /// A large response that has only the locations of its records in the store. The records are read part by part
-    /// while the response is sent.
-    Parts(RangeInParts),
-}
+/// Keys of a range that are visited without waiting for a turn.
+const QUICK_KEYS_MAX: i64 = 10_000;
 
-/// The kinds of [`RangeReply`] that a caller accepts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Delivery {
-    Whole,
-    PartsIfLarge,
-}
+type RangeReply = Delivered<EncodedRange>;
 
 /// A range request in progress.
 pub(super) struct PendingRange {
     request: RangeRequest,
-    delivery: Delivery,
     /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
     /// The memory that a large response needs; `None` before it was computed. `bytes_if_read_in_parts` is `Some`
@@ -62,9 +50,9 @@ pub(super) enum PreparedRange {
 }
 
 impl PendingRange {
-    pub(super) fn new(request: RangeRequest, delivery: Delivery, slow_log: SlowRequestLog) -> Self {
+    pub(super) fn new(request: RangeRequest, slow_log: SlowRequestLog) -> Self {
         let (identity, timer) = (Identity::default(), ReadTimer::start());
-        Self { request, delivery, identity, memory: None, timer, slow_log }
+        Self { request, identity, memory: None, timer, slow_log }
     }
 }
 
@@ -92,6 +80,17 @@ impl Read for PendingRange {
             Some(memory) => memory,
             None => {
                 let query = apply::range_query(&self.request);
+                let is_long = |view: View| view.count(query.keys()) > QUICK_KEYS_MAX;
+                // Even the size of such a range takes milliseconds, so many of them in a row would delay small calls.
+                let _turn = if !query.range_end.is_empty()
+                    && !query.count_only
+                    && query.visits_all_keys()
+                    && is_long(resources.server.view())
+                {
+                    Some(net::boxed(resources.turns.clone().acquire()).await)
+                } else {
+                    None
+                };
                 match resources.server.view().range_within(&query, SMALL_RESPONSE_BYTES.get()) {
                     Ok(RangeOutcome::NeedsMemory(memory)) => memory,
                     Ok(RangeOutcome::Complete(range)) => {
@@ -101,14 +100,14 @@ impl Read for PendingRange {
                 }
             }
         };
-        let bytes_if_read_in_parts =
-            memory.bytes_if_read_in_parts.filter(|_| self.delivery == Delivery::PartsIfLarge);
+        let bytes_if_read_in_parts = memory.bytes_if_read_in_parts.filter(|_| caller.accepts_parts);
         self.memory = Some(RangeMemory { bytes_if_read_in_parts, ..memory });
         let need = match bytes_if_read_in_parts {
             // The "index" of `index_bytes` is the list of the locations of the records.
             Some(index_bytes) => MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes },
             None => MemoryNeed::Whole(memory.complete_bytes),
         };
+        caller.connection.account.set_user(self.identity.info().username);
         let share = resources.reserve_memory(need, &caller.connection).await?;
         // Many large reads at the same time would delay small calls. `next` waits for a permit of the semaphore.
         let turn = match bytes_if_read_in_parts {
@@ -195,20 +194,22 @@ impl PendingRange {
         share: MemoryShare,
     ) -> Result<RangeReply, Status> {
         let result = self.check_auth_unchanged(resources, result).map(|records| {
-            let header = resources.headers.at(records.revision);
-            RangeInParts { header, records, share: Some(share) }
+            let outline = RangeResponse {
+                header: Some(resources.headers.at(records.revision)),
+                ..<_>::default()
+            };
+            (records.len(), records.count, LargeResponse::of_range(outline, records, Some(share)))
         });
-        let (keys, bytes) = result.as_ref().map_or((0, 0), |range| {
-            let keys = visited_keys(&self.request, range.records.len(), range.records.count);
-            (keys, message_len(range) as u64)
-        });
-        let measure = |range: &RangeInParts| RangeResponseSize {
-            records: range.records.len(),
-            count: range.records.count,
-            bytes: message_len(range),
+        let measure = |&(records, count, ref response): &(_, _, LargeResponse)| RangeResponseSize {
+            records,
+            count,
+            bytes: response.encoded_len(),
         };
+        let (keys, bytes) = result.as_ref().map(measure).map_or((0, 0), |size| {
+            (visited_keys(&self.request, size.records, size.count), size.bytes as u64)
+        });
         self.record_and_log(resources, connection, keys, bytes, result.as_ref(), measure);
-        result.map(RangeReply::Parts)
+        result.map(|(.., response)| RangeReply::Parts(Box::new(response)))
     }
 
     /// Returns the result, or an error if permissions have changed since `prepare` checked them.

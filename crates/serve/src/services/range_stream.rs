@@ -114,7 +114,7 @@ fn chunk_response(server: &Server, chunk: Chunk) -> RangeStreamResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::budget::{RESPONSE_BUDGET_KIB, SMALL_RESPONSE_BYTES};
+    use crate::call::budget::SMALL_RESPONSE_BYTES;
     use crate::call::caller::Caller;
     use crate::methods::Method;
     use crate::services::auth;
@@ -127,8 +127,8 @@ mod tests {
     #[tokio::test]
     async fn a_chunk_releases_its_memory_before_the_next_one_is_read() {
         // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.
-        let _limits = [RESPONSE_BUDGET_KIB.set(1), SMALL_RESPONSE_BYTES.set(1)];
-        let member = Member::start().await;
+        let _limit = SMALL_RESPONSE_BYTES.set(1);
+        let member = Member::start_with(Config { memory_budget: 2048, ..<_>::default() }).await;
         // The first chunk has ten keys (`FIRST_CHUNK` in `mvcc`), so eleven keys need a second chunk.
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {
             member.put(key, 1).await;

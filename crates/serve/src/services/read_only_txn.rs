@@ -9,11 +9,14 @@ use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;
 use crate::call::status::read_status;
+use crate::grpc::large_message::Delivered;
 use crate::services::complete_header;
 use crate::services::read::Read;
+use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{TxnRequest, TxnResponse};
 use apply::Operations;
 use grpc::Status;
+use mvcc::DeferredRange;
 use prost::Message as _;
 use server::{Identity, describe};
 use std::sync::Arc;
@@ -36,6 +39,7 @@ impl ReadOnlyTxn {
         resources: &Resources,
         connection: &Connection,
         identity: &Identity,
+        deferred: Option<&mut Vec<DeferredRange>>,
     ) -> Result<TxnResponse, Status> {
         let (server, request) = (&resources.server, self.request);
         if server.is_auth_enabled() {
@@ -43,7 +47,8 @@ impl ReadOnlyTxn {
                 .check_txn(&request)?;
         }
         let mut operations = Operations::default();
-        let mut response = apply::read(&server.view(), &request, &mut operations);
+        let mut response =
+            apply::read_or_defer(&server.view(), &request, &mut operations, deferred);
         if let Ok(response) = &mut response {
             complete_header(&resources.headers, &mut response.header);
         }
@@ -73,7 +78,7 @@ impl ReadOnlyTxn {
 
 impl Read for ReadOnlyTxn {
     type Prepared = PreparedCall;
-    type Response = BudgetedResponse<TxnResponse>;
+    type Response = Delivered<TxnResponse>;
 
     fn timer(&mut self) -> &mut ReadTimer {
         &mut self.timer
@@ -95,20 +100,40 @@ impl Read for ReadOnlyTxn {
         done: impl FnOnce(Result<Self::Response, Status>) + Send + 'static,
     ) {
         // `share` is the memory that `prepare` has reserved for the response.
-        let (share, identity) = match prepared {
+        let PreparedCall { identity, share, is_deferred } = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return done(Err(error)),
         };
+        if is_deferred {
+            let (resources, connection, mut ranges) =
+                (resources.clone(), Arc::clone(&caller.connection), Vec::new());
+            let outline = match self.run(&resources, &connection, &identity, Some(&mut ranges)) {
+                Ok(outline) => Response::ResponseTxn(outline),
+                Err(error) => return done(Err(error)),
+            };
+            DeferredRange::pin(&mut ranges);
+            resources.runtime.clone().spawn(async move {
+                done(
+                    resources
+                        .large_response(outline, ranges, &connection, &identity)
+                        .await
+                        .map(Delivered::Parts),
+                );
+            });
+            return;
+        }
         // A small response needs no reservation, and is read on this thread.
         if share.is_none() {
-            let response = self.run(resources, &caller.connection, &identity);
-            return done(response.map(|response| BudgetedResponse { response, share }));
+            let response = self.run(resources, &caller.connection, &identity, None);
+            return done(
+                response.map(|response| Delivered::Whole(BudgetedResponse { response, share })),
+            );
         }
         let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));
         // Reading and encoding a large response takes long, so it must not block this thread.
         resources.runtime.clone().spawn_blocking(move || {
-            let response = self.run(&resources, &connection, &identity);
-            done(response.map(|response| BudgetedResponse { response, share }));
+            let response = self.run(&resources, &connection, &identity, None);
+            done(response.map(|response| Delivered::Whole(BudgetedResponse { response, share })));
         });
     }
 }

@@ -8,8 +8,8 @@ use crate::call::budget::block_in_place;
 use crate::call::gate::Call;
 use api::quoratepb::activity_request::Group;
 use api::quoratepb::{
-    ActivityRequest, ActivityResponse, LeaseClientsRequest, LeaseClientsResponse, Storage,
-    StorageRequest, StorageResponse,
+    ActivityRequest, ActivityResponse, EffectsRequest, EffectsResponse, LeaseClientsRequest,
+    LeaseClientsResponse, Storage, StorageRequest, StorageResponse,
 };
 use grpc::{Code, Status};
 use mvcc::{KeySizes, Read as _, SizeQuery};
@@ -63,6 +63,12 @@ pub(crate) async fn lease_clients(
         block_in_place(|| usage.lease_clients(&request.leases, auth.users(), USAGE_ROWS_MAX.get()));
     let header = Some(call.server().headers().at(call.server().revision()));
     Ok(LeaseClientsResponse { header, rows })
+}
+
+/// Returns the clients that were recently delayed or rejected.
+pub(crate) async fn effects(call: Call<'_>, _: EffectsRequest) -> Result<EffectsResponse, Status> {
+    let header = Some(call.server().headers().at(call.server().revision()));
+    Ok(EffectsResponse { header, rows: call.resources().effects.recent() })
 }
 
 /// Returns the prefixes that need the most space in the store.

@@ -12,6 +12,9 @@ use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::watch_counter::WatchCounter;
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::encode::{CallResponse, EventsResponse, events_bytes, field_len};
+use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
+use crate::overload::rules::Rules;
+use crate::overload::watch_memory::StreamMemory;
 use crate::services::watched_ranges::{RecheckedRanges, WatchedRange};
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -47,6 +50,9 @@ pub(crate) struct Watch {
     /// Counts watchers and events for the usage statistics.
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
+    memory: Arc<StreamMemory>,
+    rules: Arc<Rules>,
+    effects: Arc<Effects>,
 }
 
 impl StreamMethod for Watch {
@@ -63,6 +69,9 @@ impl StreamMethod for Watch {
             ranges: outbox.ranges.clone(),
             counter: outbox.counter.clone(),
             metrics: Arc::clone(&outbox.metrics),
+            memory: Arc::clone(&outbox.memory),
+            rules: Arc::clone(&call.resources().rules),
+            effects: Arc::clone(&call.resources().effects),
             stream: call.server().open_watch_stream(Box::new(outbox)),
         }
     }
@@ -145,6 +154,8 @@ impl Watch {
         options: &WatchOptions,
         identity: Result<Identity, Error>,
     ) -> Result<Option<WatchedRange>, Error> {
+        // The outbox subtracts the watcher when it sends a refusal or a cancellation.
+        let has_memory = self.memory.add_watcher(options.key.len() + options.range_end.len());
         if options.start_revision < 0 {
             // Compat: the error for an invalid revision takes precedence over the error for a missing permission.
             return Ok(None);
@@ -154,6 +165,13 @@ impl Watch {
         let key =
             if options.key.is_empty() { Bytes::from_static(&[0]) } else { options.key.clone() };
         self.server.auth().check_read(identity.info(), &key, &options.range_end)?;
+        let sender = self.caller.connection.sender(&identity);
+        if !has_memory {
+            self.effects.record(MEMORY_BUDGET, sender, Action::Rejected);
+        }
+        if !has_memory || (self.rules.may_exist() && self.rules.check_watcher(sender).is_err()) {
+            return Err(api::Error::TooManyRequests.into());
+        }
         Ok(Some(WatchedRange { identity, key, range_end: options.range_end.clone() }))
     }
 }
@@ -167,13 +185,15 @@ struct Outbox<S: ResponseSink> {
     /// Counts events for the usage statistics by client, key prefix and user. They count as soon as they are queued.
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
+    memory: Arc<StreamMemory>,
     /// Larger responses are split into fragments, for clients that request this.
     fragment_bytes: usize,
 }
 
 impl<S: ResponseSink> WatchOutbox for Outbox<S> {
     fn has_room(&self) -> bool {
-        self.sink.queued_bytes() < UNREAD_WATCH_BYTES_MAX.get()
+        let queued = self.sink.queued_bytes();
+        self.memory.may_queue_more(queued) && queued < UNREAD_WATCH_BYTES_MAX.get()
     }
 
     fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
@@ -189,6 +209,10 @@ impl<S: ResponseSink> WatchOutbox for Outbox<S> {
         if let Some(ranges) = &self.ranges {
             // The creation or cancellation of a watcher changes the ranges to check.
             ranges.record_response(&item);
+        }
+        // A watcher that the member has canceled, with revision 0, stays until its client cancels it too.
+        if matches!(item, WatchItem::Refused { .. } | WatchItem::Canceled { revision: 1.., .. }) {
+            self.memory.remove_watchers(1);
         }
         self.counter.sent(&item);
         self.send_item(&item);
@@ -208,6 +232,7 @@ impl<S: ResponseSink> Outbox<S> {
             ranges: RecheckedRanges::new(server),
             counter: WatchCounter::new(&call.resources().usage, call.caller()),
             metrics: server.stream_events(),
+            memory: call.resources().budget().watches().open(&call.caller().connection.account),
             fragment_bytes: server.config().max_request_bytes + OVERHEAD_BYTES,
         }
     }
@@ -266,6 +291,9 @@ fn rejection_reason(error: &Error) -> &'static str {
         }
         Error::Api(api::Error::UserEmpty) => {
             "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
+        }
+        Error::Api(api::Error::TooManyRequests) => {
+            "rpc error: code = ResourceExhausted desc = etcdserver: too many requests"
         }
         _ => "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
     }

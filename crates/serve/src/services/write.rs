@@ -7,8 +7,12 @@ use crate::call::slow_requests::RequestDetails;
 use crate::call::stats;
 use crate::call::status::{status, wrong_reply_type};
 use crate::call::write_record::{Write, WriteRecord};
+use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
+use crate::overload::effects::{Action, FAIR_SHARE};
+use crate::overload::write_window::OpenWrite;
 use crate::services::complete_header;
+use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, InternalRaftRequest, PutRequest, PutResponse,
     RequestHeader, ResponseHeader, TxnRequest, TxnResponse,
@@ -19,45 +23,127 @@ use futures_util::FutureExt as _;
 use grpc::Status;
 use net::boxed;
 use server::Outcome;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The time from which the wait for a turn counts as a delay.
+const NOTICEABLE_WAIT: Duration = Duration::from_millis(10);
+
+/// How far a write has come without waiting.
+enum Admission {
+    Unprepared,
+    Delayed(PreparedCall, Duration),
+    InWindow(PreparedCall, OpenWrite),
+}
 
 impl Resources {
-    /// Identifies the caller, reserves memory for the response, and proposes the request. `done` receives the result.
-    /// It can run on any thread, even before this function returns.
+    /// Identifies the caller, reserves memory for the response, applies the limits, waits for the caller's turn, and
+    /// proposes the request. `done` receives the result. It can run on any thread, even before this function returns.
     pub(super) fn write<W: Write>(
         &self,
         request: W,
         caller: &Caller,
-        done: impl FnOnce(Result<BudgetedResponse<W::Response>, Status>) + Send + 'static,
+        done: impl FnOnce(Result<Delivered<W::Response>, Status>) + Send + 'static,
     ) {
         let record = match WriteRecord::start(self, caller, W::METHOD) {
             Ok(record) => record,
             Err(error) => return done(Err(error)),
         };
-        // `prepare` identifies the caller and reserves the memory. It rarely has to wait, so try it without a task
-        // first.
-        if let Some(prepared) = self.prepare(&request, caller).now_or_never() {
-            return self.propose(request, prepared, record, done);
-        }
+        // A write rarely has to wait, so try it without a task first.
+        let prepared = self.prepare(&request, caller).now_or_never();
+        let admission = match prepared.map(|prepared| self.admit(&request, caller, prepared?)) {
+            Some(Ok(Admission::InWindow(prepared, open))) if open.ticket.is_granted() => {
+                return self.propose(request, caller, Ok((prepared, open)), record, done);
+            }
+            Some(Err(error)) => return self.propose(request, caller, Err(error), record, done),
+            Some(Ok(admission)) => admission,
+            None => Admission::Unprepared,
+        };
         let (resources, caller) = (self.clone(), caller.clone());
         let timeout = self.server.config().request_timeout();
         self.runtime.spawn(boxed(async move {
             // A change must not take effect long after its client has given up.
-            let prepared = tokio::time::timeout(timeout, resources.prepare(&request, &caller));
-            let prepared = prepared.await.unwrap_or_else(|_| Err(api::Error::Timeout.into()));
-            resources.propose(request, prepared, record, done);
+            let admitted =
+                tokio::time::timeout(timeout, resources.wait(&request, &caller, admission));
+            let admitted = admitted.await.unwrap_or_else(|_| Err(api::Error::Timeout.into()));
+            resources.propose(request, &caller, admitted, record, done);
         }));
     }
 
-    /// Proposes the request to raft. If `prepared` is an error, writes it to the audit log and passes it to `done`.
+    fn admit(
+        &self,
+        request: &impl Write,
+        caller: &Caller,
+        prepared: PreparedCall,
+    ) -> Result<Admission, Status> {
+        let identity = &prepared.identity;
+        match self.rules.check_write(request, identity, caller.connection.sender(identity))? {
+            Duration::ZERO => self.enter_window(request, caller, prepared),
+            delay => Ok(Admission::Delayed(prepared, delay)),
+        }
+    }
+
+    fn enter_window(
+        &self,
+        request: &impl Write,
+        caller: &Caller,
+        prepared: PreparedCall,
+    ) -> Result<Admission, Status> {
+        let (cost, bytes) = request.cost_and_bytes(&self.server);
+        let Some(open) = self.writes.open(&caller.connection.account, cost, bytes) else {
+            self.effects.record(
+                FAIR_SHARE,
+                caller.connection.sender(&prepared.identity),
+                Action::Rejected,
+            );
+            return Err(api::Error::TooManyRequests.into());
+        };
+        Ok(Admission::InWindow(prepared, open))
+    }
+
+    async fn wait(
+        &self,
+        request: &impl Write,
+        caller: &Caller,
+        mut admission: Admission,
+    ) -> Result<(PreparedCall, OpenWrite), Status> {
+        let (mut prepared, mut open) = loop {
+            admission = match admission {
+                Admission::Unprepared => {
+                    self.admit(request, caller, boxed(self.prepare(request, caller)).await?)?
+                }
+                Admission::Delayed(prepared, delay) => {
+                    tokio::time::sleep(delay).await;
+                    self.enter_window(request, caller, prepared)?
+                }
+                Admission::InWindow(prepared, open) => break (prepared, open),
+            };
+        };
+        let started = Instant::now();
+        open.ticket.granted().await;
+        if started.elapsed() >= NOTICEABLE_WAIT {
+            self.effects.record(
+                FAIR_SHARE,
+                caller.connection.sender(&prepared.identity),
+                Action::Delayed,
+            );
+        }
+        // Users and permissions can have changed during the wait.
+        prepared.identity = self.server.identify(&caller.credentials).await.map_err(status)?;
+        Ok((prepared, open))
+    }
+
+    /// Proposes the request to raft. If `admitted` is an error, writes it to the audit log and passes it to `done`.
     fn propose<W: Write>(
         &self,
         request: W,
-        prepared: Result<PreparedCall, Status>,
+        caller: &Caller,
+        admitted: Result<(PreparedCall, OpenWrite), Status>,
         record: WriteRecord,
-        done: impl FnOnce(Result<BudgetedResponse<W::Response>, Status>) + Send + 'static,
+        done: impl FnOnce(Result<Delivered<W::Response>, Status>) + Send + 'static,
     ) {
-        let (share, identity) = match prepared {
-            Ok(prepared) => prepared,
+        let (PreparedCall { identity, share, is_deferred }, open) = match admitted {
+            Ok(admitted) => admitted,
             Err(error) => {
                 record.rejected(request, &error);
                 return done(Err(error));
@@ -65,7 +151,8 @@ impl Resources {
         };
         record.proposed(self, &request, &identity, share.as_ref());
         let headers = self.headers.clone();
-        let callback = move |Outcome { answer, took, data, stages }| {
+        let complete = move |Outcome { answer, took, data, stages }| {
+            open.close(answer.is_ok().then_some(took));
             let reply = answer.map_err(status);
             let result = reply.and_then(|reply| W::response(reply).ok_or_else(wrong_reply_type));
             let result = result.map(|mut response| {
@@ -73,16 +160,47 @@ impl Resources {
                 response
             });
             record.completed::<W>(took, stages.as_deref(), &data, result.as_ref());
-            done(result.map(|response| BudgetedResponse { response, share }));
+            result
         };
-        self.server.submit(request.into_raft_request(identity.header()), Box::new(callback));
+        let whole = |response| Delivered::Whole(BudgetedResponse { response, share });
+        if !is_deferred {
+            return self.server.submit(
+                request.into_raft_request(identity.header()),
+                Box::new(move |outcome| done(complete(outcome).map(whole))),
+            );
+        }
+        let request = request.into_raft_request(identity.header());
+        let (resources, connection) = (self.clone(), Arc::clone(&caller.connection));
+        let waiter = move |outcome, ranges: Vec<_>| match complete(outcome) {
+            Ok(outline) if !ranges.is_empty() => {
+                resources.runtime.clone().spawn(boxed(async move {
+                    let response = resources.large_response(
+                        W::outline(outline),
+                        ranges,
+                        &connection,
+                        &identity,
+                    );
+                    done(response.await.map(Delivered::Parts).map_err(applied_without_response));
+                }));
+            }
+            result => done(result.map(whole)),
+        };
+        self.server.submit_with_deferred_reads(request, Box::new(waiter));
     }
 }
 
-/// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest`, `$method` and `$reply`
-/// are its variants of `Method` and `Reply`, and `$details` implements `Write::slow_log_details`.
+/// Changes the text of an error, so that no client takes it for a rejection.
+fn applied_without_response(error: Status) -> Status {
+    Status::new(
+        error.code,
+        format!("the request was applied, but its response failed: {}", error.message),
+    )
+}
+
+/// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest`, `$method` its variant
+/// of `Method` and `Reply`, `$op` that of `Response`, and `$details` implements `Write::slow_log_details`.
 macro_rules! write {
-    ($request:ident, $field:ident, $method:ident, $response:ident, $reply:ident, $details:path) => {
+    ($request:ident, $field:ident, $method:ident, $response:ident, $op:ident, $details:path) => {
         impl Write for $request {
             const METHOD: Method = Method::$method;
 
@@ -95,7 +213,11 @@ macro_rules! write {
             }
 
             fn response(reply: Reply) -> Option<$response> {
-                if let Reply::$reply(response) = reply { Some(response) } else { None }
+                if let Reply::$method(response) = reply { Some(response) } else { None }
+            }
+
+            fn outline(response: $response) -> Response {
+                Response::$op(response)
             }
 
             fn header(response: &mut $response) -> &mut Option<ResponseHeader> {
@@ -109,16 +231,16 @@ macro_rules! write {
     };
 }
 
-write!(PutRequest, put, Put, PutResponse, Put, stats::put);
+write!(PutRequest, put, Put, PutResponse, ResponsePut, stats::put);
 write!(
     DeleteRangeRequest,
     delete_range,
     DeleteRange,
     DeleteRangeResponse,
-    DeleteRange,
+    ResponseDeleteRange,
     stats::delete_range
 );
-write!(TxnRequest, txn, Txn, TxnResponse, Txn, stats::txn_from_entry);
+write!(TxnRequest, txn, Txn, TxnResponse, ResponseTxn, stats::txn_from_entry);
 
 #[cfg(test)]
 mod tests {

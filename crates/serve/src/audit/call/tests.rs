@@ -48,6 +48,7 @@ fn rows() -> Vec<Row> {
         (Method::RoleList, Read),
         (Method::UsageActivity, Read),
         (Method::UsageStorage, Read),
+        (Method::LimitsEffects, Read),
         (Method::UsageLeaseClients, Read),
     ];
     rows.extend(without_fields.map(|(method, class)| row(method, class, &(), "{}")));

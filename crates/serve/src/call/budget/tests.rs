@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 
 #[tokio::test(start_paused = true)]
 async fn a_share_is_kept_until_the_last_byte_is_sent() {
-    let budget = Budget::new(4 << 20);
+    let budget = Budget::for_responses(4 << 20);
     let connection = Arc::default();
     let share = budget
         .reserve(&connection, MemoryNeed::Whole(1 << 20))
@@ -33,7 +33,7 @@ async fn a_share_is_kept_until_the_last_byte_is_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_in_parts_reserves_two_parts() {
-    let budget = Budget::new(4 << 20);
+    let budget = Budget::for_responses(4 << 20);
     let connection = Arc::default();
     let mut all = Vec::new();
     for _ in 0..4 {
@@ -51,7 +51,8 @@ async fn a_response_in_parts_reserves_two_parts() {
 #[tokio::test(start_paused = true)]
 async fn a_large_body_is_sent_in_pieces() {
     let _limit = RESPONSE_PIECE_BYTES.set(1000);
-    let share = Budget::default().reserve(&Arc::default(), MemoryNeed::Whole(2500)).await;
+    let share =
+        Budget::for_responses(1 << 20).reserve(&Arc::default(), MemoryNeed::Whole(2500)).await;
     let response = Response::new(crate::body::whole(vec![0; 2500]));
     let response = keep_share_until_sent(response, Some(share.expect("the budget is free")));
     let (mut body, mut sizes) = (response.into_body(), Vec::new());
@@ -71,7 +72,7 @@ async fn a_large_body_is_sent_in_pieces() {
 
 #[tokio::test(start_paused = true)]
 async fn a_body_with_delayed_parts_is_sent_completely() {
-    let share = Budget::default().reserve(&Arc::default(), MemoryNeed::Whole(2)).await;
+    let share = Budget::for_responses(1 << 20).reserve(&Arc::default(), MemoryNeed::Whole(2)).await;
     let parts = futures_util::stream::iter([100, 200]).then(|delay| async move {
         tokio::time::sleep(Duration::from_millis(delay)).await;
         Ok::<_, BoxError>(Bytes::from_static(b"ab"))
@@ -85,7 +86,7 @@ async fn a_body_with_delayed_parts_is_sent_completely() {
 #[tokio::test(start_paused = true)]
 async fn connections_without_a_share_are_removed_when_the_holder_list_is_full() {
     let _limit = BUDGET_HOLDERS_MAX.set(3);
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let (reading, mut shares) = (Arc::<Connection>::default(), Vec::new());
     // Only connection 1 keeps its share. When connection 4 finds the list at its limit of 3, the connections 2 and 3
     // are removed. `listed` is the length of the list afterwards.
@@ -105,7 +106,7 @@ async fn connections_without_a_share_are_removed_when_the_holder_list_is_full() 
 
 #[tokio::test]
 async fn a_connection_is_listed_once() {
-    let (budget, connection) = (Budget::new(1 << 20), Arc::default());
+    let (budget, connection) = (Budget::for_responses(1 << 20), Arc::default());
     for _ in 0..5 {
         let share = budget.reserve(&connection, MemoryNeed::Whole(1000)).await;
         drop(share.expect("the budget has free memory"));
@@ -118,7 +119,7 @@ async fn a_connection_is_listed_once() {
 #[tokio::test(start_paused = true)]
 async fn the_stall_timeout_starts_only_when_the_response_is_prepared() {
     let _limit = STALLED_CLIENT_TIMEOUT.set(Duration::from_millis(700));
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let connection = Arc::<Connection>::default();
     let need = MemoryNeed::Whole(1 << 17);
     drop(budget.reserve(&connection, need).await.expect("the budget has free memory"));
@@ -145,7 +146,7 @@ async fn the_stall_timeout_starts_only_when_the_response_is_prepared() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_connection_must_close_after_the_stall_timeout() {
     let _limit = STALLED_CLIENT_TIMEOUT.set(Duration::from_millis(700));
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let stalled = Arc::<Connection>::default();
     let share = budget
         .reserve(&stalled, MemoryNeed::Whole(1 << 30))
@@ -162,7 +163,7 @@ async fn a_stalled_connection_must_close_after_the_stall_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_memory_has_a_timeout() {
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let _share = budget
         .reserve(&Arc::default(), MemoryNeed::Whole(1 << 30))
         .await
@@ -175,7 +176,7 @@ async fn waiting_for_memory_has_a_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_connection_is_closed_for_waiting_responses() {
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let (stuck, other) = (Arc::<Connection>::default(), Arc::default());
     // The response exceeds the budget, and gets all of it.
     let share = budget
@@ -194,7 +195,7 @@ async fn a_stalled_connection_is_closed_for_waiting_responses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reservation_is_rejected_if_the_budget_stays_exhausted() {
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let (stuck, other) = (Arc::default(), Arc::default());
     let _share = budget
         .reserve(&stuck, MemoryNeed::Whole(1 << 30))
@@ -209,7 +210,7 @@ async fn a_reservation_is_rejected_if_the_budget_stays_exhausted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_has_read_one_of_two_responses_is_detected_as_stalled() {
-    let budget = Budget::new(1 << 20);
+    let budget = Budget::for_responses(1 << 20);
     let (stalled, need) = (Arc::<Connection>::default(), MemoryNeed::Whole(1 << 18));
     let shares = [
         budget.reserve(&stalled, need).await.expect("the budget has free memory"),
@@ -231,7 +232,7 @@ async fn a_client_that_has_read_one_of_two_responses_is_detected_as_stalled() {
 /// A connection without a share is removed from the list. Its next large response must add it again.
 #[tokio::test(start_paused = true)]
 async fn a_stalled_client_is_detected_after_it_was_removed_from_the_list() {
-    let (budget, need) = (Budget::new(1 << 20), MemoryNeed::Whole(1 << 30));
+    let (budget, need) = (Budget::for_responses(1 << 20), MemoryNeed::Whole(1 << 30));
     let (client, other) = (Arc::<Connection>::default(), Arc::default());
     drop(budget.reserve(&client, need).await.expect("the budget has free memory"));
     let in_preparation = budget.reserve(&other, need).await.expect("the budget has free memory");

@@ -62,7 +62,7 @@ pub(super) async fn handle(
         return error(StatusCode::BAD_REQUEST, text);
     }
     let mut caller = caller.clone();
-    caller.credentials.common_name = None;
+    (caller.credentials.common_name, caller.accepts_parts) = (None, true);
     if web_socket::is_upgrade_request(&request) {
         return web_socket::accept_upgrade(grpc.clone(), caller, path.to_owned(), request);
     }
@@ -103,9 +103,17 @@ async fn call_method(
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
         let has_one_message = !grpc_method.has_request_stream();
-        let requests = request::messages(method, has_one_message, max, request.into_body()).await;
+        let len = request
+            .headers()
+            .get(header::CONTENT_LENGTH)
+            .and_then(|len| len.to_str().ok()?.parse().ok());
+        let len = len.unwrap_or(0).min(2 * max as u64);
+        let requests = request::messages(method, has_one_message, max, request.into_body());
+        let requests = grpc.resources.budget().receive(&caller.connection, len, requests).await;
         // The call has not started yet, so even a streaming method returns this error in the unary format.
-        let requests = requests.map_err(|status| error_response(&status))?;
+        let (requests, share) = requests.map_err(|status| error_response(&status))?;
+        // A lock can wait for a long time.
+        let _share = share.filter(|_| grpc_method.is_key_request());
         let replies = match remote {
             Some(remote) => remote.call(grpc, grpc_method, &headers, caller, requests).await,
             None => grpc.call(grpc_method, &headers, caller, requests).await,
@@ -240,6 +248,7 @@ mod tests {
         assert!(reserved >= 300_000, "{reserved}");
         let text = response.into_body().collect().await.expect("a whole body").to_bytes();
         assert!(text.len() > value.len());
+        drop(text);
         assert_eq!(grpc.resources.budget().free(), free);
         server.stop().await;
     }

@@ -5,6 +5,7 @@ use super::{error_response, json, message_types};
 use crate::body::{Body, Response, in_parts, whole};
 use crate::call::budget::{SMALL_RESPONSE_BYTES, block_in_place, keep_share_until_sent};
 use crate::grpc::handler::{Replies, Reply};
+use crate::grpc::large_message::LargeMessage;
 use api::schema::Method;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -63,6 +64,18 @@ fn write_json(method: &Method, reply: &Reply, out: &mut Vec<u8>) -> Result<(), S
 /// Returns the response of a unary call as JSON. The response keeps the call's share of the memory budget for large
 /// responses (`budget.rs`) until it is sent.
 pub(super) fn unary_response(method: &Method, mut reply: Reply) -> Response {
+    if let Some(response) = reply.parts.take() {
+        let mut parts = LargeMessage::json(*response, message_types(method)[1]).peekable();
+        if let Some(Err(status)) = parts.peek() {
+            return error_response(status);
+        }
+        // Small calls run between two parts.
+        let parts = stream::iter(parts).then(|part| async {
+            tokio::task::yield_now().await;
+            part.map_err(|status| status.message)
+        });
+        return message_response(in_parts(parts));
+    }
     let (share, mut text) = (reply.share.take(), Vec::new());
     let response = match write_json(method, &reply, &mut text) {
         Ok(()) => message_response(whole(text)),

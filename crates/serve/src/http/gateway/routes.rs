@@ -48,6 +48,7 @@ pub(crate) const ROUTES: &[(&str, &str)] = &[
     ("lease/leases", "etcdserverpb.Lease/LeaseLeases"),
     ("lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
     ("lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
+    ("limits/effects", "quoratepb.Limits/Effects"),
     ("lock/lock", "v3lockpb.Lock/Lock"),
     ("lock/unlock", "v3lockpb.Lock/Unlock"),
     ("maintenance/alarm", "etcdserverpb.Maintenance/Alarm"),

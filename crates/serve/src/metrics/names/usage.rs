@@ -1,7 +1,18 @@
 //! Metrics of the key prefixes under which clients write the most bytes. etcd does not have them.
 
+use super::float;
 use crate::metrics::text::Page;
+use crate::overload::effects::Effects;
 use usage::Usage;
+
+pub(in crate::metrics) fn limited_requests(page: &mut Page, effects: &Effects) {
+    let help = "Requests that a rule, a fair share or the memory budget has affected.";
+    page.family("quorate_limited_requests_total", "counter", help, |family| {
+        effects
+            .totals()
+            .for_each(|(action, count)| family.sample(&[("action", action)], float(count)));
+    });
+}
 
 /// The limit for `Usage::most_written_prefixes`. That function returns up to this many prefixes with the most bytes
 /// written since the member started, and up to this many with the most bytes written recently. A higher limit would

@@ -62,7 +62,7 @@ impl Test {
     async fn all(&self) -> Vec<KeyValue> {
         let (key, range_end) = ("\0".into(), "\0".into());
         let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-        kv::range_async(self.call().await, range).await.expect("a valid request").response.kvs
+        kv::range_async(self.call().await, range).await.expect("a valid request").into_whole().kvs
     }
 
     async fn compact(&self, revision: i64) {

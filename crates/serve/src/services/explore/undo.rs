@@ -5,9 +5,11 @@
 //! client only on request. The undo as a whole is not atomic: after an error, the earlier transactions remain.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, Reader, signed};
+use crate::call::caller::Caller;
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
 use crate::call::status::{read_status, status};
+use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
 use crate::services::{kv, lease};
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -63,7 +65,8 @@ pub(crate) async fn undo(
     let (response, dry_run) = (FullUndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();
-    let call = Call::admit(&resources, call.caller(), Method::Txn).await?;
+    let caller = Caller { accepts_parts: false, ..call.caller().clone() };
+    let call = Call::admit(&resources, &caller, Method::Txn).await?;
     let is_range = !request.range_end.is_empty();
     let view = server.view();
     let policy = Policy {
@@ -183,8 +186,8 @@ impl Undo<'_> {
                 success: changes.iter().map(|change| change.op(&leases)).collect(),
                 failure: Vec::new(),
             };
-            match kv::txn_async(self.call, txn).await {
-                Ok(BudgetedResponse { response, .. }) if response.succeeded => {
+            match kv::txn_async(self.call, txn).await.map(Delivered::into_whole) {
+                Ok(response) if response.succeeded => {
                     return Ok(response.header.map(|header| header.revision));
                 }
                 // The next attempt finds the busy key. With `Skip`, each attempt has fewer keys, so the loop ends.

@@ -1,0 +1,14 @@
+//! Keeps one client from hurting the others (`docs/load.md`). `call/` uses these parts.
+//!
+//! Invariant: each decision is made before a request enters the log. So a rejected request has no effect, and members
+//! with other limits, or with none, still apply the same entries.
+
+pub(crate) mod account;
+pub(crate) mod changes;
+pub(crate) mod effects;
+mod fair_queue;
+pub(crate) mod pool;
+mod rule_state;
+pub(crate) mod rules;
+pub(crate) mod watch_memory;
+pub(crate) mod write_window;

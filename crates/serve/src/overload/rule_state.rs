@@ -1,0 +1,174 @@
+//! The amounts that the target of a rule has used, as far as this member knows.
+
+use super::account::Account;
+use mvcc::{Read as _, SizeQuery, View};
+use parking_lot::Mutex;
+use server::Server;
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time whose rate an idle client may use at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// The longest delay for a rate. It is well below the timeouts of clients, so that they learn of a rejection.
+const DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// The minimum time between two measurements of a prefix.
+const MEASUREMENT_PERIOD: Duration = Duration::from_millis(100);
+
+/// Keys of a new rule's prefix that are measured before the next request, and not in the background.
+const QUICK_KEYS_MAX: u64 = 10_000;
+
+#[derive(Debug, Default)]
+pub(super) struct RuleState {
+    /// The time at which the accepted requests would end at exactly the permitted rate.
+    busy_until: Option<Instant>,
+    connections: HashMap<u64, Weak<Account>>,
+    /// The leases that this member has granted. The reference is alive while the grant is in progress.
+    leases: HashMap<i64, Weak<()>>,
+    /// The last measurement, plus the writes that were accepted since its start.
+    pub stored: Size,
+    /// The writes that were accepted since the start of the latest measurement.
+    added: Size,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Size {
+    pub bytes: u64,
+    pub keys: u64,
+}
+
+impl Size {
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self { bytes: self.bytes + other.bytes, keys: self.keys + other.keys }
+    }
+
+    fn of(view: &View, prefix: &str, keys_max: u64) -> Option<Self> {
+        let (query, visited) =
+            (SizeQuery { prefix: prefix.to_owned().into(), depth: 1, rows: 1 }, Cell::new(0));
+        let (_, total) =
+            view.key_sizes(&query, || visited.replace(visited.get() + 1) > keys_max)?;
+        Some(Self { bytes: total.bytes + total.old_bytes, keys: total.keys })
+    }
+}
+
+impl RuleState {
+    /// Returns the delay after which `amount` keeps the rate, or `None` if that is too long.
+    pub(super) fn delay(&mut self, amount: u64, per_second: u64) -> Option<Duration> {
+        let time =
+            Duration::from_nanos(amount.saturating_mul(1_000_000_000).checked_div(per_second)?);
+        let now = Instant::now();
+        let start = self.busy_until.unwrap_or(now).max(now);
+        let delay =
+            Some((start - now).saturating_sub(BURST)).filter(|delay| *delay <= DELAY_MAX)?;
+        self.busy_until = Some(start + time);
+        Some(delay)
+    }
+
+    /// Forgets what depends on the previous limits.
+    pub(super) fn restart(&mut self, connections_max: Option<u64>) {
+        self.busy_until = None;
+        if connections_max.is_some_and(|max| self.connections.len() as u64 > max) {
+            self.connections.clear();
+        }
+    }
+
+    /// Returns true if a connection is one of the first `max` open ones.
+    pub(super) fn admits(&mut self, account: &Arc<Account>, max: u64) -> bool {
+        // The weak reference keeps the address of a closed connection from being reused.
+        let (connections, id) = (&mut self.connections, account.flow().connection);
+        if !connections.contains_key(&id) {
+            if connections.len() as u64 >= max.min(connections.capacity() as u64) {
+                connections.retain(|_, open| open.strong_count() > 0);
+            }
+            if connections.len() as u64 >= max {
+                return false;
+            }
+            connections.insert(id, Arc::downgrade(account));
+        }
+        true
+    }
+
+    pub(super) fn watchers(&self) -> u64 {
+        self.connections
+            .values()
+            .filter_map(Weak::upgrade)
+            .map(|open| open.watchers.load(Relaxed))
+            .sum()
+    }
+
+    /// Counts a lease, unless there are `max` already.
+    pub(super) fn add_lease(
+        &mut self,
+        server: &Server,
+        id: i64,
+        grant: &Arc<()>,
+        max: u64,
+    ) -> bool {
+        let leases = &mut self.leases;
+        if leases.len() as u64 >= max.min(leases.capacity() as u64) {
+            leases.retain(|id, grant| grant.strong_count() > 0 || server.has_lease(*id));
+        }
+        let has_room = (leases.len() as u64) < max;
+        if has_room {
+            leases.insert(id, Arc::downgrade(grant));
+        }
+        has_room
+    }
+
+    pub(super) fn add_write(&mut self, size: Size) {
+        (self.stored, self.added) = (self.stored.plus(size), self.added.plus(size));
+    }
+
+    /// Creates the state of a prefix, and the task that measures the prefix for as long as that state exists. This also
+    /// finds deletions, compactions and the writes through other members.
+    pub(super) fn of_prefix(
+        server: Server,
+        prefix: Arc<str>,
+    ) -> (Arc<Mutex<Self>>, impl Future<Output = Option<()>>) {
+        let stored = Size::of(&server.view(), &prefix, QUICK_KEYS_MAX).unwrap_or_default();
+        let state = Arc::new(Mutex::new(Self { stored, ..Self::default() }));
+        let (weak, mut measured, mut took) = (Arc::downgrade(&state), None, Duration::ZERO);
+        let task = async move {
+            loop {
+                // The measurements may use a twentieth of a processor.
+                tokio::time::timeout(MEASUREMENT_PERIOD.max(took * 20), server.stopping())
+                    .await
+                    .err()?;
+                let (state, view, prefix) = (weak.upgrade()?, server.view(), Arc::clone(&prefix));
+                let version = Some((view.revision(), server.status().in_use_bytes));
+                if std::mem::take(&mut state.lock().added) != Size::default() || version != measured
+                {
+                    let started = Instant::now();
+                    let size =
+                        tokio::task::spawn_blocking(move || Size::of(&view, &prefix, u64::MAX))
+                            .await
+                            .ok()??;
+                    let mut state = state.lock();
+                    (state.stored, measured, took) =
+                        (size.plus(state.added), version, started.elapsed());
+                }
+            }
+        };
+        (state, task)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rate_permits_a_burst_then_delays_and_then_rejects() {
+        let mut state = RuleState::default();
+        let delays: Vec<_> =
+            (0..100).map_while(|_| Some(state.delay(5, 10)?.as_millis())).collect();
+        assert_eq!(delays, [0, 0, 0, 500, 1000, 1500, 2000]);
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert_eq!((state.delay(5, 10), state.delay(1, 0)), (Some(Duration::ZERO), None));
+    }
+}

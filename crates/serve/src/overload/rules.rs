@@ -1,0 +1,282 @@
+//! Enforces the limits that an operator has set (`usage::rule`). Without rules, a request costs two atomic loads.
+
+use super::account::Sender;
+use super::changes::{Change, PossibleChanges};
+use super::effects::{Action, Effects};
+use super::rule_state::{RuleState, Size};
+use api::etcdserverpb::PutRequest;
+use bytes::Bytes;
+use grpc::{Code, Status};
+use mvcc::{RangeQuery, Read as _};
+use parking_lot::Mutex;
+use server::{Identity, Server};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
+
+/// The rules in the store of a member.
+pub(crate) struct Rules {
+    server: Server,
+    runtime: Handle,
+    effects: Arc<Effects>,
+    /// The last [`Server::rules_version`] without any rule.
+    empty_version: AtomicU64,
+    loaded: Mutex<(u64, Arc<[ActiveRule]>)>,
+}
+
+struct ActiveRule {
+    rule: Rule,
+    state: Arc<Mutex<RuleState>>,
+}
+
+/// Returns true if a range has only keys of rules. No rule limits such requests, so an operator can always undo one.
+pub(crate) fn has_only_rules(key: &[u8], range_end: &[u8]) -> bool {
+    rule::is_key(key) && range_end != [0] && range_end <= KEYS_END.as_bytes()
+}
+
+impl Rules {
+    pub(crate) fn new(server: Server, effects: Arc<Effects>) -> Self {
+        Self {
+            server,
+            runtime: Handle::current(),
+            effects,
+            empty_version: 0.into(),
+            loaded: <_>::default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn may_exist(&self) -> bool {
+        self.server.rules_version() != self.empty_version.load(Relaxed)
+    }
+
+    /// Applies the limits for connections and requests. Returns the time for which the call must wait.
+    pub(crate) fn check_call(&self, sender: Sender<'_>) -> Result<Duration, Status> {
+        let mut delay = Duration::ZERO;
+        for active in self.current().iter().filter(|active| active.applies_to(sender)) {
+            let max = active.rule.max(Limit::Connections).unwrap_or(u64::MAX);
+            if !active.state.lock().admits(sender.account, max) {
+                self.exceeded(active, Limit::Connections, sender)?;
+            }
+            delay = delay.max(self.check_rate(active, Limit::RequestRate, 1, sender)?);
+        }
+        Ok(delay)
+    }
+
+    /// Checks a new watcher, which the sender's account already counts.
+    pub(crate) fn check_watcher(&self, sender: Sender<'_>) -> Result<(), Status> {
+        self.check_count(Limit::Watches, sender, |active, max| {
+            let connections_max = active.rule.max(Limit::Connections).unwrap_or(u64::MAX);
+            let mut state = active.state.lock();
+            state.admits(sender.account, connections_max) && state.watchers() <= max
+        })
+    }
+
+    /// Checks a new lease. The caller keeps the result until the grant has ended.
+    pub(crate) fn check_lease(&self, sender: Sender<'_>, id: i64) -> Result<Arc<()>, Status> {
+        let grant = Arc::new(());
+        self.check_count(Limit::Leases, sender, |active, max| {
+            active.state.lock().add_lease(&self.server, id, &grant, max)
+        })?;
+        Ok(grant)
+    }
+
+    /// Protects the keys of the rules, and applies the limits of prefixes. Returns the time for which the write must wait.
+    #[inline]
+    pub(crate) fn check_write(
+        &self,
+        request: &impl PossibleChanges,
+        identity: &Identity,
+        sender: Sender<'_>,
+    ) -> Result<Duration, Status> {
+        let mut matters = self.may_exist();
+        request.visit(&mut |change| {
+            matters |= matches!(change, Change::Put(put) if rule::is_key(&put.key))
+        });
+        if !matters {
+            return Ok(Duration::ZERO);
+        }
+        let mut changes = Vec::new();
+        request.visit(&mut |change| changes.push(change));
+        self.check_changes(&changes, identity, sender)
+    }
+
+    fn check_changes(
+        &self,
+        changes: &[Change<'_>],
+        identity: &Identity,
+        sender: Sender<'_>,
+    ) -> Result<Duration, Status> {
+        let (rules, auth, mut puts) = (self.current(), self.server.auth(), Vec::new());
+        for change in changes {
+            match *change {
+                Change::Put(put) if rule::is_key(&put.key) => {
+                    auth.check_admin(identity.info())?;
+                    Rule::parse(&put.key, &put.value)
+                        .map_err(|text| Status::new(Code::InvalidArgument, text))?;
+                }
+                // A user without permission must not use up the limits of a prefix.
+                Change::Put(put) => puts.extend(
+                    auth.check_write(identity.info(), &put.key, &Bytes::new())
+                        .is_ok()
+                        .then_some(put),
+                ),
+                Change::Delete(delete) => {
+                    let (key, end) = (&delete.key[..], &delete.range_end[..]);
+                    let covers_rules =
+                        key < KEYS_START.as_bytes() && (end == [0] || end > KEYS_START.as_bytes());
+                    if rule::is_key(key) || (covers_rules && !rules.is_empty()) {
+                        auth.check_admin(identity.info())?;
+                    }
+                }
+            }
+        }
+        let sizes: Vec<_> = rules
+            .iter()
+            .filter_map(|active| Some((active, self.added_size(active, &puts)?)))
+            .collect();
+        let mut delay = Duration::ZERO;
+        for &(active, added) in &sizes {
+            let total = active.state.lock().stored.plus(added);
+            let exceeds = |limit, amount| active.rule.max(limit).is_some_and(|max| amount > max);
+            if exceeds(Limit::Bytes, total.bytes) {
+                self.exceeded(active, Limit::Bytes, sender)?;
+            }
+            if added.keys > 0 && exceeds(Limit::Keys, total.keys) {
+                self.exceeded(active, Limit::Keys, sender)?;
+            }
+            delay = delay.max(self.check_rate(active, Limit::WriteRate, added.bytes, sender)?);
+        }
+        sizes.into_iter().for_each(|(active, added)| active.state.lock().add_write(added));
+        Ok(delay)
+    }
+
+    /// Returns what the puts add to the prefix of a rule, if any of them is in that prefix.
+    fn added_size(&self, active: &ActiveRule, puts: &[&PutRequest]) -> Option<Size> {
+        let Target::Prefix(prefix) = &active.rule.target else { return None };
+        let size = |put: &&PutRequest| {
+            let previous = self.server.view().meta(&put.key);
+            let kept =
+                previous.filter(|_| put.ignore_value).map_or(0, |meta| meta.location.value_len());
+            Size {
+                bytes: kept.max(put.key.len() + put.value.len()) as u64,
+                keys: previous.is_none().into(),
+            }
+        };
+        puts.iter()
+            .filter(|put| put.key.starts_with(prefix.as_bytes()))
+            .map(size)
+            .reduce(Size::plus)
+    }
+
+    fn check_count(
+        &self,
+        limit: Limit,
+        sender: Sender<'_>,
+        has_room: impl Fn(&ActiveRule, u64) -> bool,
+    ) -> Result<(), Status> {
+        let is_full = |active: &&ActiveRule| {
+            active.applies_to(sender)
+                && active.rule.max(limit).is_some_and(|max| !has_room(active, max))
+        };
+        self.current()
+            .iter()
+            .filter(is_full)
+            .try_for_each(|active| self.exceeded(active, limit, sender))
+    }
+
+    fn check_rate(
+        &self,
+        active: &ActiveRule,
+        limit: Limit,
+        amount: u64,
+        sender: Sender<'_>,
+    ) -> Result<Duration, Status> {
+        let Some(per_second) = active.rule.max(limit) else { return Ok(Duration::ZERO) };
+        let delay = active.state.lock().delay(amount, per_second);
+        match delay {
+            Some(Duration::ZERO) => Ok(Duration::ZERO),
+            Some(delay) if !active.rule.is_report_only => {
+                self.effects.record(&active.name(limit), sender, Action::Delayed);
+                Ok(delay)
+            }
+            _ => self.exceeded(active, limit, sender).map(|()| Duration::ZERO),
+        }
+    }
+
+    /// Compat: the errors are etcd's, because clients recognize them by their exact texts.
+    fn exceeded(
+        &self,
+        active: &ActiveRule,
+        limit: Limit,
+        sender: Sender<'_>,
+    ) -> Result<(), Status> {
+        let (action, result) = match limit {
+            _ if active.rule.is_report_only => (Action::Reported, Ok(())),
+            Limit::Bytes | Limit::Keys => (Action::Rejected, Err(api::Error::NoSpace.into())),
+            _ => (Action::Rejected, Err(api::Error::TooManyRequests.into())),
+        };
+        self.effects.record(&active.name(limit), sender, action);
+        result
+    }
+
+    /// Returns the rules. After a failed read, the previous ones stay until the next call.
+    fn current(&self) -> Arc<[ActiveRule]> {
+        let mut loaded = self.loaded.lock();
+        let version = self.server.rules_version();
+        let all =
+            || RangeQuery { key: KEYS_START.into(), range_end: KEYS_END.into(), ..<_>::default() };
+        if loaded.0 != version
+            && let Ok(found) = self.server.view().range(&all())
+        {
+            let rules = found.records.into_iter().map(apply::decode_record).filter_map(|kv| {
+                let warn = |error: &String| {
+                    tracing::warn!(key = go::quote(&kv.key), error, "ignored an invalid limit")
+                };
+                Rule::parse(&kv.key, &kv.value).inspect_err(warn).ok()
+            });
+            *loaded = (version, rules.map(|rule| self.activate(rule, &loaded.1)).collect());
+            if loaded.1.is_empty() {
+                self.empty_version.store(version, Relaxed);
+            }
+        }
+        Arc::clone(&loaded.1)
+    }
+
+    fn activate(&self, rule: Rule, previous: &[ActiveRule]) -> ActiveRule {
+        let state = match (previous.iter().find(|old| old.rule.target == rule.target), &rule.target)
+        {
+            (Some(old), _) => {
+                if old.rule != rule {
+                    old.state.lock().restart(rule.max(Limit::Connections));
+                }
+                Arc::clone(&old.state)
+            }
+            (None, Target::Prefix(prefix)) => {
+                let (state, measuring) =
+                    RuleState::of_prefix(self.server.clone(), prefix.as_str().into());
+                self.runtime.spawn(measuring);
+                state
+            }
+            (None, _) => Arc::default(),
+        };
+        ActiveRule { rule, state }
+    }
+}
+
+impl ActiveRule {
+    fn applies_to(&self, sender: Sender<'_>) -> bool {
+        match &self.rule.target {
+            Target::Prefix(_) => false,
+            Target::User(name) => name == sender.user,
+            Target::Certificate(name) => **name == *sender.account.certificate,
+            Target::Address(address) => sender.account.address == Some(*address),
+        }
+    }
+
+    fn name(&self, limit: Limit) -> String {
+        format!("{} of {}", limit.name(), self.rule.target.words().join(" "))
+    }
+}

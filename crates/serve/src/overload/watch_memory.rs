@@ -1,0 +1,112 @@
+//! The part of the memory budget for watches: the watchers themselves, and events that clients have not read.
+
+use super::account::Account;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// The memory for a watcher, without its keys.
+const WATCHER_BYTES: u64 = 512;
+
+/// Watchers and unread bytes up to which a client is not the cause of a shortage.
+const FEW_WATCHERS: u64 = 1000;
+const FEW_UNREAD_BYTES: u64 = 32 << 10;
+
+#[derive(Debug)]
+pub(crate) struct WatchMemory {
+    watcher_bytes: AtomicU64,
+    watcher_bytes_max: u64,
+    unread_bytes: AtomicU64,
+    unread_bytes_max: u64,
+}
+
+impl WatchMemory {
+    pub(crate) fn new(watcher_bytes_max: u64, unread_bytes_max: u64) -> Arc<Self> {
+        Arc::new(Self {
+            watcher_bytes: 0.into(),
+            watcher_bytes_max,
+            unread_bytes: 0.into(),
+            unread_bytes_max,
+        })
+    }
+
+    pub(crate) fn watcher_bytes(&self) -> u64 {
+        self.watcher_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn open(self: &Arc<Self>, account: &Arc<Account>) -> Arc<StreamMemory> {
+        Arc::new(StreamMemory {
+            all: Arc::clone(self),
+            account: Arc::clone(account),
+            watchers: <_>::default(),
+            unread_bytes: 0.into(),
+        })
+    }
+}
+
+/// The memory of one watch stream.
+#[derive(Debug)]
+pub(crate) struct StreamMemory {
+    all: Arc<WatchMemory>,
+    account: Arc<Account>,
+    /// The number and the bytes of the watchers, including those whose refusal is not sent yet.
+    watchers: Mutex<(u64, u64)>,
+    unread_bytes: AtomicU64,
+}
+
+impl StreamMemory {
+    /// Counts a requested watcher. Returns false if it must be refused.
+    pub(crate) fn add_watcher(&self, key_bytes: usize) -> bool {
+        let (bytes, mut own) = (WATCHER_BYTES + key_bytes as u64, self.watchers.lock());
+        *own = (own.0 + 1, own.1 + bytes);
+        let has_few = self.account.watchers.fetch_add(1, Relaxed) < FEW_WATCHERS;
+        let max = self.all.watcher_bytes_max;
+        self.all.watcher_bytes.fetch_add(bytes, Relaxed) < if has_few { max + max / 8 } else { max }
+    }
+
+    /// Removes watchers of the stream's average size.
+    pub(crate) fn remove_watchers(&self, count: u64) {
+        let mut own = self.watchers.lock();
+        let count = count.min(own.0);
+        let bytes = if count == own.0 { own.1 } else { own.1 / own.0 * count };
+        *own = (own.0 - count, own.1 - bytes);
+        self.account.watchers.fetch_sub(count, Relaxed);
+        self.all.watcher_bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Records the size of the stream's queue, and returns true if it may grow.
+    #[inline]
+    pub(crate) fn may_queue_more(&self, queued_bytes: usize) -> bool {
+        let counted = queued_bytes as u64 / FEW_UNREAD_BYTES * FEW_UNREAD_BYTES;
+        if counted != self.unread_bytes.load(Relaxed) {
+            self.all
+                .unread_bytes
+                .fetch_add(counted.wrapping_sub(self.unread_bytes.swap(counted, Relaxed)), Relaxed);
+        }
+        counted == 0 || self.all.unread_bytes.load(Relaxed) < self.all.unread_bytes_max
+    }
+}
+
+impl Drop for StreamMemory {
+    fn drop(&mut self) {
+        self.remove_watchers(u64::MAX);
+        self.may_queue_more(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leak_and_unread_events_leave_room_for_modest_clients() {
+        let memory = WatchMemory::new(2000 * WATCHER_BYTES, 1 << 20);
+        let [greedy, modest] = [(); 2].map(|()| memory.open(&Arc::default()));
+        assert_eq!((0..3000).take_while(|_| greedy.add_watcher(0)).count(), 2000);
+        assert!(!greedy.may_queue_more(1 << 20) && !modest.may_queue_more(100_000));
+        assert!(modest.add_watcher(7) && modest.may_queue_more(100));
+        drop(greedy);
+        assert!(modest.may_queue_more(100_000));
+        assert_eq!(memory.watcher_bytes(), WATCHER_BYTES + 7);
+    }
+}
