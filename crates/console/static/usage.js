@@ -32,7 +32,7 @@ function amount(row, field, seconds) {
 }
 
 export function open(main, state) {
-  const tabs = [["", "Activity"], ["storage", "Storage"]];
+  const tabs = [["", "Activity"], ["storage", "Storage"], ["limits", "Limits"]];
   const links = tabs.map(([tab, label]) => el("a", { href: route.link("usage", { tab }) }, label));
   const body = el("div", { class: "fill" });
   let stop = new AbortController();
@@ -46,7 +46,7 @@ export function open(main, state) {
     });
     stop.abort();
     stop = new AbortController();
-    const show = tab === "storage" ? storage : activity;
+    const show = tab === "storage" ? storage : tab === "limits" ? limits : activity;
     show(body, next, stop.signal).catch((error) => {
       if (isAborted(error)) return;
       fill(body, error.isMissing ? el("p", { class: "empty" },
@@ -132,6 +132,34 @@ function activityRow(columns, row, group, seconds) {
     : [(group === "CLIENT" ? row.client : row.user) || "unknown", byPrefix];
   return stackRow(columns, el("th", { scope: "row", class: "mono" }, first), el("td", { class: "mono" }, second),
     ...COLUMNS.map(([, field]) => el("td", { class: "number" }, amount(row, field, seconds))));
+}
+
+/**
+ * Shows the clients that members have recently delayed or rejected.
+ * @param {HTMLElement} body
+ * @param {unknown} _state
+ * @param {AbortSignal} signal
+ */
+async function limits(body, _state, signal) {
+  const counts = ["Delayed", "Rejected", "Reported"];
+  const columns = ["Client", "Limit", "Member", ...counts];
+  const rows = el("tbody");
+  const status = el("p", { class: "status" }, "Measuring …");
+  fill(body, status,
+    el("div", { class: "scroll", role: "region", tabindex: 0, "aria-label": "Limits" }, el("table", { class: "stack inline" }, tableHead(columns, counts), rows)),
+    el("p", { class: "note" }, "Under overload, each client gets a fair share. To set further limits, use ", el("code", null, "quoratectl limit"), "."));
+  for (;;) {
+    const results = await callMembers("limits/effects", {}, { signal });
+    signal.throwIfAborted();
+    const missing = results.filter(({ error }) => error).map((result) => result.name);
+    if (missing.length === results.length) throw results[0].error;
+    fill(status, "Clients that have reached a limit within the last minute.", missing.length > 0 && ` No figures from ${missing.join(", ")}.`);
+    const found = results.flatMap((result) => (result.reply?.rows ?? []).slice(0, ROWS_MAX).map((row) => stackRow(columns,
+      el("th", { scope: "row", class: "mono" }, row.client), el("td", null, row.limit), el("td", null, result.name),
+      ...counts.map((label) => el("td", { class: "number" }, number(Number(row[label.toLowerCase()] ?? 0)))))));
+    fill(rows, found.length ? found : el("tr", null, el("td", { colspan: columns.length, class: "empty" }, "No request was delayed or rejected.")));
+    await pause(PERIOD_MS, signal);
+  }
 }
 
 /** The columns with sizes. */

@@ -60,6 +60,7 @@ pub static ROOT: Command = {
             &additional::EDIT,
             &usage::TOP,
             &usage::USAGE,
+            &usage::LIMIT,
             &explore::LS,
             &explore::SEARCH,
             &explore::UNDO,

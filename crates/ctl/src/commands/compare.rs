@@ -1,6 +1,7 @@
 //! `diff` and `tree`: the differences between two sets of keys, and keys as a tree.
 
 use super::files::read_pages;
+use super::pages::Pages;
 use super::utf8_name;
 use crate::command::Call;
 use crate::exit::Exit;
@@ -10,17 +11,6 @@ use client::Client;
 use go::{parse_int, quote};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-
-/// Reads all keys with a prefix, in their order.
-async fn read_keys(client: &Client, prefix: &str, revision: i64) -> Result<Vec<KeyValue>, Exit> {
-    let mut all = Vec::new();
-    let take = |page| {
-        all.extend::<Vec<KeyValue>>(page);
-        Ok(())
-    };
-    read_pages(client, prefix, revision, take).await?;
-    Ok(all)
-}
 
 pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let number = |word: &Vec<u8>| parse_int(word, 10).map_err(Exit::bad_args);
@@ -33,11 +23,25 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     let other =
         if with.is_empty() { client.clone() } else { connect_to_other_cluster(call, with).await? };
-    let (one, two) =
-        (read_keys(&client, &prefix, first).await?, read_keys(&other, &prefix, second).await?);
-    let lines = differences(&one, &two);
-    call.io.print(&lines)?;
-    if lines.is_empty() { Ok(()) } else { Err(Exit::silent(1)) }
+    let mut sides = [(&client, first), (&other, second)]
+        .map(|(client, revision)| (Pages::new(client, prefix.as_bytes(), revision), Vec::new()));
+    let mut is_equal = true;
+    loop {
+        for (pages, kvs) in sides.iter_mut().filter(|(_, kvs)| kvs.is_empty()) {
+            *kvs = pages.next().await?.unwrap_or_default();
+        }
+        // Both sides are complete up to this key.
+        let Some(last) = sides.iter().filter_map(|(_, kvs)| Some(kvs.last()?.key.clone())).min()
+        else {
+            return if is_equal { Ok(()) } else { Err(Exit::silent(1)) };
+        };
+        let [one, two] = sides
+            .each_mut()
+            .map(|(_, kvs)| kvs.extract_if(.., |kv| kv.key <= last).collect::<Vec<_>>());
+        let lines = differences(&one, &two);
+        is_equal &= lines.is_empty();
+        call.io.print(&lines)?;
+    }
 }
 
 /// Connects to another cluster, with the certificates, user and timeouts of the first cluster.

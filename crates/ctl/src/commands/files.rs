@@ -1,6 +1,7 @@
 //! Commands that turn keys into text for files: `export` prints keys and values as lines of JSON, and `edit` opens a
 //! value as a temporary file in an editor. `export`, `diff` and `tree` read their keys with [`read_pages`].
 
+use super::pages::Pages;
 use super::{no_arguments, one_argument};
 use crate::command::Call;
 use crate::exit::Exit;
@@ -15,37 +16,19 @@ use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-limits::limit! {
-    /// Maximum number of keys that `export`, `diff` and `tree` read with one request. A higher limit would need more
-    /// memory, and a lower limit more round trips.
-    const EXPORT_PAGE_KEYS: i64 = 1000, random_min 1;
-}
-
 /// Reads all keys with a prefix in several requests, and passes the keys of each response to `on_page`. All keys are
 /// read at the same revision, which is the latest one if `revision` is 0.
 pub(super) async fn read_pages(
     client: &Client,
     prefix: &str,
-    mut revision: i64,
+    revision: i64,
     mut on_page: impl FnMut(Vec<KeyValue>) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
-    let prefix_range = client.get(prefix).prefix().into_request();
-    let mut key = prefix_range.key;
-    loop {
-        let request =
-            client.get(&key[..]).until(&prefix_range.range_end[..]).limit(EXPORT_PAGE_KEYS.get());
-        let response = request.revision(revision).await?;
-        if revision == 0 {
-            revision = response.header.unwrap_or_default().revision;
-        }
-        // The next page starts at the smallest key after the last one, which is that key with a zero byte appended.
-        let next = response.kvs.last().map(|last| [&last.key[..], &[0]].concat());
-        on_page(response.kvs)?;
-        match next {
-            Some(next) if response.more => key = next.into(),
-            _ => return Ok(()),
-        }
+    let mut pages = Pages::new(client, prefix.as_bytes(), revision);
+    while let Some(page) = pages.next().await? {
+        on_page(page)?;
     }
+    Ok(())
 }
 
 /// Adds `bytes` to a JSON object: as the field `name` if they are valid UTF-8, and otherwise in base64 as the field

@@ -2,9 +2,10 @@
 
 use super::key_note::LEASE_ENDED;
 use super::one_argument;
+use super::pages::PAGE_BYTES;
 use crate::command::Call;
 use crate::exit::Exit;
-use crate::output::KeyHistory;
+use crate::output::{Format, KeyHistory};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -19,42 +20,44 @@ const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns all changes of a key that are not compacted, oldest first, up to the revision in the returned header. If the
 /// key existed at the last compaction, the list starts with its value at that time.
-async fn key_history(client: &Client, key: &[u8]) -> Result<(ResponseHeader, Vec<Event>), Exit> {
+///
+/// Whenever the list has grown by a page, `shorten` can take events from it.
+async fn key_history(
+    client: &Client,
+    key: &[u8],
+    mut shorten: impl FnMut(&mut Vec<Event>),
+) -> Result<(ResponseHeader, Vec<Event>), Exit> {
     let header = client.get(key).await?.header.unwrap_or_default();
-    let mut first = 1;
+    let (mut first, mut can_restart) = (1, true);
     loop {
-        match changes_between(client, key, first, header.revision).await {
+        let shorten = |events: &mut Vec<Event>| {
+            shorten(events);
+            can_restart &= !events.is_empty();
+        };
+        match changes_between(client, key, first, header.revision, shorten).await {
             // The watch started before the compacted revision. Start again at that revision, which is the oldest one
             // that can still be read.
-            Err(Error::Compacted(revision)) if revision > first => first = revision,
-            Err(error) => return Err(error.into()),
-            Ok(events) => {
-                // The watch has no event for a value that was set before `first`.
-                let before = match first {
-                    ..=1 => Vec::new(),
-                    _ => match client.get(key).revision(first).await {
-                        // This revision was compacted while the events arrived.
-                        Err(Error::Refused(EtcdError::Compacted)) => continue,
-                        found => found?.kvs,
-                    },
-                };
-                let before = before.into_iter().filter(|kv| kv.mod_revision < first);
-                let event = |kv| Event { kv: Some(kv), ..Event::default() };
-                return Ok((header, before.map(event).chain(events).collect()));
-            }
+            Err(Error::Compacted(revision)) if revision > first && can_restart => first = revision,
+            // The next watch reports the revision of this new compaction.
+            Err(Error::Refused(EtcdError::Compacted)) if first > 1 && can_restart => first = 1,
+            events => return Ok((header, events?)),
         }
     }
 }
 
-/// Returns the changes of a key from revision `first` to `last`, both included.
+/// Returns the value of a key before revision `first`, if it still had it then, and its changes up to `last`.
 async fn changes_between(
     client: &Client,
     key: &[u8],
     first: i64,
     last: i64,
+    mut shorten: impl FnMut(&mut Vec<Event>),
 ) -> client::Result<Vec<Event>> {
-    let mut watcher = client.watch(key).revision(first).await?;
-    let mut events: Vec<Event> = Vec::new();
+    let before = if first > 1 { client.get(key).revision(first).await?.kvs } else { Vec::new() };
+    let before = before.into_iter().filter(|kv| kv.mod_revision < first);
+    let mut events: Vec<Event> =
+        before.map(|kv| Event { kv: Some(kv), ..Event::default() }).collect();
+    let (mut watcher, mut new_bytes) = (client.watch(key).revision(first).await?, 0);
     let mut progress = interval(HISTORY_PROGRESS_INTERVAL);
     loop {
         let response = tokio::select! {
@@ -67,9 +70,13 @@ async fn changes_between(
         let response_revision = response.header.unwrap_or_default().revision;
         // A response without events reports that all events up to its revision were sent.
         let is_progress = response.events.is_empty();
-        events.extend(response.events);
+        new_bytes += prost::Message::encoded_len(&response);
+        events.extend(response.events.into_iter().filter(|event| revision(event) <= last));
+        if new_bytes >= PAGE_BYTES.get() {
+            new_bytes = 0;
+            shorten(&mut events);
+        }
         if is_progress && response_revision >= last {
-            events.retain(|event| revision(event) <= last);
             return Ok(events);
         }
     }
@@ -82,7 +89,18 @@ fn revision(event: &Event) -> i64 {
 pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let key = one_argument(call, "history requires one key")?.clone();
     let client = call.connect().await?;
-    let (header, events) = key_history(&client, &key).await?;
+    let mut printed = Ok(());
+    // The other formats are one message.
+    let print_page = |events: &mut Vec<Event>| {
+        if call.is_format(Format::Simple) {
+            let page = WatchResponse { events: std::mem::take(events), ..WatchResponse::default() };
+            if printed.is_ok() {
+                printed = call.show(&KeyHistory(&page));
+            }
+        }
+    };
+    let (header, events) = key_history(&client, &key, print_page).await?;
+    printed?;
     let response = WatchResponse { header: Some(header), events, ..WatchResponse::default() };
     call.show(&KeyHistory(&response))
 }
@@ -106,7 +124,9 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
         None => {
-            let (_, events) = key_history(&client, &key).await?;
+            let keep_two =
+                |events: &mut Vec<Event>| drop(events.drain(..events.len().saturating_sub(2)));
+            let (_, events) = key_history(&client, &key, keep_two).await?;
             match &events[..] {
                 [.., before, _] => before.kv.clone().filter(|_| before.r#type() == EventType::Put),
                 // The only change created the key, so the key did not exist before.

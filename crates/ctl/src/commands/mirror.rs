@@ -1,5 +1,6 @@
 //! `make-mirror`: copies all keys to another cluster, and then each change.
 
+use super::pages::Pages;
 use super::put_batch::{KEYS_MAX, PutBatch};
 use crate::command::Call;
 use crate::connect::tls;
@@ -9,14 +10,9 @@ use crate::key_text::key_text;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
-use client::{Client, Delete, Get, Kv as _, Put};
+use client::{Client, Delete, Kv as _, Put};
 use std::time::Duration;
 use tokio::time::{Instant, interval_at};
-
-limits::limit! {
-    /// Keys that `make-mirror` reads with one request. A higher limit needs more memory, a lower one more round trips.
-    const COPY_PAGE_KEYS: i64 = 1000, random_min 1;
-}
 
 /// The interval at which the number of copied changes is printed, after the initial copy is complete.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -93,24 +89,10 @@ impl Mirror {
 
     /// Copies all keys with `prefix` as they are at the present revision, and returns this revision.
     async fn copy(&mut self, io: &mut Io, from: &Client) -> Result<i64, Exit> {
-        // 0 reads the latest revision. All later pages are read at the revision of the first one.
-        let mut revision = 0;
-        let mut next_key = self.prefix.clone();
-        let end = Get::new(&self.prefix[..]).prefix().into_request().range_end;
-        loop {
-            // The server rejects an empty key. `\0` is the first possible key.
-            let key = if next_key.is_empty() { vec![0] } else { next_key };
-            let page = from
-                .get(key)
-                .until(&end[..])
-                .limit(COPY_PAGE_KEYS.get())
-                .revision(revision)
-                .await?;
-            if revision == 0 {
-                revision = page.header.unwrap_or_default().revision;
-            }
+        let mut pages = Pages::new(from, &self.prefix, 0);
+        while let Some(page) = pages.next().await? {
             let mut batch = PutBatch::new(self.ops_max.min(KEYS_MAX));
-            for kv in &page.kvs {
+            for kv in &page {
                 self.note_lease(io, kv);
                 let key = self.destination_key(&kv.key);
                 if !batch.can_add(&key, &kv.value) {
@@ -119,12 +101,8 @@ impl Mirror {
                 batch.add(Put::new(key, &kv.value[..]));
             }
             self.copy_batch(&mut batch).await?;
-            match page.kvs.last() {
-                // Appending `\0` gives the smallest key after the last one.
-                Some(last) if page.more => next_key = [&last.key[..], &[0]].concat(),
-                _ => return Ok(revision),
-            }
         }
+        Ok(pages.revision)
     }
 
     async fn copy_batch(&mut self, batch: &mut PutBatch) -> Result<(), Exit> {

@@ -1,9 +1,9 @@
-//! The definitions of the commands `top`, which shows the load by client, prefix or user, and `usage`, which shows the
-//! used space by prefix. etcdctl does not have these commands.
+//! The definitions of the commands `top`, which shows the load by client, prefix or user, `usage`, which shows the
+//! used space by prefix, and `limit`, which limits both. etcdctl does not have these commands.
 
 use super::cluster::CLUSTER;
 use crate::command::Command;
-use crate::commands::{block_on, top, usage};
+use crate::commands::{block_on, limit, top, usage};
 use crate::flag::{Flag, Kind};
 
 pub(super) static TOP: Command = Command::leaf(
@@ -74,4 +74,34 @@ pub(super) static USAGE: Command = Command::leaf(
     ),
     Flag::number("limit", "maximum number of rows").default("20"),
 ])
+.only_in_quorate();
+
+pub(super) static LIMIT: Command = Command::group(
+    "limit",
+    "Limits the space of a prefix or the load of a client",
+    &[
+        &Command::leaf(|call| block_on(limit::set(call)), "set", "<prefix|user|certificate|address> <name>", "Sets or replaces the limits of a target")
+        .details(
+            "The rule holds at once on all members of Quorate. The limits of a client, and all rates,\n\
+             count for each member separately. `top` shows who is delayed or rejected.",
+        )
+        .examples(&[
+            "limit set prefix /teams/a/ --bytes 1GB # at most 1 GB, with the history",
+            "limit set address 10.0.0.7 --request-rate 0 # stop this client",
+            "limit set user ann --watches 1000 --report-only # try a limit",
+        ])
+        .flags(&[
+            Flag::text("bytes", "of a prefix: size of its keys, values and history, such as 1GB"),
+            Flag::text("keys", "of a prefix: number of keys"),
+            Flag::text("write-rate", "of a prefix: written bytes per second, such as 5MB"),
+            Flag::text("request-rate", "of a client: requests per second"),
+            Flag::text("connections", "of a client: connections whose requests are served"),
+            Flag::text("watches", "of a client: open watchers"),
+            Flag::text("leases", "of a client: leases that it was granted"),
+            Flag::switch("report-only", "counts the requests above a limit, but serves them"),
+        ]),
+        &Command::leaf(|call| block_on(limit::list(call)), "list", "", "Lists all limits").examples(&["limit list -w json # for programs"]),
+        &Command::leaf(|call| block_on(limit::remove(call)), "remove", "<prefix|user|certificate|address> <name>", "Removes the limits of a target").examples(&["limit remove address 10.0.0.7 # serve this client again"]),
+    ],
+)
 .only_in_quorate();

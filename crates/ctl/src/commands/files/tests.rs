@@ -1,6 +1,7 @@
 //! Tests of `export`, `import`, `tree`, `diff` and `edit`, and of the completion of keys.
 
-use super::{EXPORT_PAGE_KEYS, create_temporary_file};
+use super::create_temporary_file;
+use crate::commands::pages::{PAGE_BYTES, PAGE_KEYS};
 use crate::testing::{CommandResult, TestServer};
 use api::etcdserverpb::{RangeRequest, TxnResponse};
 use client::EtcdError;
@@ -10,7 +11,7 @@ use std::path::Path;
 
 #[test]
 fn exported_keys_have_one_revision_and_can_be_imported() {
-    let _limit = EXPORT_PAGE_KEYS.set(2);
+    let _limit = PAGE_KEYS.set(2);
     // The number of keys, and the number of requests that read them in pages of two.
     for (keys, requests) in [(0, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
         let test_server = TestServer::start();
@@ -39,8 +40,20 @@ fn exported_keys_have_one_revision_and_can_be_imported() {
 }
 
 #[test]
+fn pages_of_large_values_have_few_keys() {
+    let _limits = (PAGE_KEYS.set(1000), PAGE_BYTES.set(5500));
+    let test_server = TestServer::start();
+    for nth in 0..30 {
+        test_server.server.put(&format!("k{nth}"), &"v".repeat(1000));
+    }
+    assert_eq!(test_server.succeed(&["export"], "").lines().count(), 30);
+    let sent: Vec<RangeRequest> = test_server.server.requests("Range");
+    assert_eq!(sent[1..].iter().map(|range| range.limit).collect::<Vec<_>>(), [5, 5, 5]);
+}
+
+#[test]
 fn differences_between_revisions_are_found_on_all_pages() {
-    let _limit = EXPORT_PAGE_KEYS.set(2);
+    let _limit = PAGE_KEYS.set(2);
     let test_server = TestServer::start();
     for key in ["a", "b", "c", "d", "e"] {
         test_server.server.put(key, "1");

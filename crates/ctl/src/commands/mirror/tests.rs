@@ -3,7 +3,8 @@
 //! A new `FakeServer` is at revision 1, so its first change has revision 2. The last argument of `follow` is the first
 //! revision to copy. `call` only parses a command line: it returns the context of the command, and its output.
 
-use super::{COPY_PAGE_KEYS, Mirror, run};
+use super::{Mirror, run};
+use crate::commands::pages::PAGE_KEYS;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::testing::{call, connect, millis};
@@ -42,7 +43,7 @@ async fn keys(server: &FakeServer) -> Vec<(String, String)> {
 
 #[tokio::test(start_paused = true)]
 async fn all_keys_with_the_prefix_are_copied_in_pages() {
-    let _limit = COPY_PAGE_KEYS.set(2);
+    let _limit = PAGE_KEYS.set(2);
     // Each pair has the number of keys, and the expected number of range requests with two keys per page.
     for (count, requests) in [(0_u8, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
         let (from, to) = (FakeServer::default(), FakeServer::default());
@@ -121,7 +122,7 @@ async fn change_keys(client: &Client, rng: &mut Rng) {
 async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
     for seed in 0..50 {
         let mut rng = Rng::new(seed);
-        let _limit = COPY_PAGE_KEYS.set(rng.between(1, 4));
+        let _limit = PAGE_KEYS.set(1 + rng.below(4));
         let ops_max = rng.below(3_usize) + 1;
         let (from, to) = (FakeServer::default(), FakeServer::default());
         let client = connect(&from);

@@ -6,7 +6,6 @@ use super::table::Table;
 use super::{Options, group_name, no_rows_text};
 use crate::command::Call;
 use crate::exit::Exit;
-use crate::key_text::message_text;
 use crate::screen::{DEFAULT_SIZE, Key, Keys, Screen, Size};
 use crate::stop::Stop;
 use api::quoratepb::activity_request::Group;
@@ -98,11 +97,8 @@ impl View {
         let Options { group, sort, limit, .. } = self.options;
         let snapshot = Snapshot::new(group, sort, self.replies.iter().flatten());
         let mut lines = vec![self.summary(&snapshot), String::new()];
-        let notes = snapshot
-            .missing
-            .iter()
-            .map(|(endpoint, why)| message_text(&format!("{endpoint}: {why}")));
-        let mut footer: Vec<String> = std::iter::once(String::new()).chain(notes).collect();
+        let mut footer: Vec<String> =
+            std::iter::once(String::new()).chain(snapshot.notes()).collect();
         footer.push(HELP.to_owned());
         // The 1 is the line with the table's headings.
         let table_rows_max = size.rows.saturating_sub(lines.len() + 1 + footer.len());

@@ -4,7 +4,7 @@
 
 use crate::exit::error_text;
 use api::quoratepb::activity_request::Group;
-use api::quoratepb::{ActivityRequest, ActivityResponse};
+use api::quoratepb::{ActivityRequest, ActivityResponse, Effect};
 use client::{Client, Code, Error, EtcdError};
 use net::boxed;
 use std::time::Duration;
@@ -25,17 +25,21 @@ pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000;
 pub(super) struct Reply {
     pub(super) endpoint: String,
     pub(super) result: Result<ActivityResponse, String>,
+    /// Empty for releases without limits.
+    pub(super) effects: Vec<Effect>,
 }
 
 /// Returns the load of a member during the next `period`, or since the member's start if `period` is zero.
-async fn activity(
-    client: &Client,
-    group: Group,
-    period: Duration,
-) -> Result<ActivityResponse, String> {
+async fn activity(endpoint: String, client: &Client, group: Group, period: Duration) -> Reply {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX };
-    client.activity(&request).await.map_err(|error| statistics_error_text(&error))
+    let result = client.activity(&request).await.map_err(|error| statistics_error_text(&error));
+    let effects = if result.is_ok() {
+        client.limit_effects().await.unwrap_or_default().rows
+    } else {
+        Vec::new()
+    };
+    Reply { endpoint, result, effects }
 }
 
 /// Returns the message for a failed request for usage statistics, in the commands `top` and `usage`.
@@ -61,9 +65,7 @@ pub(super) async fn all_replies(
     period: Duration,
 ) -> Vec<Reply> {
     let requests = members.iter().cloned().map(|(endpoint, client)| {
-        tokio::spawn(boxed(async move {
-            Reply { endpoint, result: activity(&client, group, period).await }
-        }))
+        tokio::spawn(boxed(async move { activity(endpoint, &client, group, period).await }))
     });
     let mut replies = Vec::new();
     // `collect` spawns all tasks before the first one is awaited.
@@ -97,10 +99,9 @@ impl Sampler {
             tasks.spawn(boxed(async move {
                 let mut period = first_period;
                 loop {
-                    let result = activity(&client, group, period).await;
+                    let reply = activity(endpoint.clone(), &client, group, period).await;
                     period = interval;
-                    let has_failed = result.is_err();
-                    let reply = Reply { endpoint: endpoint.clone(), result };
+                    let has_failed = reply.result.is_err();
                     // The receiver is dropped only together with this task.
                     drop(sender.send((at, reply)).await);
                     if has_failed {

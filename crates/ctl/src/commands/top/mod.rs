@@ -21,7 +21,6 @@ use super::endpoint::endpoints;
 use super::no_arguments;
 use crate::command::Call;
 use crate::exit::Exit;
-use crate::key_text::message_text;
 use crate::output::Format;
 use crate::screen::Size;
 use api::quoratepb::activity_request::Group;
@@ -135,8 +134,8 @@ async fn once(
         if load.members > 0 && load.rows.is_empty() {
             call.io.print_error(&format!("Note: {}", no_rows_text(group)));
         }
-        for (endpoint, why) in &load.missing {
-            call.io.print_error(&message_text(&format!("Note: {endpoint}: {why}")));
+        for note in load.notes() {
+            call.io.print_error(&format!("Note: {note}"));
         }
     }
     match load.members {

@@ -30,7 +30,12 @@ pub(super) struct Snapshot {
     pub(super) members: u32,
     /// The endpoints whose requests have failed, with the reasons.
     pub(super) missing: Vec<(String, String)>,
+    /// The recently delayed, rejected and reported requests, by client and limit.
+    pub(super) limited: BTreeMap<(String, String), [i64; 3]>,
 }
+
+/// The names of the counts in [`Snapshot::limited`].
+pub(super) const ACTIONS: [&str; 3] = ["delayed", "rejected", "reported"];
 
 impl Snapshot {
     pub(super) fn new<'a>(
@@ -40,12 +45,23 @@ impl Snapshot {
     ) -> Snapshot {
         let (mut snapshot, mut seen, mut sums) =
             (Snapshot::default(), BTreeSet::new(), Sums::default());
-        for Reply { endpoint, result } in replies {
+        for Reply { endpoint, result, effects } in replies {
             match result {
                 // A member can have several endpoints.
                 Ok(response) if seen.insert(member_id(response)) => {
                     sums.add(group, response);
                     snapshot.members += 1;
+                    for effect in effects {
+                        let sum = snapshot
+                            .limited
+                            .entry((effect.client.clone(), effect.limit.clone()))
+                            .or_default();
+                        *sum = [
+                            sum[0] + effect.delayed,
+                            sum[1] + effect.rejected,
+                            sum[2] + effect.reported,
+                        ];
+                    }
                 }
                 Ok(_) => {}
                 Err(why) => snapshot.missing.push((endpoint.clone(), why.clone())),
@@ -55,6 +71,21 @@ impl Snapshot {
         snapshot.rows.iter().for_each(|row| add(&mut snapshot.total, &row.rates));
         sort_rows(&mut snapshot.rows, sort);
         snapshot
+    }
+
+    /// Returns a line for each of the most limited clients, and for each member without figures.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        const LIMITED_MAX: usize = 8;
+        let mut limited = Vec::from_iter(&self.limited);
+        limited.sort_by_key(|(_, counts)| -counts.iter().sum::<i64>());
+        let limited = limited.into_iter().take(LIMITED_MAX).map(|((client, limit), counts)| {
+            let counts = counts.iter().zip(ACTIONS).filter(|(count, _)| **count > 0);
+            let counts: Vec<_> =
+                counts.map(|(count, action)| format!("{count} {action}")).collect();
+            format!("{client}: {} ({limit})", counts.join(", "))
+        });
+        let missing = self.missing.iter().map(|(endpoint, why)| format!("{endpoint}: {why}"));
+        limited.chain(missing).map(|note| crate::key_text::message_text(&note))
     }
 }
 

@@ -138,6 +138,23 @@ impl Printable for Table<'_> {
                 json.object(|object| write_rates(object, &self.snapshot.total));
             });
             object.field("members", &self.snapshot.members);
+            if !self.snapshot.limited.is_empty() {
+                object.field_with("limited", |json| {
+                    json.list(
+                        &Vec::from_iter(&self.snapshot.limited),
+                        |json, ((client, limit), counts)| {
+                            json.object(|object| {
+                                object.field("client", client);
+                                object.field("limit", limit);
+                                for (action, count) in super::rows::ACTIONS.into_iter().zip(*counts)
+                                {
+                                    object.field(action, count);
+                                }
+                            });
+                        },
+                    );
+                });
+            }
             object.field_with("missing", |json| {
                 json.list(&self.snapshot.missing, |json, (endpoint, reason)| {
                     json.object(|object| {

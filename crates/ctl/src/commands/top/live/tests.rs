@@ -22,7 +22,7 @@ fn reply(clients: u32) -> Reply {
     let row = |nth| Activity { client: format!("c{nth}"), load: 1.0, ..Activity::default() };
     let rows = (0..clients).map(row).collect();
     let response = ActivityResponse { period: 1000, rows, ..ActivityResponse::default() };
-    Reply { endpoint: "m0".to_owned(), result: Ok(response) }
+    Reply { effects: Vec::new(), endpoint: "m0".to_owned(), result: Ok(response) }
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_view_shows_the_load_the_errors_of_members_and_the_help_line() {
     assert_eq!(view.lines(SIZE)[0], "Measuring the load...");
     view.replies[0] = Some(reply(1));
     let result = Err("no \u{1b}reply".to_owned());
-    view.replies[1] = Some(Reply { endpoint: "m1".to_owned(), result });
+    view.replies[1] = Some(Reply { effects: Vec::new(), endpoint: "m1".to_owned(), result });
     let want = [
         "Load of 1 member per second, by client, sorted by load",
         "",

@@ -16,7 +16,7 @@ fn reply(member_id: u64, rows: Vec<Activity>, total: f64) -> Reply {
     let total = Some(Activity { load: total, ..Activity::default() });
     // `period` is in milliseconds. `error` is the maximum load that a row can lack.
     let response = ActivityResponse { header, period: 2000, rows, total, error: 0.0 };
-    Reply { endpoint: format!("m{member_id}"), result: Ok(response) }
+    Reply { effects: Vec::new(), endpoint: format!("m{member_id}"), result: Ok(response) }
 }
 
 /// Returns the client, prefix and load of each row.
@@ -59,7 +59,11 @@ fn connections_of_a_client_to_several_members_are_added_up() {
 #[test]
 fn a_member_with_several_endpoints_counts_once() {
     let member = reply(1, vec![activity("a", "/a/", 2.0)], 2.0);
-    let failed = Reply { endpoint: "m2".to_owned(), result: Err("no reply".to_owned()) };
+    let failed = Reply {
+        effects: Vec::new(),
+        endpoint: "m2".to_owned(),
+        result: Err("no reply".to_owned()),
+    };
     let snapshot =
         Snapshot::new(Group::Client, SortColumn(LOAD), &[member.clone(), failed, member]);
     assert_eq!((snapshot.members, snapshot.total[LOAD]), (1, 1.0));

@@ -17,7 +17,13 @@ fn snapshot(rows: Vec<Row>) -> Snapshot {
     for row in &rows {
         total.iter_mut().zip(row.rates).for_each(|(total, rate)| *total += rate);
     }
-    Snapshot { rows, total, members: 1, missing: vec![("m2".to_owned(), "no reply".to_owned())] }
+    Snapshot {
+        rows,
+        total,
+        members: 1,
+        limited: <_>::default(),
+        missing: vec![("m2".to_owned(), "no reply".to_owned())],
+    }
 }
 
 fn table(snapshot: &Snapshot, group: Group, width: Option<usize>) -> Table<'_> {

@@ -1,0 +1,61 @@
+//! Reads all keys with a prefix at one revision, in pages of limited size.
+
+use api::mvccpb::KeyValue;
+use bytes::Bytes;
+use client::{Client, Get};
+
+limits::limit! {
+    /// Maximum number of keys in a page. A lower limit would need more round trips.
+    pub(super) const PAGE_KEYS: usize = 1000, random_min 1;
+    /// The intended size of a page. A request can only limit the keys, so their size is taken from the previous page.
+    pub(super) const PAGE_BYTES: usize = 4 << 20, random_min 1 << 20;
+}
+
+const FIRST_PAGE_KEYS: usize = 16;
+
+/// The factor by which a page can have more keys than the previous one.
+const GROWTH: usize = 4;
+
+pub(super) struct Pages<'a> {
+    client: &'a Client,
+    /// `None` after the last page.
+    next_key: Option<Bytes>,
+    end: Bytes,
+    keys: usize,
+    /// 0 means the latest revision, until the first page is read.
+    pub revision: i64,
+}
+
+impl<'a> Pages<'a> {
+    pub(super) fn new(client: &'a Client, prefix: &[u8], revision: i64) -> Self {
+        let range = Get::new(prefix).prefix().into_request();
+        Self {
+            client,
+            next_key: Some(range.key),
+            end: range.range_end,
+            keys: FIRST_PAGE_KEYS,
+            revision,
+        }
+    }
+
+    pub(super) async fn next(&mut self) -> client::Result<Option<Vec<KeyValue>>> {
+        let Some(key) = self.next_key.take() else { return Ok(None) };
+        let limit = i64::try_from(self.keys.clamp(1, PAGE_KEYS.get())).unwrap_or(i64::MAX);
+        let page = self
+            .client
+            .get(&key[..])
+            .until(&self.end[..])
+            .limit(limit)
+            .revision(self.revision)
+            .await?;
+        if self.revision == 0 {
+            self.revision = page.header.unwrap_or_default().revision;
+        }
+        // The smallest key after the last one has a zero byte appended.
+        self.next_key =
+            page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+        let largest = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).fold(1, usize::max);
+        self.keys = (PAGE_BYTES.get() / largest).min(page.kvs.len() * GROWTH);
+        Ok(Some(page.kvs))
+    }
+}
