@@ -605,7 +605,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.1.0"
   annotations:
-    checksum/pod: "7ceba99520070dcd9b74d658901bf48fefb5aca400a735450dfe7da3d4adb41b"
+    checksum/pod: "4c4ed4db5114190cb1c6e7ff2db590b6cf10a059e7966335a18c11596068d01b"
 spec:
   replicas: 3
   serviceName: quorate-peers
@@ -688,6 +688,9 @@ spec:
                 configMapKeyRef:
                   name: quorate-members
                   key: initial-cluster
+            # An image without this setting ignores the variable.
+            - name: ETCD_COMPACT_NEAR_QUOTA
+              value: "true"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS
               value: https://127.0.0.1:2379
@@ -1219,7 +1222,7 @@ spec:
           {{ $value | humanize }} percent of its quota. At 100 the whole cluster refuses
           all writes but deletions. Delete what nobody needs and compact old revisions;
           etcd needs a defragmentation after that, Quorate does not. Or raise --quota-backend-bytes
-          on all members. If it is full already, disarm the alarm NOSPACE afterwards.
+          on all members. If etcd is full already, disarm the alarm NOSPACE afterwards.
         summary: The store is almost full.
       expr: |
         100

@@ -106,7 +106,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.1.0"
   annotations:
-    checksum/pod: "bfeef425aba61cf1edaf5e5569f095a5a3e10b3b68a85964ced3a31c9a86e5e4"
+    checksum/pod: "59d380ebd47313e30a01d28313303165cecacc9d8291c89b830627cac8c256ec"
 spec:
   replicas: 3
   serviceName: quorate-peers
@@ -179,6 +179,9 @@ spec:
                 configMapKeyRef:
                   name: quorate-members
                   key: initial-cluster
+            # An image without this setting ignores the variable.
+            - name: ETCD_COMPACT_NEAR_QUOTA
+              value: "true"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS
               value: http://127.0.0.1:2379

@@ -200,7 +200,7 @@ groups:
             The store of {{ $labels.instance }} in {{ $labels.job }} has used {{ $value | humanize }} percent of its
             quota. At 100 the whole cluster refuses all writes but deletions. Delete what nobody needs and compact old
             revisions; etcd needs a defragmentation after that, Quorate does not. Or raise --quota-backend-bytes on all
-            members. If it is full already, disarm the alarm NOSPACE afterwards.
+            members. If etcd is full already, disarm the alarm NOSPACE afterwards.
 
       - alert: etcdExcessiveDatabaseGrowth
         expr: |

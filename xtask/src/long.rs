@@ -188,6 +188,7 @@ pub const TESTS: &[Long] = &[
         steps: &[
             "QUORATE_KUBERNETES=1.29.4 cargo xtask test -p quorate-kubernetes control_plane::",
             "cargo xtask test -p quorate-kubernetes --test long replacement::",
+            "cargo xtask test -p quorate-kubernetes --test long full_store::",
         ],
     },
     Long {

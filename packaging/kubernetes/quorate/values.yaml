@@ -18,6 +18,9 @@ clusterDomain: cluster.local
 # Address on which members listen. Clusters with IPv6 only need "[::]".
 listenAddress: 0.0.0.0
 
+# Members compact the older half of the history when their store is nearly full, so that writes continue.
+compactNearQuota: true
+
 # Flags of the server, such as --auto-compaction-retention=1h or --repair=keep-id, and variables.
 extraArgs: []
 extraEnv: []

@@ -120,6 +120,11 @@ spec:
             configMapKeyRef:
               name: {{ $name }}-members
               key: initial-cluster
+        {{- if .Values.compactNearQuota }}
+        # An image without this setting ignores the variable.
+        - name: ETCD_COMPACT_NEAR_QUOTA
+          value: "true"
+        {{- end }}
         # For `kubectl exec`.
         - name: ETCDCTL_ENDPOINTS
           value: {{ $scheme }}://127.0.0.1:2379

@@ -1,4 +1,5 @@
 //! The tests of `cargo xtask long kubernetes` and `cargo xtask long helm`. Each starts its own control plane.
 
+mod full_store;
 mod helm;
 mod replacement;

@@ -29,6 +29,7 @@ mod monitoring;
 mod moved;
 mod observed;
 mod older_members;
+mod overload;
 mod parts;
 mod promotions;
 mod recipes;
