@@ -84,7 +84,7 @@ impl RangeQuery {
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
     }
 
-    fn sorts_by_key(&self) -> bool {
+    pub(crate) fn sorts_by_key(&self) -> bool {
         matches!(self.sort_target, SortTarget::Key)
     }
 

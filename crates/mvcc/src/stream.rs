@@ -52,15 +52,15 @@ impl View {
     /// Returns the result of `query` in chunks of about `chunk_bytes` bytes. The query must have neither a sort order nor
     /// filters.
     ///
-    /// Compat: as in etcd, a sort target without a sort order sorts each chunk, and the next chunk starts after the key
-    /// of the last record. Unless the target is the key, such a stream can omit and repeat keys.
+    /// With a sort target other than the key, the result is one chunk, because a chunk starts after the last key.
     #[must_use]
     pub fn stream(self, mut query: RangeQuery, chunk_bytes: usize) -> RangeStream {
         if query.revision == 0 {
             query.revision = self.revision();
         }
         let remaining = if query.limit == 0 { i64::MAX } else { query.limit };
-        let chunk_records = FIRST_CHUNK.min(remaining);
+        let chunk_records =
+            if query.sorts_by_key() { FIRST_CHUNK.min(remaining) } else { remaining };
         RangeStream {
             view: self,
             query,
@@ -119,8 +119,8 @@ impl RangeStream {
     /// Returns the information for the last chunk.
     fn end(&self, result: &RangeResult) -> ChunkEnd {
         let revision = result.revision;
-        if self.query.count_only {
-            return ChunkEnd { count: result.count, more: false, revision };
+        if self.query.count_only || !self.query.sorts_by_key() {
+            return ChunkEnd { count: result.count, more: result.more, revision };
         }
         let rest = if result.more { self.count_after(result) } else { 0 };
         ChunkEnd { count: self.sent + rest, more: result.more, revision }

@@ -380,6 +380,7 @@ impl Simulation {
                 revision,
                 keys_only,
                 count_only,
+                sort_target: any.sort_target,
                 ..RangeQuery::default()
             };
             if is_readable(model, query.revision) {

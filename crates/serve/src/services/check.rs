@@ -19,8 +19,7 @@ pub(crate) fn range(request: &RangeRequest) -> Result<(), Error> {
 
 pub(crate) fn range_stream(request: &RangeRequest) -> Result<(), Status> {
     range(request)?;
-    // A target without an order means ascending. etcd accepts that, and then omits and repeats keys of a range.
-    let is_sorted = request.sort_order() != SortOrder::None || !request.range_end.is_empty();
+    let is_sorted = request.sort_order() != SortOrder::None;
     if (is_sorted && request.sort_target() != SortTarget::Key)
         || request.sort_order() == SortOrder::Descend
     {
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_stream_is_only_sorted_by_ascending_keys() {
+    fn the_only_explicit_order_of_a_range_stream_is_by_ascending_keys() {
         for (sort_target, sort_order) in
             (0..5).flat_map(|target| [0, 1, 2].map(|order| (target, order)))
         {
@@ -172,7 +171,7 @@ mod tests {
             };
             assert_eq!(
                 range_stream(&request).is_ok(),
-                sort_target == 0 && sort_order < 2,
+                sort_order == 0 || (sort_target, sort_order) == (0, 1),
                 "{request:?}"
             );
         }

@@ -35,7 +35,7 @@ impl Generator {
             (request.min_mod_revision, request.max_mod_revision) = (0, 0);
             (request.min_create_revision, request.max_create_revision) = (0, 0);
         }
-        // Only etcd accepts a target without an order, and then omits and repeats keys.
+        // With a target and without an order, etcd omits and repeats keys.
         if request.sort_order == 0 {
             request.sort_target = 0;
         }
