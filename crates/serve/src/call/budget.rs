@@ -30,7 +30,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
@@ -458,9 +457,10 @@ impl hyper::body::Body for BudgetedBody {
 /// Runs work that takes long, such as compressing a large response. In a multi-threaded runtime, other threads take
 /// over the tasks of this thread while the work runs.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
+    if server::InlineTask::can_block_in_place() {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }
 

@@ -12,13 +12,13 @@
 
 use crate::sync::{Mutex, MutexGuard, lock};
 use net::Boxed;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 limits::limit! {
     /// Maximum number of client connections whose responses the driver's thread sends itself in one turn. A higher
@@ -29,6 +29,7 @@ limits::limit! {
 thread_local! {
     /// The tasks that this thread has woken. `None` outside of [`collect_wakes`].
     static COLLECTED: RefCell<Option<Vec<Arc<Shared>>>> = const { RefCell::new(None) };
+    static IS_POLLING_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A future that the driver's thread can poll too. The wrapped future must not block, and must not call
@@ -75,6 +76,12 @@ impl InlineTask {
         let runtime = Handle::try_current().ok();
         let shared = Arc::new(Shared { state: Mutex::new(state), runtime });
         Self { waker: Arc::clone(&shared).into(), shared }
+    }
+
+    /// Returns false where `tokio::task::block_in_place` would panic.
+    #[must_use]
+    pub fn can_block_in_place() -> bool {
+        !IS_POLLING_INLINE.get() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
     }
 }
 
@@ -143,10 +150,12 @@ impl Shared {
         drop(state);
         let _runtime = self.runtime.as_ref().map(Handle::enter);
         let waker = Waker::from(Arc::clone(&self));
+        IS_POLLING_INLINE.set(true);
         // A panic must end the connection, and not the member.
         let result = catch_unwind(AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
         }));
+        IS_POLLING_INLINE.set(false);
         let mut state = self.lock();
         match (&state.future, result) {
             (Slot::Closed, _) => {}

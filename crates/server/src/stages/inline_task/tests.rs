@@ -157,3 +157,16 @@ fn the_future_is_dropped_with_its_task_in_any_interleaving() {
         assert_eq!(Arc::strong_count(&events), 1);
     });
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_the_owning_task_can_block_in_place() {
+    let (sender, woken) = tokio::sync::oneshot::channel();
+    let mut task = InlineTask::new(boxed(async {
+        assert!(InlineTask::can_block_in_place());
+        woken.await.unwrap();
+        assert!(!InlineTask::can_block_in_place());
+    }));
+    assert!(futures_util::FutureExt::now_or_never(&mut task).is_none());
+    collect_wakes(|| sender.send(())).1.poll();
+    task.await;
+}
