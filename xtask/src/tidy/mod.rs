@@ -116,7 +116,9 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<File>) -> Result<()>
             if !skipped {
                 read_folder(&path, &format!("{relative}/"), files)?;
             }
-        } else if [".rs", ".md", ".toml"].iter().any(|ending| name.ends_with(ending)) {
+        } else if [".rs", ".md", ".toml"].iter().any(|ending| name.ends_with(ending))
+            || prefix == "tests/planted/"
+        {
             files.push(File { path: relative, text: fs::read_to_string(path)? });
         }
     }
@@ -125,6 +127,14 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<File>) -> Result<()>
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_planted_bugs_of_the_checkout_are_checked() {
+        let mut files = Vec::new();
+        super::read_folder(&crate::root().join("tests/planted"), "tests/planted/", &mut files)
+            .unwrap();
+        assert!(!super::planted::check(&files).is_empty(), "without the sources, no bug applies");
+    }
+
     #[test]
     fn the_checkout_violates_no_rule() {
         let found = super::violations().unwrap();
