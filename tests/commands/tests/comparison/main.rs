@@ -35,10 +35,10 @@ fn lines() -> Vec<&'static str> {
 /// Returns all commands that run a function, each with its name and flags.
 fn all_commands(path: &str, command: &'static Command) -> Vec<(String, Vec<&'static Flag>)> {
     let mut found = Vec::new();
-    if command.is_runnable() && !command.is_only_in_quorate {
+    if command.is_runnable() {
         found.push((path.to_owned(), command.flags.iter().collect()));
     }
-    for subcommand in command.commands {
+    for subcommand in command.commands.iter().filter(|command| !command.is_only_in_quorate) {
         let shared = command.flags.iter().filter(|flag| flag.is_shared && !path.is_empty());
         let path = format!("{path} {}", subcommand.name).trim().to_owned();
         for (path, mut flags) in all_commands(&path, subcommand) {
