@@ -111,10 +111,11 @@ fn areas_and_colours_show_the_selected_measure() {
 
 #[test]
 fn a_client_above_a_limit_is_shown_with_its_rule() {
-    let (console, browser) = Story::start();
+    let (mut console, browser) = Story::start();
     browser.open(&format!("{}/#usage?tab=limits", console.url));
     browser.see("within the last minute");
     console.put("__quorate/limits/prefix//<b>/", "bytes=0 report-only");
+    console.kill(Role::Follower);
     for _ in 0..3 {
         console.put("/<b>/a", "1");
     }
