@@ -94,6 +94,8 @@ pub(crate) struct Shared {
     alarms: RwLock<Arc<Vec<AlarmMember>>>,
     /// Requests that were rejected because the store is full. They get their response once the NOSPACE alarm is active.
     pub rejected_for_space: RejectedRequests,
+    /// The size of the store when it last rejected a request.
+    pub bytes_at_rejection: AtomicU64,
     pub users: Users,
     /// Decides with which peers the member exchanges raft messages.
     pub guard: Mutex<Guard>,
@@ -209,6 +211,7 @@ impl Shared {
             cluster: RwLock::new(Arc::new(machine.cluster().clone())),
             alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
             rejected_for_space: RejectedRequests::default(),
+            bytes_at_rejection: AtomicU64::default(),
             users: Users::new(machine.auth(), config.auth_token_ttl),
             guard: Mutex::new(guard),
             guard_has_work: Notify::new(),

@@ -7,6 +7,7 @@
 use crate::shared::Shared;
 use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
+use std::sync::atomic::Ordering;
 
 /// Returns true if a NOSPACE alarm is active for this member. Alarms of other members do not count.
 pub(crate) fn is_active(shared: &Shared) -> bool {
@@ -31,6 +32,7 @@ impl Server {
         if size.saturating_add(u64::try_from(cost).unwrap_or_default()) < quota {
             return Ok(());
         }
+        self.shared.bytes_at_rejection.store(size, Ordering::Relaxed);
         if !is_active(&self.shared) {
             // This wakes `tasks/space.rs`. The closure does nothing, because the caller sends the response itself, through
             // `after_nospace_alarm`.
@@ -82,6 +84,29 @@ mod tests {
             }
         };
         timeout(Duration::from_secs(20), activated).await.expect("the alarm is activated");
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn the_alarm_ends_if_the_store_shrinks_before_its_activation() {
+        let (dir, quota) = (tempfile::tempdir().expect("a temporary directory"), 1_000_000);
+        let config = Config {
+            data_dir: dir.path().to_owned(),
+            quota_bytes: Some(quota),
+            ..Config::default()
+        };
+        let server = Server::start(config).await.expect("the directory is new");
+        assert!(server.ready().await);
+        server.shared.bytes_at_rejection.store(quota, super::Ordering::Relaxed);
+        let (sender, activated) = oneshot::channel();
+        server.after_nospace_alarm(move || sender.send(()).expect("the test waits"));
+        assert_eq!(activated.await, Ok(()));
+        let cleared = async {
+            while !server.alarms().is_empty() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(Duration::from_secs(20), cleared).await.expect("the alarm is cleared");
         server.stop().await;
     }
 

@@ -185,8 +185,9 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
 
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>) {
         let shared = Arc::clone(&self.shared);
+        shared.bytes_at_rejection.store(shared.file_bytes(), Ordering::Relaxed);
         let respond = move || shared.waiters.complete(|| shared.now(), rejected);
-        // Queue the callback. `no_space::raise_alarm` calls it after it has tried to activate the NOSPACE alarm.
+        // Queue the callback. `tasks/space.rs` calls it after it has tried to activate the NOSPACE alarm.
         self.shared.rejected_for_space.add(Box::new(respond));
     }
 

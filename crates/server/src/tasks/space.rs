@@ -12,6 +12,7 @@ use api::etcdserverpb::{AlarmType, CompactionRequest};
 use mvcc::{Read as _, SizeQuery};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -30,8 +31,8 @@ impl Shared {
         self.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
     }
 
-    fn free_bytes(&self) -> u64 {
-        self.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(self.file_bytes())
+    fn free_bytes(&self, file_bytes: u64) -> u64 {
+        self.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
     }
 
     fn alarm_note_path(&self) -> PathBuf {
@@ -139,7 +140,9 @@ impl Alarms<'_> {
     async fn raise(&mut self) {
         let shared = &self.server.shared;
         if !is_active(shared) {
-            self.note(Some(shared.free_bytes())).await;
+            // A rewrite may have ended since the rejection.
+            let file_bytes = shared.bytes_at_rejection.load(Ordering::Relaxed);
+            self.note(Some(shared.free_bytes(file_bytes))).await;
             if let Err(error) = self.server.activate_alarm(AlarmType::Nospace, shared.id).await {
                 tracing::warn!(error = go::error_text(&error), "failed to raise the NOSPACE alarm");
             }
@@ -151,10 +154,10 @@ impl Alarms<'_> {
         let (shared, Some(free_at_alarm)) = (&self.server.shared, self.free_at_alarm) else {
             return;
         };
-        // A rewrite can end between the rejection and the note, so room for the largest request is enough too.
+        // Room for the largest request is always enough.
         let needed = free_at_alarm.min(shared.config.max_request_bytes as u64)
             + shared.percent_of_quota(GAIN_PERCENT);
-        if is_active(shared) && shared.free_bytes() >= needed {
+        if is_active(shared) && shared.free_bytes(shared.file_bytes()) > needed {
             self.clear(shared.id, "the store has room again").await;
         }
         // After a restart, the entry with the alarm may not be applied yet.
