@@ -41,6 +41,7 @@ impl Shared {
     /// Renews a lease, and returns its time to live in seconds. Returns `None` if this member does not track lease
     /// expiry, because it is not the leader, or has only just been elected.
     pub(crate) async fn renew_as_leader(&self, id: i64) -> Result<Option<i64>, Error> {
+        self.postpone_expiry(id);
         match self.confirm_leadership().await {
             Ok(()) => self.renew_confirmed(id).await,
             Err(error) if self.leads() => Err(error),
@@ -50,6 +51,9 @@ impl Shared {
 
     /// See [`crate::Server::lease_renew_many_for_peer`].
     pub(crate) async fn renew_batch(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
+        for id in ids {
+            self.postpone_expiry(id.cast_signed());
+        }
         self.confirm_leadership().await?;
         let results: Vec<_> = ids.iter().map(|id| self.renew_timer(id.cast_signed())).collect();
         let id_with_checkpoint = |(id, result): (&u64, &Result<Renewal, ExpiryError>)| {
@@ -75,6 +79,13 @@ impl Shared {
             }
         });
         Ok(ttls.collect())
+    }
+
+    /// Keeps a lease alive while its renewal waits for the confirmation, which is slow under overload.
+    fn postpone_expiry(&self, id: i64) {
+        let (mut expiry, now) = self.expiry_now();
+        // The confirmed renewal reports errors.
+        let _ = expiry.renew(id, now);
     }
 
     async fn renew_confirmed(&self, id: i64) -> Result<Option<i64>, Error> {
@@ -251,6 +262,23 @@ mod tests {
         shared.raft.leads.store(false, Ordering::Release);
         shared.lead.send_replace(raft::NONE);
         assert_eq!(confirmed.await, Err(not_primary()));
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_lease_does_not_expire_while_its_renewal_waits_for_a_quorum() {
+        let (_dir, server) =
+            MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
+        let shared = &server.shared;
+        shared.raft.leads.store(true, Ordering::Release);
+        shared.expiry().promote(Duration::ZERO, Duration::ZERO);
+        for id in [7, 8, 9] {
+            shared.expiry().grant(Lease { id, ttl: 600, remaining_ttl: 0 }, Duration::ZERO);
+        }
+        assert_eq!(shared.renew_as_leader(7).now_or_never(), None);
+        assert_eq!(shared.renew_batch(&[8]).now_or_never(), None);
+        let is_expired = |id| shared.expiry().is_expired(id, Duration::from_secs(600));
+        assert_eq!([7, 8, 9].map(is_expired), [false, false, true]);
         server.stop().await;
     }
 
