@@ -2,18 +2,23 @@
 
 use super::listing::Mutant;
 use super::planted;
-use super::program::Program;
+use super::program::{Program, RunResult, wait};
 use super::results::{Outcome, Results};
 use super::tree::Tree;
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Output;
+use std::process::Stdio;
+use std::time::Duration;
 
 const PACKAGES: [&str; 4] = ["quorate-sim", "quorate-auth", "quorate-apply", "quorate-server"];
 
 /// The seeds that are tried if the saved one no longer shows a bug.
 const SEEDS: &str = "0..10000";
+
+/// Ends the search for a bug that causes an endless loop.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Tests of the simulator that use other seeds than the requested ones, or other limits.
 const SKIPPED: [&str; 2] = ["--skip=a_seed_determines", "--skip=no_request_fails"];
@@ -65,19 +70,24 @@ fn build(home: &Path, mutants: &[Mutant]) -> Result<Vec<Program>> {
 
 /// Checks that a program fails with the bug, and passes without it. Returns the seed, if the program takes one.
 fn find(program: &Program, bug: &[u64], saved_seed: Option<&str>) -> Result<Option<String>> {
-    let run = |enabled: &[u64], variable: &str, value: Option<&str>| -> Result<Output> {
+    let report = tempfile::NamedTempFile::new()?;
+    let passes = |enabled: &[u64], variable: &str, value: Option<&str>| -> Result<bool> {
         let mut command = program.command(enabled);
-        Ok(command.args(SKIPPED).envs(value.map(|value| (variable, value))).output()?)
+        command.args(SKIPPED).envs(value.map(|value| (variable, value))).process_group(0);
+        command.stdout(fs::File::create(report.path())?).stderr(Stdio::null());
+        let result = wait(command.spawn()?, TIMEOUT)?;
+        ensure!(result != RunResult::TimedOut, "no result within {TIMEOUT:?}");
+        Ok(result == RunResult::Passed)
     };
     let mut seed = saved_seed.map(str::to_owned);
-    if run(bug, "QUORATE_SEED", saved_seed)?.status.success() {
-        let search = run(bug, "QUORATE_SEEDS", Some(SEEDS))?;
-        let report = String::from_utf8_lossy(&search.stdout);
+    if passes(bug, "QUORATE_SEED", saved_seed)? {
+        passes(bug, "QUORATE_SEEDS", Some(SEEDS))?;
+        let report = fs::read_to_string(report.path())?;
         let (_, rest) =
             report.split_once("QUORATE_SEED=").context("the test passes with the bug")?;
         seed = rest.split(' ').next().map(str::to_owned);
     }
-    let passes = run(&[], "QUORATE_SEED", seed.as_deref())?.status.success();
+    let passes = passes(&[], "QUORATE_SEED", seed.as_deref())?;
     ensure!(passes, "the test also fails without the bug, with the seed {seed:?}");
     Ok(seed)
 }

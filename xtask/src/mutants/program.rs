@@ -145,7 +145,7 @@ impl Program {
 }
 
 /// Waits until a test ends, and stops all processes that it started.
-fn wait(mut child: Child, timeout: Duration) -> Result<RunResult> {
+pub fn wait(mut child: Child, timeout: Duration) -> Result<RunResult> {
     let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     let (sender, receiver) = sync_channel(1);
     let waiter = thread::spawn(move || sender.send(child.wait()));
