@@ -75,7 +75,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "planted-bugs",
         property: "the simulator and the tests of permissions find every bug in tests/planted",
-        duration: "over 10 min",
+        duration: "5 min",
         steps: &["CARGO_PROFILE_TEST_OPT_LEVEL=1 cargo xtask mutants --known"],
     },
     Long {
