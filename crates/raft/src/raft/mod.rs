@@ -239,6 +239,15 @@ impl<S: Storage> Raft<S> {
                 response.reject = Some(true);
                 self.send(response);
             }
+            // This node has missed the change that made the candidate a voter, so its own vote requests do not go there.
+            // Without pre-votes, both would raise their terms at the same rate, and the candidate could stay behind
+            // forever. etcd-io/raft does not send this response.
+            MessageType::MsgVote
+                if self.tracker.progress.get(&from).is_none_or(|peer| peer.is_learner) =>
+            {
+                let response = message_to(from, MessageType::MsgVoteResp);
+                self.send(Message { term: Some(self.term), reject: Some(true), ..response });
+            }
             // The written entries could have been replaced since (see `RawNode::append_response`).
             // A snapshot is still valid, because its entries are committed.
             MessageType::MsgStorageAppendResp => {
