@@ -9,6 +9,7 @@ use api::quoratepb as pb;
 const LIST: Method = Method::repeatable("/quoratepb.Explore/List");
 const SEARCH: &str = "/quoratepb.Explore/Search";
 const HISTORY: Method = Method::repeatable("/quoratepb.Explore/History");
+const TIMES: Method = Method::repeatable("/quoratepb.Past/Times");
 const UNDO: Method = Method::not_repeatable("/quoratepb.Explore/Undo");
 
 impl Client {
@@ -36,6 +37,14 @@ impl Client {
     /// The errors of a range request.
     pub async fn history(&self, request: &pb::HistoryRequest) -> Result<pb::HistoryResponse> {
         self.caller().unary(HISTORY, request).await
+    }
+
+    /// Returns the times of revisions, and the revision at a time.
+    ///
+    /// # Errors
+    /// Any `Error` of a call, for example a timeout.
+    pub async fn times(&self, request: &pb::TimesRequest) -> Result<pb::TimesResponse> {
+        self.caller().unary(TIMES, request).await
     }
 
     /// Restores the keys of a range as they were at a revision. For a large range, the server needs several

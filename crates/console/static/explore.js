@@ -68,6 +68,17 @@ export async function undo({ key, rangeEnd = EMPTY, revision, dryRun = false, un
   };
 }
 
+/**
+ * Returns the times of revisions, and the revision at a time. Times are milliseconds since 1970; 0 means unknown.
+ * @param {{revisions?: number[], time?: number}} request
+ * @param {import("./api.js").Options} [options]
+ * @returns {Promise<{times: number[], revision: number}>}
+ */
+export async function times(request, options) {
+  const reply = await call("past/times", request, options);
+  return { times: (reply.times ?? []).map(Number), revision: Number(reply.revision ?? 0) };
+}
+
 /** Announces that keys have changed, so that the page loads them again. */
 export function keysChanged() {
   dispatchEvent(new Event("keys-changed"));

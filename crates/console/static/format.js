@@ -54,6 +54,15 @@ export function duration(seconds) {
   return `${Math.floor(value / unit)} ${name}${rest ? ` ${rest} ${smallerName}` : ""}`;
 }
 
+/**
+ * Returns an element with a local time and its zone.
+ * @param {number} millis
+ */
+export function moment(millis) {
+  const date = new Date(millis);
+  return el("time", { datetime: date.toISOString() }, date.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" }));
+}
+
 /** Returns an id as etcdctl prints it. */
 export function hexId(id) {
   return BigInt.asUintN(64, BigInt(id ?? 0)).toString(16);

@@ -3,7 +3,7 @@
 import { button, el, fill } from "./dom.js";
 import { problem } from "./dialog.js";
 import { EMPTY } from "./bytes.js";
-import { number, size } from "./format.js";
+import { moment, number, size } from "./format.js";
 import { restoreRange } from "./restore.js";
 import { diffView } from "./diff.js";
 import { comparison, displayText, longText } from "./value.js";
@@ -29,8 +29,9 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
     const before = revisions.at(-1)?.revision ?? (until ? until + 1 : 0);
     const page = await explore.history({ key, before }, { signal });
     await prepare(...page.revisions.map((revision) => revision.value));
+    const { times } = await explore.times({ revisions: page.revisions.map(({ revision }) => revision) }, { signal });
     const start = revisions.length;
-    revisions.push(...page.revisions);
+    revisions.push(...page.revisions.map((revision, i) => ({ ...revision, time: times[i] })));
     ({ compacted, more } = page);
     list.querySelector(".more")?.remove();
     revisions.slice(start).forEach((revision, i) => list.append(item(revision, start + i)));
@@ -72,6 +73,7 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
     fill(detail,
       el("div", { class: "bar" },
         el("h2", null, `Revision ${number(revision.revision)}`), el("span", { class: "grow" }), canRestore && restore),
+      revision.time ? el("p", null, moment(revision.time)) : null,
       revision.isDeleted ? el("p", null, "The key was deleted. Its last value:") : null,
       older && !older.isDeleted && !revision.isDeleted ? diffView(...comparison(older.value, revision.value)) : longText(text(revision.isDeleted ? older : revision)));
   }

@@ -151,21 +151,31 @@ export function restorePrefix(prefix, revision) {
 }
 
 /**
- * Asks for the revision to which a folder is restored.
+ * Asks for the revision or the time to which a folder is restored.
  * @param {Uint8Array} prefix
  * @param {number} current
  */
 export function restoreFolder(prefix, current) {
   const input = el("input", { type: "number", min: 1, max: current, value: Math.max(1, current - 1), required: true, autofocus: true });
+  const time = el("input", { type: "datetime-local", step: 1 });
+  const errors = el("div");
   const box = dialog(`Restore ${nameText(prefix) || "all keys"}`, {
     body: [
       el("p", null, "All keys below this prefix get the values that they had at a revision. You see the changes first."),
       field(`Revision (now ${number(current)})`, input),
+      field(`Or a time (${Intl.DateTimeFormat().resolvedOptions().timeZone})`, time),
+      errors,
     ],
     actions: [button("Show changes", null, { type: "submit", class: "primary" })],
-    onsubmit: () => {
-      box.close();
-      restorePrefix(prefix, Number(input.value));
+    onsubmit: async () => {
+      try {
+        const revision = time.value ? (await explore.times({ time: Date.parse(time.value) })).revision : Number(input.value);
+        if (!revision) throw new Error("No member knows the revision of this time. Enter a later time, or a revision.");
+        box.close();
+        restorePrefix(prefix, revision);
+      } catch (error) {
+        fill(errors, problem(error));
+      }
     },
   });
 }

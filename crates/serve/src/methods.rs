@@ -90,6 +90,7 @@ methods! {
     UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
+    PastTimes "quoratepb.Past/Times" Unary Reject User Read;
 }
 
 /// The number of methods that support fast calls (`fast_calls`). They are the first rows of the table, because each

@@ -41,6 +41,7 @@ mod sync;
 mod tasks;
 #[cfg(test)]
 mod test_clock;
+mod times;
 mod users;
 mod watches;
 

@@ -128,6 +128,7 @@ impl Server {
                     tracing::error!("a thread of the member panicked");
                 }
             }
+            shared.times.close();
             shared.prepare_repair(failure.as_deref());
             shared.close_directory();
         });

@@ -17,6 +17,7 @@ use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
+use crate::times::Times;
 use crate::users::state::Users;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use lease::Expiry;
@@ -97,6 +98,7 @@ pub(crate) struct Shared {
     /// The size of the store when it last rejected a request.
     pub bytes_at_rejection: AtomicU64,
     pub users: Users,
+    pub times: Times,
     /// Decides with which peers the member exchanges raft messages.
     pub guard: Mutex<Guard>,
     /// Wakes the task of the guard.
@@ -212,6 +214,7 @@ impl Shared {
             alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
             rejected_for_space: RejectedRequests::default(),
             bytes_at_rejection: AtomicU64::default(),
+            times: Times::default(),
             users: Users::new(machine.auth(), config.auth_token_ttl),
             guard: Mutex::new(guard),
             guard_has_work: Notify::new(),

@@ -17,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
 use crate::repair::{self, at_start::Opening, journal, network::Ports};
+use crate::requests::times::keep_times;
 use crate::server::Running;
 use crate::shared::Clock;
 use crate::stages::snapshot::SnapshotTask;
@@ -163,6 +164,7 @@ impl Server {
             task_channels,
             ..
         } = parts;
+        shared.times.open(&*shared.dirs.history_fs, shared.dirs.member(), shared.views.revision());
         let transport = peers.transport;
         let (failure_tx, failure) = watch::channel(None);
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);
@@ -257,6 +259,7 @@ impl Server {
         tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
         tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
         tasks.spawn(boxed(repair::records::run(server())));
+        tasks.spawn(boxed(keep_times(server())));
         tasks.spawn(boxed(tasks::space::reclaim(server())));
         tasks
     }

@@ -673,6 +673,15 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(140), repeated: true, oneof: None },
         Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(140), repeated: false, oneof: None },
     ] },
+    Message { name: "quoratepb.TimesRequest", fields: &[
+        Field { number: 1, name: "revisions", json_name: "revisions", kind: Kind::Int64, repeated: true, oneof: None },
+        Field { number: 2, name: "time", json_name: "time", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.TimesResponse", fields: &[
+        Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
+        Field { number: 2, name: "times", json_name: "times", kind: Kind::Int64, repeated: true, oneof: None },
+        Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
     Message { name: "quoratepb.UndoRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
         Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -698,7 +707,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(149), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -714,14 +723,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(149), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(147), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(149), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -792,16 +801,17 @@ pub static METHODS: &[Method] = &[
     Method { name: "quoratepb.Explore/History", request: 128, response: 129 },
     Method { name: "quoratepb.Explore/List", request: 134, response: 135 },
     Method { name: "quoratepb.Explore/Search", request: 137, response: 138 },
-    Method { name: "quoratepb.Explore/Undo", request: 143, response: 144 },
+    Method { name: "quoratepb.Explore/Undo", request: 145, response: 146 },
     Method { name: "quoratepb.Limits/Effects", request: 126, response: 127 },
+    Method { name: "quoratepb.Past/Times", request: 143, response: 144 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
     Method { name: "quoratepb.Usage/LeaseClients", request: 132, response: 133 },
     Method { name: "quoratepb.Usage/Storage", request: 141, response: 142 },
-    Method { name: "v3electionpb.Election/Campaign", request: 145, response: 146 },
-    Method { name: "v3electionpb.Election/Leader", request: 148, response: 149 },
-    Method { name: "v3electionpb.Election/Observe", request: 148, response: 149 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 150, response: 151 },
-    Method { name: "v3electionpb.Election/Resign", request: 152, response: 153 },
-    Method { name: "v3lockpb.Lock/Lock", request: 154, response: 155 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 156, response: 157 },
+    Method { name: "v3electionpb.Election/Campaign", request: 147, response: 148 },
+    Method { name: "v3electionpb.Election/Leader", request: 150, response: 151 },
+    Method { name: "v3electionpb.Election/Observe", request: 150, response: 151 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 152, response: 153 },
+    Method { name: "v3electionpb.Election/Resign", request: 154, response: 155 },
+    Method { name: "v3lockpb.Lock/Lock", request: 156, response: 157 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 158, response: 159 },
 ];

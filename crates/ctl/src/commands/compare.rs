@@ -2,6 +2,7 @@
 
 use super::files::read_pages;
 use super::pages::Pages;
+use super::times::{requested_time, revision_at};
 use super::utf8_name;
 use crate::command::Call;
 use crate::exit::Exit;
@@ -14,13 +15,16 @@ use std::collections::BTreeMap;
 
 pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let number = |word: &Vec<u8>| parse_int(word, 10).map_err(Exit::bad_args);
+    let time = requested_time(call, !call.args.is_empty())?;
     let (first, second) = match &call.args[..] {
+        [] if time.is_some() => (0, 0),
         [first] => (number(first)?, 0),
         [first, second] => (number(first)?, number(second)?),
         _ => return Err(Exit::bad_args("diff requires one or two revisions")),
     };
     let (prefix, with) = (call.text("prefix").to_owned(), call.text("with").to_owned());
     let client = call.connect().await?;
+    let first = revision_at(call, &client, time).await?.unwrap_or(first);
     let other =
         if with.is_empty() { client.clone() } else { connect_to_other_cluster(call, with).await? };
     let mut sides = [(&client, first), (&other, second)]

@@ -1,18 +1,18 @@
 //! `ls`, `search` and `undo`. The server finds the keys, so that a command reads only what it prints.
 
+use super::any_member::{at_any_member, responds};
 use super::key_note::{KeyNote, LEASE_ENDED};
+use super::times::{requested_time, revision_at};
 use super::{one_argument, utf8_name};
 use crate::command::Call;
-use crate::exit::{Exit, error_text};
-use crate::key_text::message_text;
+use crate::exit::Exit;
 use crate::output::{EntryList, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
     FullUndoRequest, FullUndoResponse, ListRequest, ListResponse, SearchRequest, SearchResponse,
 };
 use bytes::Bytes;
-use client::{Client, Code, Error, prefix_end};
-use std::time::Duration;
+use client::{Client, Error, prefix_end};
 use tokio::time::timeout;
 
 pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
@@ -63,7 +63,13 @@ pub(crate) async fn search(call: &mut Call) -> Result<(), Exit> {
 pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let key = Bytes::copy_from_slice(one_argument(call, "undo requires one key")?);
     let revision = call.number("revision");
-    if revision <= 0 {
+    let time = requested_time(call, call.is_set("revision"))?;
+    if time.is_none() && !call.is_set("revision") {
+        return Err(Exit::error(
+            "required flag(s) \"revision\" not set: specify --revision or --at",
+        ));
+    }
+    if time.is_none() && revision <= 0 {
         return Err(Exit::bad_flag_value("--revision must be at least 1"));
     }
     let (key, range_end) = match call.switch("prefix") {
@@ -78,7 +84,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         (false, false) => BusyKeys::Fail,
     };
     let (busy_keys, include_locks) = (busy_keys.into(), call.switch("include-locks"));
-    let request = FullUndoRequest {
+    let mut request = FullUndoRequest {
         key,
         range_end,
         revision,
@@ -97,6 +103,8 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
+    let revision = revision_at(call, &client, time).await?.unwrap_or(revision);
+    request.revision = revision;
     let alternative = "`revert` restores a single key";
     let undone = at_any_member(&client, time_limit, alternative, async |client| {
         client.undo_with(&request).await
@@ -197,55 +205,6 @@ async fn find(client: &Client, request: &SearchRequest) -> Result<SearchResponse
         all = SearchResponse { entries: all.entries, ..response };
     }
     Ok(all)
-}
-
-/// Returns true if a member responds within `time_limit`, even with an error.
-async fn responds(client: &Client, time_limit: Duration) -> bool {
-    let status = timeout(time_limit, client.status()).await;
-    !matches!(status, Err(_) | Ok(Err(Error::TimedOut { .. } | Error::Lost { .. })))
-}
-
-/// Sends a request to a member that supports it. In a mixed cluster, the members that run etcd do not.
-///
-/// The client selects the member for the first attempt. If that member does not support the request, tries each
-/// endpoint in turn, and skips those that do not respond to a status request within `time_limit`. If no member supports
-/// the request, the error recommends `alternative`.
-async fn at_any_member<T>(
-    client: &Client,
-    time_limit: Duration,
-    alternative: &str,
-    send: impl AsyncFn(&Client) -> Result<T, Error>,
-) -> Result<T, Exit> {
-    let is_missing = |result: &Result<T, Error>| {
-        matches!(result, Err(Error::Other { code: Code::Unimplemented, .. }))
-    };
-    let mut result = send(client).await;
-    let mut servers = "server";
-    for endpoint in client.endpoints() {
-        if !is_missing(&result) {
-            break;
-        }
-        let member = client.at(endpoint)?;
-        // The request itself cannot test the member: an `undo` that gets no response must not be sent again.
-        if responds(&member, time_limit).await {
-            result = send(&member).await;
-        } else {
-            servers = "reachable server";
-        }
-    }
-    if is_missing(&result) {
-        return Err(Exit::error(format!(
-            "no {servers} at these endpoints supports this command, which needs a current version of Quorate: {alternative}"
-        )));
-    }
-    result.map_err(|error| match error {
-        // These messages of the server tell the user what to do, so print them without the gRPC status code.
-        Error::Other { code: Code::Aborted | Code::InvalidArgument, message } => {
-            Exit::error(message_text(&message))
-        }
-        error @ Error::Other { .. } => Exit::error(message_text(&error_text(&error))),
-        error => error.into(),
-    })
 }
 
 #[cfg(test)]

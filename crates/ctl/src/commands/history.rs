@@ -3,6 +3,7 @@
 use super::key_note::LEASE_ENDED;
 use super::one_argument;
 use super::pages::PAGE_BYTES;
+use super::times::{requested_time, revision_at, times_of};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::{Format, KeyHistory};
@@ -25,13 +26,13 @@ const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 async fn key_history(
     client: &Client,
     key: &[u8],
-    mut shorten: impl FnMut(&mut Vec<Event>),
+    mut shorten: impl AsyncFnMut(&mut Vec<Event>),
 ) -> Result<(ResponseHeader, Vec<Event>), Exit> {
     let header = client.get(key).await?.header.unwrap_or_default();
     let (mut first, mut can_restart) = (1, true);
     loop {
-        let shorten = |events: &mut Vec<Event>| {
-            shorten(events);
+        let shorten = async |events: &mut Vec<Event>| {
+            shorten(events).await;
             can_restart &= !events.is_empty();
         };
         match changes_between(client, key, first, header.revision, shorten).await {
@@ -51,7 +52,7 @@ async fn changes_between(
     key: &[u8],
     first: i64,
     last: i64,
-    mut shorten: impl FnMut(&mut Vec<Event>),
+    mut shorten: impl AsyncFnMut(&mut Vec<Event>),
 ) -> client::Result<Vec<Event>> {
     let before = if first > 1 { client.get(key).revision(first).await?.kvs } else { Vec::new() };
     let before = before.into_iter().filter(|kv| kv.mod_revision < first);
@@ -74,7 +75,7 @@ async fn changes_between(
         events.extend(response.events.into_iter().filter(|event| revision(event) <= last));
         if new_bytes >= PAGE_BYTES.get() {
             new_bytes = 0;
-            shorten(&mut events);
+            shorten(&mut events).await;
         }
         if is_progress && response_revision >= last {
             return Ok(events);
@@ -88,21 +89,43 @@ fn revision(event: &Event) -> i64 {
 
 pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let key = one_argument(call, "history requires one key")?.clone();
+    if call.switch("times") && !call.is_format(Format::Simple) {
+        return Err(Exit::bad_args("--times is only for `--write-out=simple`"));
+    }
+    let time = requested_time(call, false)?;
     let client = call.connect().await?;
+    let last = revision_at(call, &client, time).await?.unwrap_or(i64::MAX);
     let mut printed = Ok(());
     // The other formats are one message.
-    let print_page = |events: &mut Vec<Event>| {
+    let print_page = async |events: &mut Vec<Event>| {
         if call.is_format(Format::Simple) {
             let page = WatchResponse { events: std::mem::take(events), ..WatchResponse::default() };
             if printed.is_ok() {
-                printed = call.show(&KeyHistory(&page));
+                printed = show_until(call, &client, page, last).await;
             }
         }
     };
     let (header, events) = key_history(&client, &key, print_page).await?;
     printed?;
     let response = WatchResponse { header: Some(header), events, ..WatchResponse::default() };
-    call.show(&KeyHistory(&response))
+    show_until(call, &client, response, last).await
+}
+
+async fn show_until(
+    call: &mut Call,
+    client: &Client,
+    mut page: WatchResponse,
+    last: i64,
+) -> Result<(), Exit> {
+    page.events.retain(|event| revision(event) <= last);
+    if !call.switch("times") {
+        return call.show(&KeyHistory(&page));
+    }
+    let times = times_of(call, client, &Vec::from_iter(page.events.iter().map(revision))).await?;
+    times.into_iter().zip(page.events).try_for_each(|(time, event)| {
+        call.io.print(time + "  ")?;
+        call.show(&KeyHistory(&WatchResponse { events: vec![event], ..WatchResponse::default() }))
+    })
 }
 
 /// Restores the value that a key had at the given revision, or by default before its last change. Deletes the key if it
@@ -124,8 +147,9 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
         None => {
-            let keep_two =
-                |events: &mut Vec<Event>| drop(events.drain(..events.len().saturating_sub(2)));
+            let keep_two = async |events: &mut Vec<Event>| {
+                drop(events.drain(..events.len().saturating_sub(2)))
+            };
             let (_, events) = key_history(&client, &key, keep_two).await?;
             match &events[..] {
                 [.., before, _] => before.kv.clone().filter(|_| before.r#type() == EventType::Put),

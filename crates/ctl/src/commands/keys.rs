@@ -1,5 +1,6 @@
 //! `get`, `put`, `del` and `compaction`. `txn` builds its operations with the same functions.
 
+use super::times::{requested_time, revision_at};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::Format;
@@ -10,8 +11,10 @@ use go::{parse_int, quote};
 use std::time::Duration;
 
 pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
-    let request = get_request(call)?;
+    let mut request = range_request(call)?;
+    let time = requested_time(call, call.is_set("rev"))?;
     let client = call.connect().await?;
+    request.revision = revision_at(call, &client, time).await?.unwrap_or(request.revision);
     let response = if call.switch("stream") {
         let mut stream = client.range_stream(request).await?;
         let mut whole = pb::RangeResponse::default();
@@ -37,8 +40,15 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
     call.show(&response)
 }
 
-/// Returns the request of `get`.
+/// Returns the request of `get` in a transaction.
 pub(super) fn get_request(call: &Call) -> Result<pb::RangeRequest, Exit> {
+    if call.is_set("at") {
+        return Err(Exit::bad_args("--at is not possible in a transaction: use --rev"));
+    }
+    range_request(call)
+}
+
+fn range_request(call: &Call) -> Result<pb::RangeRequest, Exit> {
     // Arguments after the key and the range end are an error, except `true` and `false`, which scripts write after
     // boolean flags.
     let has_surplus = call.args.iter().skip(2).any(|word| !super::is_switch_value(word));

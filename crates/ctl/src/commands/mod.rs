@@ -1,6 +1,7 @@
 //! The functions of the commands, with one file for each group of commands. `crate::table` assigns them to the
 //! command names.
 
+mod any_member;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod compare;
@@ -20,6 +21,7 @@ mod put_batch;
 pub(crate) mod roles;
 pub(crate) mod scale_down;
 pub(crate) mod snapshot;
+mod times;
 pub(crate) mod top;
 pub(crate) mod txn;
 pub(crate) mod usage;

@@ -14,6 +14,10 @@ pub(super) static HISTORY: Command = Command::leaf(
     "Prints all revisions of a key since the last compaction",
 )
 .examples(&["history greeting # each line contains a revision, PUT or DELETE, and the value"])
+.flags(&[
+    Flag::switch("times", "starts each line with the time of the change"),
+    Flag::text("at", "omits the changes after this time, such as 14:05 or \"10m ago\""),
+])
 .only_in_quorate();
 
 pub(super) static REVERT: Command = Command::leaf(
@@ -65,6 +69,7 @@ pub(super) static DIFF: Command = Command::leaf(
 ])
 .flags(&[
     Flag::text("prefix", "prefix of the keys to compare"),
+    Flag::text("at", "compares this time, such as 14:05 or \"10m ago\", with the latest revision"),
     Flag::text("with", "endpoint of another cluster, from which the second revision is read"),
 ])
 .only_in_quorate();

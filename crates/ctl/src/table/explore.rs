@@ -63,7 +63,8 @@ pub(super) static UNDO: Command = Command::leaf(
     "undo /app/name --revision 1042 # restores a single key",
 ])
 .flags(&[
-    Flag::number("revision", "revision whose values to restore").required(),
+    Flag::number("revision", "revision whose values to restore"),
+    Flag::text("at", "time instead of a revision, such as 14:05 or \"10m ago\""),
     Flag::switch("prefix", "restores all keys with this prefix"),
     Flag::switch("include-busy", "also overwrites keys that another client changes at the same time"),
     Flag::switch("include-locks", "also restores and deletes locks; two clients can then hold one"),

@@ -6,6 +6,7 @@
 //! <data-dir>/member/snap/   *.snap            (etcd's format)
 //! <data-dir>/member/store/  segments          (Quorate's format: docs/formats/segment.md)
 //! <data-dir>/member/history                   (Quorate's format: docs/formats/history.md)
+//! <data-dir>/member/times                     (Quorate's format: docs/formats/times.md)
 //! ```
 //! Invariants:
 //! - the log determines the identity of the member. Flags for a new cluster apply only if there is no log;

@@ -43,6 +43,7 @@ const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 const PROMOTE_PREFIX: &str = "/members/promote/";
 const PROMOTING_PREFIX: &str = "/quorate/promoting/";
 const TICKET_PREFIX: &str = "/quorate/ticket/";
+const TIMES_PREFIX: &str = "/quorate/times/";
 const REACHES_PREFIX: &str = "/quorate/reaches/";
 
 /// The paths of all requests.
@@ -89,6 +90,8 @@ pub(crate) enum Path {
     Identity,
     /// Records of the store, for a member whose copies are damaged. Only Quorate supports this request.
     Records,
+    /// The times of the revisions after this one. Only Quorate supports this request.
+    Times(i64),
 }
 
 impl Path {
@@ -122,6 +125,7 @@ impl Path {
             .map(|(_, fixed)| fixed)
             .or_else(promote)
             .or_else(history)
+            .or_else(|| path.strip_prefix(TIMES_PREFIX)?.parse().ok().map(Path::Times))
             .or_else(|| id_after(PROMOTING_PREFIX).map(Path::Promoting))
             .or_else(|| id_after(TICKET_PREFIX).map(Path::Ticket))
             .or_else(|| id_after(REACHES_PREFIX).map(Path::Reaches))
@@ -134,6 +138,7 @@ impl fmt::Display for Path {
             Path::Promote(id) => write!(f, "{PROMOTE_PREFIX}{id}"),
             Path::Promoting(id) => write!(f, "{PROMOTING_PREFIX}{id:x}"),
             Path::Ticket(ticket) => write!(f, "{TICKET_PREFIX}{ticket:x}"),
+            Path::Times(after) => write!(f, "{TIMES_PREFIX}{after}"),
             Path::Reaches(id) => write!(f, "{REACHES_PREFIX}{id:x}"),
             Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {

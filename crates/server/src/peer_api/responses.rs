@@ -79,6 +79,13 @@ async fn respond(
         }),
         Path::Reaches(_) if request.method() != Method::GET => method_not_allowed("GET"),
         Path::Reaches(id) => json(server.reaches_at_stored_url(id).await.to_string()),
+        Path::Times(after) => get_only(&request, || {
+            http_response(
+                StatusCode::OK,
+                "application/octet-stream",
+                server.shared.times.response_for_peer(after),
+            )
+        }),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join | Path::Digest | Path::Records if has_other_cluster_id(server, &request) => {

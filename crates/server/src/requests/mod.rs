@@ -20,5 +20,6 @@ pub(crate) mod raft_status;
 pub(crate) mod read;
 pub(crate) mod rejected_requests;
 pub(crate) mod status;
+pub(crate) mod times;
 pub(crate) mod versions;
 pub(crate) mod waiters;

@@ -398,7 +398,12 @@ impl<O: EventHandler> ApplyStage<O> {
             shared.rules_version.fetch_add(1, Ordering::Release);
         }
         let compacted = self.machine.mvcc().compact_revision();
-        if !changed.is_empty() {
+        if let Some(last) = changed.last() {
+            if *shared.ready.borrow() {
+                shared.times.applied(last.revision);
+            } else {
+                shared.times.caught_up(last.revision);
+            }
             self.event_handler.changed(changed, compacted);
         } else if compacted > self.compacted {
             self.event_handler.compacted(compacted);
@@ -461,6 +466,7 @@ impl<O: EventHandler> ApplyStage<O> {
         let mvcc = self.machine.mvcc();
         self.compacted = mvcc.compact_revision();
         self.shared.compacted.send_replace(self.compacted);
+        self.shared.times.caught_up(mvcc.revision());
         self.event_handler.replaced(mvcc.revision(), self.compacted);
         self.shared.applied.send_replace(self.machine.consistent_index());
         self.shared.metrics.snapshot_applying.set(0);

@@ -44,6 +44,8 @@ pub(crate) struct Compactor {
     last_compacted_at: Duration,
     /// Whether this member has attempted a compaction. The first attempt waits for a whole period.
     has_attempted: bool,
+    /// The time before the start that `revisions` covered.
+    recalled: Duration,
 }
 
 impl Compactor {
@@ -55,9 +57,22 @@ impl Compactor {
             last_compacted: 0,
             last_compacted_at: now,
             has_attempted: false,
+            recalled: Duration::ZERO,
         };
         compactor.record(now, revision);
         compactor
+    }
+
+    /// Adds the records from before the start, so that a member that restarts often still compacts. `older_than` returns
+    /// the last revision of at least this age.
+    pub(crate) fn recall(&mut self, older_than: impl Fn(Duration) -> Option<i64>) {
+        let AutoCompaction::Periodic(period) = self.keep else { return };
+        while self.recalled + self.step_interval() <= period
+            && let Some(revision) = older_than(self.recalled + self.step_interval())
+        {
+            self.revisions.push_front(revision);
+            self.recalled += self.step_interval();
+        }
     }
 
     /// Returns the time at which [`Compactor::step`] is due.
@@ -95,7 +110,8 @@ impl Compactor {
             AutoCompaction::Periodic(period) => {
                 // Compat: if the period is longer than an hour, only the first compaction waits for the whole period.
                 // Later compactions run every hour.
-                let wait = if self.has_attempted { period.min(HOUR) } else { period };
+                let wait =
+                    if self.has_attempted { period.min(HOUR) } else { period - self.recalled };
                 let oldest = *self.revisions.front()?;
                 let is_due = now.saturating_sub(self.last_compacted_at) >= wait
                     && oldest != self.last_compacted;
@@ -172,6 +188,17 @@ mod tests {
         // The first compaction waits for the whole period, and later ones for an hour. The revision is recorded every 6
         // minutes, so up to 6 minutes more than the period are kept.
         assert_eq!(compactions, [(121, 1), (181, 55), (241, 115)]);
+    }
+
+    #[test]
+    fn the_time_before_a_restart_counts_towards_the_retention() {
+        let mut compactor =
+            Compactor::new(AutoCompaction::Periodic(10 * MINUTE), Duration::ZERO, 100);
+        compactor.recall(|age| (age <= 7 * MINUTE).then(|| 100 - age.as_secs().cast_signed() / 60));
+        assert_eq!(
+            [1, 2, 3].map(|minute| compactor.step(MINUTE * minute, 100, true)),
+            [None, None, Some(93)]
+        );
     }
 
     #[test]

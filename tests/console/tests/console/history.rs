@@ -211,3 +211,31 @@ fn recent_changes_are_listed_and_new_ones_appear() {
     browser.see("/jobs/new");
     browser.see_no("/writer/counter");
 }
+
+#[test]
+fn a_folder_is_restored_to_a_time() {
+    let (mut console, browser) = Story::start();
+    console.put("/app/a", "old");
+    console.kill(Role::Follower);
+    browser.open(&format!("{}/#keys?key=/app/a&tab=history", console.url));
+    let written =
+        browser.wait("Date.parse(document.querySelector('.revision time')?.dateTime) || 0");
+    browser.wait(&format!("Date.now() > {written} + 2000"));
+    console.put("/app/a", "new");
+    browser.open(&format!("{}/#keys?prefix=/app/", console.url));
+    browser.click("Restore \u{2026}");
+    for (offset, result) in
+        [(-86_400_000, "No member knows the revision"), (1500, "1 key restored")]
+    {
+        browser.see("Or a time");
+        let _ = browser.run(&format!(
+            "document.querySelector('[type=datetime-local]').value = \
+             new Date({written} + {offset}).toLocaleString('sv').replace(' ', 'T')"
+        ));
+        browser.click("Show changes");
+        browser.see(result);
+    }
+    browser.click("Restore these keys");
+    browser.see("Restored 1 key");
+    assert_eq!(console.get("/app/a").as_deref(), Some("old"));
+}

@@ -41,6 +41,7 @@ mod salvage;
 mod settings;
 mod stopping;
 mod terminal;
+mod times;
 mod tls;
 #[cfg(target_os = "linux")]
 mod write_errors;

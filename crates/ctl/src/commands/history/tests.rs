@@ -163,7 +163,7 @@ async fn progress_requests_are_repeated() {
         server.queue_outcome("Progress", Outcome::Ignore);
     }
     let start = Instant::now();
-    let events = changes_between(&connect(&server), b"a", 1, last_revision, |_| {})
+    let events = changes_between(&connect(&server), b"a", 1, last_revision, async |_| {})
         .await
         .expect("the server responds");
     assert_eq!((events.len(), start.elapsed()), (2, HISTORY_PROGRESS_INTERVAL * 3));

@@ -49,6 +49,7 @@ fn rows() -> Vec<Row> {
         (Method::UsageActivity, Read),
         (Method::UsageStorage, Read),
         (Method::LimitsEffects, Read),
+        (Method::PastTimes, Read),
         (Method::UsageLeaseClients, Read),
     ];
     rows.extend(without_fields.map(|(method, class)| row(method, class, &(), "{}")));

@@ -8,11 +8,13 @@
 mod history;
 mod list;
 mod search;
+mod times;
 mod undo;
 
 pub(crate) use history::history;
 pub(crate) use list::list;
 pub(crate) use search::search;
+pub(crate) use times::times;
 pub(crate) use undo::undo;
 
 use crate::call::budget::MemoryShare;

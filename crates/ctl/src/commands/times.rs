@@ -1,0 +1,166 @@
+//! The flag `--at`, and the times of revisions in the output.
+
+use super::any_member::at_any_member;
+use crate::command::Call;
+use crate::exit::Exit;
+use api::quoratepb::{TimesRequest, TimesResponse};
+use chrono::{DateTime, FixedOffset, Local, NaiveDateTime, TimeDelta, TimeZone};
+use client::Client;
+use tokio::time::timeout;
+
+type Time = DateTime<FixedOffset>;
+
+const FORMAT: &str = "%Y-%m-%d %H:%M:%S%.3f %:z";
+const EXAMPLES: &str =
+    r#"is not a time: write 14:05, "yesterday 14:05", "10m ago" or "2026-03-01 14:05 +01:00""#;
+const REVISIONS_PER_REQUEST: usize = 1000;
+
+/// Returns the value of `--at`, if it is set.
+pub(super) fn requested_time(call: &Call, has_revision: bool) -> Result<Option<Time>, Exit> {
+    if !call.is_set("at") {
+        return Ok(None);
+    }
+    if has_revision {
+        return Err(Exit::bad_args("--at replaces the revision: specify only one of them"));
+    }
+    let text = call.text("at");
+    let time = parse(text, &Local::now());
+    time.map(Some)
+        .map_err(|reason| Exit::bad_flag_value(format!("--at: {} {reason}", go::quote(text))))
+}
+
+/// Returns the revision that was current at a time, and prints both.
+pub(super) async fn revision_at(
+    call: &mut Call,
+    client: &Client,
+    time: Option<Time>,
+) -> Result<Option<i64>, Exit> {
+    let Some(time) = time else { return Ok(None) };
+    let request = TimesRequest { time: time.timestamp_millis(), revisions: Vec::new() };
+    let (revision, time) = (look_up(call, client, &request).await?.revision, time.format(FORMAT));
+    if revision == 0 {
+        return Err(Exit::error(format!(
+            "--at: no reachable member knows the revision of {time}: specify a later time, or a revision"
+        )));
+    }
+    call.io.print_error(&format!("Note: at {time}, the revision was {revision}"));
+    Ok(Some(revision))
+}
+
+/// Returns the local time of each revision, in texts of equal width.
+pub(super) async fn times_of(
+    call: &Call,
+    client: &Client,
+    revisions: &[i64],
+) -> Result<Vec<String>, Exit> {
+    let mut texts = Vec::new();
+    for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
+        let request = TimesRequest { revisions: revisions.to_vec(), time: 0 };
+        texts.extend(look_up(call, client, &request).await?.times.into_iter().map(|millis| {
+            let time = Local.timestamp_millis_opt(millis).single().filter(|_| millis > 0);
+            time.map_or_else(|| format!("{:30}", "unknown"), |time| time.format(FORMAT).to_string())
+        }));
+    }
+    Ok(texts)
+}
+
+async fn look_up(
+    call: &Call,
+    client: &Client,
+    request: &TimesRequest,
+) -> Result<TimesResponse, Exit> {
+    let time_limit = call.duration("command-timeout");
+    let response = at_any_member(client, time_limit, "use revisions", async |client| {
+        client.times(request).await
+    });
+    // The client of `undo` has no timeout. Each endpoint may use the whole time.
+    let attempts = u32::try_from(client.endpoints().len() + 1).unwrap_or(u32::MAX);
+    timeout(time_limit.saturating_mul(attempts), response)
+        .await
+        .map_err(|_| Exit::error("context deadline exceeded"))?
+}
+
+/// Parses a time of the past. The date and the zone default to those of `now`.
+fn parse(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
+    let time = match text.strip_suffix("ago") {
+        Some(age) => parse_age(age)
+            .and_then(|age| now.clone().checked_sub_signed(age))
+            .ok_or(EXAMPLES)?
+            .fixed_offset(),
+        None => parse_date(&text, now)?,
+    };
+    if time > *now { Err("is in the future: add the date or the zone") } else { Ok(time) }
+}
+
+fn parse_age(text: &str) -> Option<TimeDelta> {
+    let text = text.replace(' ', "");
+    let (days, rest) = match text.split_once('d') {
+        Some((days, "")) => (days, "0"),
+        parts => parts.unwrap_or(("0", &text)),
+    };
+    TimeDelta::try_days(days.parse().ok()?)?
+        .checked_add(&TimeDelta::nanoseconds(go::parse_duration(rest).ok()?))
+}
+
+fn parse_date(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str> {
+    let today = now.date_naive();
+    let (day, text) = match text.split_once("yesterday") {
+        Some((before, after)) => (today - TimeDelta::days(1), [before, after].concat()),
+        None => (today, text.to_owned()),
+    };
+    let text = text.trim().replace("utc", "z").replace('t', " ");
+    for text in [format!("{day} {text}"), text] {
+        for format in ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"] {
+            if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
+                return Ok(time);
+            }
+            if let Ok(time) = NaiveDateTime::parse_from_str(&text, format) {
+                let time = now.timezone().from_local_datetime(&time).single();
+                return Ok(time
+                    .ok_or("is skipped or repeated by daylight saving time: add the zone")?
+                    .fixed_offset());
+            }
+        }
+    }
+    Err(EXAMPLES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let now = DateTime::parse_from_rfc3339("2026-03-02T15:00:00+01:00").unwrap();
+        for (text, minutes) in [
+            ("14:05", 55),
+            (" 9:00:00 ", 360),
+            ("13:05 UTC", 55),
+            ("10m ago", 10),
+            ("1d 1h AGO", 1500),
+            ("2d ago", 2880),
+            ("Yesterday 14:00", 1500),
+            ("14:00 yesterday", 1500),
+            ("2026-03-01 14:00", 1500),
+            ("2026-03-02T13:05:00Z", 55),
+            ("2026-03-02 08:05:00.000 -05:00", 55),
+        ] {
+            assert_eq!(parse(text, &now), Ok(now - TimeDelta::minutes(minutes)), "{text}");
+        }
+        for text in [
+            "",
+            "ago",
+            "10 ago",
+            "10m",
+            "1405",
+            "25:00",
+            "2:05 pm",
+            "14:05 CET",
+            "99999999999d ago",
+        ] {
+            assert_eq!(parse(text, &now), Err(EXAMPLES), "{text}");
+        }
+        assert!(parse("15:01", &now).unwrap_err().contains("future"));
+    }
+}
