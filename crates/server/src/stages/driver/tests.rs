@@ -104,28 +104,6 @@ fn a_member_votes_while_it_installs_a_snapshot() {
 }
 
 #[test]
-fn a_candidate_that_is_not_known_as_a_voter_learns_the_higher_term() {
-    for learners in [vec![], vec![3]] {
-        let mut driver = member_from(log_start(1, vec![1, 2], learners));
-        let late_request =
-            Message { from: Some(3), term: Some(1), ..from_leader(MessageType::MsgVote) };
-        let mut sent = Vec::new();
-        for message in [from_leader(MessageType::MsgHeartbeat), late_request] {
-            let out = step(&mut driver, Input::Step(Box::new(message)));
-            sent.extend(out.to_peers);
-            for append in out.appends {
-                sent.extend(step(&mut driver, Input::Appended(Box::new(append))).to_peers);
-            }
-        }
-        let response = sent.iter().find(|message| message.to() == 3).expect("a response");
-        assert_eq!(
-            (response.r#type(), response.term(), response.reject()),
-            (MessageType::MsgVoteResp, 2, true)
-        );
-    }
-}
-
-#[test]
 fn leader_only_proposals_are_not_forwarded() {
     let mut driver = driver();
     step(&mut driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat))));

@@ -132,3 +132,25 @@ fn proposals_survive_a_reconnection_to_the_same_leader() {
     assert_eq!(driver.raft_state().lead, 3);
     assert!((0..5).all(|_| step(&mut driver, Input::Tick).lost_up_to.is_none()));
 }
+
+#[test]
+fn a_candidate_that_is_not_known_as_a_voter_learns_the_higher_term() {
+    for learners in [vec![], vec![3]] {
+        let mut driver = member_from(log_start(1, vec![1, 2], learners));
+        let late_request =
+            Message { from: Some(3), term: Some(1), ..from_leader(MessageType::MsgVote) };
+        let mut sent = Vec::new();
+        for message in [from_leader(MessageType::MsgHeartbeat), late_request] {
+            let out = step(&mut driver, Input::Step(Box::new(message)));
+            sent.extend(out.to_peers);
+            for append in out.appends {
+                sent.extend(step(&mut driver, Input::Appended(Box::new(append))).to_peers);
+            }
+        }
+        let response = sent.iter().find(|message| message.to() == 3).expect("a response");
+        assert_eq!(
+            (response.r#type(), response.term(), response.reject()),
+            (MessageType::MsgVoteResp, 2, true)
+        );
+    }
+}
