@@ -26,6 +26,10 @@ const NEARLY_FULL_PERCENT: u64 = 75;
 /// The share of the quota that justifies a rewrite, a compaction, or the end of an alarm.
 const GAIN_PERCENT: u64 = 5;
 
+/// Compat: scripts for etcd compact, defragment, and then expect `alarm disarm` to report the alarm. So it stays for
+/// this time after an operator has made room.
+const DISARM_DELAY: Duration = Duration::from_secs(2);
+
 impl Shared {
     fn percent_of_quota(&self, percent: u64) -> u64 {
         self.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
@@ -106,7 +110,7 @@ pub(crate) async fn manage_alarms(server: Server, restored: Vec<u64>) {
     let shared = &server.shared;
     let note = shared.dirs.history_fs.read(&shared.alarm_note_path()).ok();
     let free_at_alarm = note.and_then(|note| str::from_utf8(&note).ok()?.parse().ok());
-    let mut alarms = Alarms { server: &server, free_at_alarm, restored };
+    let mut alarms = Alarms { server: &server, free_at_alarm, has_room_since: None, restored };
     if alarms.restored.contains(&shared.id) {
         alarms.note(Some(0)).await;
     }
@@ -132,6 +136,7 @@ struct Alarms<'a> {
     server: &'a Server,
     /// The content of the note, if this member has raised an alarm.
     free_at_alarm: Option<u64>,
+    has_room_since: Option<Instant>,
     restored: Vec<u64>,
 }
 
@@ -157,7 +162,10 @@ impl Alarms<'_> {
         // Room for the largest request is always enough.
         let needed = free_at_alarm.min(shared.config.max_request_bytes as u64)
             + shared.percent_of_quota(GAIN_PERCENT);
-        if is_active(shared) && shared.free_bytes(shared.file_bytes()) > needed {
+        let has_room = is_active(shared) && shared.free_bytes(shared.file_bytes()) > needed;
+        self.has_room_since = has_room.then(|| self.has_room_since.unwrap_or_else(Instant::now));
+        let delay = if shared.config.compact_near_quota { Duration::ZERO } else { DISARM_DELAY };
+        if self.has_room_since.is_some_and(|since| since.elapsed() >= delay) {
             self.clear(shared.id, "the store has room again").await;
         }
         // After a restart, the entry with the alarm may not be applied yet.
@@ -188,7 +196,7 @@ impl Alarms<'_> {
 
     /// Errors are ignored: the file only matters after a restart, and without it an operator clears the alarm.
     async fn note(&mut self, free_bytes: Option<u64>) {
-        self.free_at_alarm = free_bytes;
+        (self.free_at_alarm, self.has_room_since) = (free_bytes, None);
         let (fs, path) =
             (Arc::clone(&self.server.shared.dirs.history_fs), self.server.shared.alarm_note_path());
         let _ = spawn_blocking(move || match free_bytes {

@@ -39,8 +39,13 @@ async fn writes_resume_after_a_compaction_but_the_alarm_of_an_operator_stays() {
     cluster.members[1].kill();
     block_in_place(|| cluster.members[1].restart());
     assert!(!overwrite(&leader).await);
+    let compacted_at = Instant::now();
     leader.compact(leader.get("key").await.unwrap().header.unwrap().revision).await.unwrap();
     wait_until("writes resume", async || overwrite(&leader).await).await;
+    assert!(
+        compacted_at.elapsed() > Duration::from_secs(1),
+        "a script has no time to disarm the alarm"
+    );
 
     // The end of the second alarm shows that the members have examined the first.
     for member_id in [own, removed] {
