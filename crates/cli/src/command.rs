@@ -157,6 +157,11 @@ pub fn accepted_flags(command_path: &[&'static Command]) -> impl Iterator<Item =
     last.flags.iter().chain(shared).collect::<Vec<_>>().into_iter()
 }
 
+/// Returns false for a flag that the program does not have under this name.
+pub(crate) fn exists_in(program: &str, flag: &Flag) -> bool {
+    !flag.is_only_in_quorate || !is_etcd_program(program)
+}
+
 /// Returns the full name of a command, as in `quoratectl endpoint health`.
 pub fn full_name(program: &str, command_path: &[&'static Command]) -> String {
     let names = command_path.iter().skip(1).map(|command| command.name);

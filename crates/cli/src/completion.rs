@@ -2,7 +2,7 @@
 //! the hidden command `__complete`. [`complete`] returns commands, flags and values of flags. `print_keys` prints
 //! keys, up to the next slash.
 
-use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags};
+use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags, exists_in};
 use crate::exit::Exit;
 use crate::flag::Kind;
 use crate::parse::{find_command, parse_arguments, subcommands};
@@ -124,7 +124,9 @@ pub fn complete(program: &str, root: &'static Command, words: &[Word]) -> Vec<St
         return choices;
     }
     if last.starts_with('-') {
-        let flags = accepted_flags(&path).map(|flag| (format!("--{}", flag.name), flag.about));
+        let flags = accepted_flags(&path)
+            .filter(|flag| exists_in(program, flag))
+            .map(|flag| (format!("--{}", flag.name), flag.about));
         return with_prefix(
             flags.chain([("--help".to_owned(), "prints the help page of the command")]),
             &last,
@@ -177,7 +179,7 @@ pub fn command_with_key(
     let (last, before) = words.split_last()?;
     let (path, rest) = find_command(program, root, before).ok()?;
     let synopsis = path.last()?.synopsis;
-    let found = parse_arguments(path, &rest).ok()??;
+    let found = parse_arguments(program, path, &rest).ok()??;
     // `args` are the arguments before the last word. So their number is the position of that word in the synopsis.
     let argument = synopsis.split(' ').nth(found.args.len())?;
     let is_key = matches!(argument.trim_matches(['<', '>', '[', ']']), "key" | "range_end");

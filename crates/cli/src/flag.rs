@@ -26,6 +26,8 @@ pub struct Flag {
     pub choices: &'static [&'static str],
     /// Whether the command fails without the flag.
     pub is_required: bool,
+    /// Whether the flag is unknown under the name of etcd's program.
+    pub is_only_in_quorate: bool,
 }
 
 impl Flag {
@@ -46,6 +48,7 @@ impl Flag {
             is_shared: false,
             choices: &[],
             is_required: false,
+            is_only_in_quorate: false,
         }
     }
 
@@ -92,6 +95,13 @@ impl Flag {
     #[must_use]
     pub const fn required(mut self) -> Flag {
         self.is_required = true;
+        self
+    }
+
+    /// Marks a flag that etcd's program does not have.
+    #[must_use]
+    pub const fn only_in_quorate(mut self) -> Flag {
+        self.is_only_in_quorate = true;
         self
     }
 

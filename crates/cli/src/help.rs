@@ -3,7 +3,7 @@
 //! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
 //! root (`path[0]`) to the command that the page describes. The flags of the root are the global flags.
 
-use crate::command::{Command, accepted_flags, full_name};
+use crate::command::{Command, accepted_flags, exists_in, full_name};
 use crate::flag::{Flag, Kind};
 use crate::parse::subcommands;
 use std::fmt::Write as _;
@@ -71,7 +71,7 @@ pub fn usage(program: &str, path: &[&'static Command]) -> String {
     }
     let command_flags = accepted_flags(path)
         .filter(|flag| !path[0].flags.iter().any(|global| global.name == flag.name));
-    let command_flags: Vec<&Flag> = command_flags.collect();
+    let command_flags: Vec<&Flag> = command_flags.filter(|flag| exists_in(program, flag)).collect();
     if !command_flags.is_empty() {
         page.push_str("\nFlags:\n");
         push_flags(&mut page, &command_flags);

@@ -9,7 +9,9 @@
 //!
 //! Source: `github.com/spf13/cobra` and `github.com/spf13/pflag`, as etcdctl uses them.
 
-use crate::command::{Command, ParsedCommand, Word, accepted_flags, full_name, is_etcd_program};
+use crate::command::{
+    Command, ParsedCommand, Word, accepted_flags, exists_in, full_name, is_etcd_program,
+};
 use crate::flag::{Flag, Flags, Kind, Value};
 use crate::typography::{mistyped_flag, unusual_character};
 use strsim::{damerau_levenshtein, levenshtein};
@@ -39,7 +41,7 @@ pub fn parse(program: &str, root: &'static Command, words: &[Word]) -> Parsed {
         Ok(path_and_rest) => path_and_rest,
         Err(text) => return Parsed::UnknownCommand(text),
     };
-    let parsed = match parse_arguments(path.clone(), &rest) {
+    let parsed = match parse_arguments(program, path.clone(), &rest) {
         Ok(Some(parsed)) => parsed,
         Ok(None) => return Parsed::Help(path),
         Err(text) => {
@@ -193,6 +195,7 @@ fn similar_flag(path: &[&'static Command], typed: &str) -> Option<&'static str> 
 
 /// Parses the flags and arguments of a command. Returns `None` if they include `--help`.
 pub fn parse_arguments(
+    program: &str,
     path: Vec<&'static Command>,
     words: &[Word],
 ) -> Result<Option<ParsedCommand>, String> {
@@ -225,7 +228,8 @@ pub fn parse_arguments(
                     wants_help |= parse_switch(HELP, None, value.as_deref().unwrap_or("true"))?;
                     continue;
                 }
-                let flag = accepted_flags(&parsed.path).find(|flag| flag.name == name);
+                let flag = accepted_flags(&parsed.path)
+                    .find(|flag| flag.name == name && exists_in(program, flag));
                 let flag = flag.ok_or_else(|| format!("{UNKNOWN_FLAG}{name}"))?;
                 let missing = || format!("flag needs an argument: --{name}");
                 parsed.set_flag(flag, value, &mut words, missing)?;

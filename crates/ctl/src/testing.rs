@@ -109,8 +109,9 @@ impl TestServer {
 pub(crate) fn call(line: &str) -> (Call, Output) {
     let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     let (path, words) = find_command("quoratectl", &ROOT, &words).expect("the command exists");
-    let parsed =
-        parse_arguments(path, &words).expect("valid arguments").expect("the line has no --help");
+    let parsed = parse_arguments("quoratectl", path, &words)
+        .expect("valid arguments")
+        .expect("the line has no --help");
     let output = Output::default();
     let io = Io { output: Box::new(output.clone()), ..Io::none() };
     (Call::new("quoratectl", parsed, Vec::new(), io), output)

@@ -262,7 +262,8 @@ async fn run_line(
         Some((_, args)) => {
             // The path omits the parent command, so a line accepts only the flags of `watch`, and no global flags.
             let watch_command = call.path[call.path.len() - 1..].to_vec();
-            let parsed = parse_arguments(watch_command, args).map_err(Exit::bad_args)?;
+            let parsed =
+                parse_arguments(call.program, watch_command, args).map_err(Exit::bad_args)?;
             // A line with `--help` is ignored.
             let Some(parsed) = parsed else { return Ok(()) };
             let (range, program) = range_and_program(call, &parsed.args, parsed.args_before_dash)?;

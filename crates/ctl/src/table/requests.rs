@@ -38,7 +38,7 @@ pub(super) static GET: Command = Command::leaf(
     Flag::switch("prefix", "selects all keys that begin with <key>"),
     Flag::switch("from-key", "selects <key> and all keys after it"),
     Flag::number("rev", "revision to read; 0 for the latest"),
-    Flag::text("at", "time to read instead of a revision, such as 14:05 or \"10m ago\" (not in etcd)"),
+    Flag::text("at", "time to read instead of a revision, such as 14:05 or \"10m ago\"").only_in_quorate(),
     Flag::switch("keys-only", "gets only the keys, without values"),
     Flag::switch("count-only", "gets only the number of keys; requires -w fields"),
     Flag::switch("print-value-only", "prints only the values; requires -w simple"),

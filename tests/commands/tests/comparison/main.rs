@@ -183,7 +183,8 @@ fn each_command_and_flag_is_in_the_list() {
         }
         for flag in flags {
             let sets_flag = |case: &&Case| case.has_flag(flag);
-            if !cases.iter().any(sets_flag) {
+            // `invalid_values` shows that `etcdctl` does not know the flags of Quorate.
+            if !flag.is_only_in_quorate && !cases.iter().any(sets_flag) {
                 missing.push(format!("{path} --{}", flag.name));
             }
         }
