@@ -90,9 +90,10 @@ pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
     let shared = &server.shared;
     let revision_now = || mvcc::Read::revision(&server.view());
     let mut compactor = Compactor::new(retention, shared.now(), revision_now());
-    let started_at = crate::times::unix_millis();
+    // Ages count from the last write, so that a wrong clock at the start removes no history.
+    let written_at = shared.times.notes().last_known_time().min(crate::times::unix_millis());
     compactor.recall(|age| {
-        shared.times.notes().revision_before(started_at - i64::try_from(age.as_millis()).ok()?)
+        shared.times.notes().revision_before(written_at - i64::try_from(age.as_millis()).ok()?)
     });
     loop {
         tokio::time::sleep(compactor.wake_at().saturating_sub(shared.now())).await;

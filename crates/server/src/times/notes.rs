@@ -106,6 +106,11 @@ impl Notes {
         self.0.last().map_or(0, |note| note.revision)
     }
 
+    /// Returns the time of the last revision that has one, or 0.
+    pub(crate) fn last_known_time(&self) -> i64 {
+        self.0.iter().rfind(|note| !note.is_late).map_or(0, |note| note.time)
+    }
+
     pub(crate) fn time_of(&self, revision: i64) -> Option<i64> {
         let position = self.0.partition_point(|note| note.revision < revision);
         self.0.get(position).filter(|note| position > 0 && !note.is_late).map(|note| note.time)
@@ -153,6 +158,7 @@ mod tests {
         own.add(Note { revision: 4, time: 20 * MINUTE, is_late: true });
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (None, None));
         assert_eq!(own.revision_before(6 * MINUTE), Some(2));
+        assert_eq!(own.last_known_time(), MINUTE);
         own.merge(&peer.encode_after(0), 4);
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (Some(3), Some(5 * MINUTE)));
         assert_eq!((own.revision_at(-1), own.time_of(1), own.time_of(5)), (None, None, None));
