@@ -24,6 +24,7 @@ mod scan;
 mod segment;
 pub mod snap;
 pub mod stage;
+mod tail;
 mod wal;
 mod wire;
 
@@ -35,6 +36,8 @@ pub use read::{exists, purge, read_all, read_from, valid_snapshot_entries, verif
 pub use remains::{Remains, is_from_restore, replace, set_aside};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
+#[doc(hidden)]
+pub use tail::Tail;
 #[doc(hidden)]
 pub use wal::scrub::{WrittenEnd, WrittenSegment};
 pub use wal::{Locked, Options, SEGMENT_BYTES, Wal};

@@ -85,6 +85,15 @@ impl<'a> Scan<'a> {
         })
     }
 
+    /// Continues where an earlier scan of the first segment has stopped.
+    pub(crate) fn skip_to(&mut self, offset: u64, crc: u32) -> Result<()> {
+        (self.offset, self.crc, self.records_read) = (offset, Some(crc), 2);
+        match offset <= self.buffer.file_len {
+            true => Ok(()),
+            false => Err(self.corrupt_next_frame("a record", "a shorter file")),
+        }
+    }
+
     /// Returns the content of the next record, or `None` at a clean end of the log.
     pub(crate) fn next_record(&mut self) -> Result<Option<Record>> {
         loop {
