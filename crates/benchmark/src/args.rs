@@ -124,6 +124,9 @@ pub(crate) struct Put {
     /// Use sequential keys
     #[arg(long)]
     pub(crate) sequential_keys: bool,
+    /// Give each put its own random value, which cannot be compressed
+    #[arg(long)]
+    pub(crate) random_values: bool,
     /// Prefix for keys
     #[arg(long, default_value = "")]
     pub(crate) prefix: String,

@@ -112,6 +112,7 @@ fn puts(key_space_size: u64, val_size: usize) -> Put {
         rate: 0.0,
         total: u64::MAX,
         key_space_size,
+        random_values: false,
         sequential_keys: false,
         prefix: String::new(),
         compact_interval: Duration::ZERO,

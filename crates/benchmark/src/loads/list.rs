@@ -80,6 +80,7 @@ fn fill(bench: &mut Bench, flags: &List) -> Result<()> {
         rate: 0.0,
         total: flags.keys,
         key_space_size: flags.keys,
+        random_values: false,
         sequential_keys: true,
         prefix: flags.prefix.clone(),
         compact_interval: Duration::ZERO,

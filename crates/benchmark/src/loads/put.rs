@@ -80,6 +80,9 @@ impl Puts {
         let number =
             if self.flags.sequential_keys { self.count % space } else { self.rng.below(space) };
         self.count += 1;
+        if self.flags.random_values {
+            self.value = self.rng.bytes(self.flags.val_size);
+        }
         let key = key(&self.flags.prefix, self.flags.key_size, number);
         PutRequest { key, value: self.value.clone(), ..PutRequest::default() }
     }
