@@ -16,7 +16,7 @@ const OFFLINE: Program = Program { name: "quorate", etcd_name: "etcd", root: &RO
 static ROOT: Command = Command::group(
     "",
     "Works on the files of stopped servers.",
-    &[&export::EXPORT, &files::FILES, &restore::RESTORE],
+    &[&ctl::backups::BACKUP, &export::EXPORT, &files::FILES, &restore::RESTORE],
 );
 
 /// Runs the sub-command that follows the program's name in `args`. Returns `None` if there is no such sub-command.

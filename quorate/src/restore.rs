@@ -1,48 +1,60 @@
-//! `quorate restore`: creates a data directory for a new cluster from a snapshot file. Flags, defaults and checks are
-//! those of `etcdutl snapshot restore`.
+//! `quorate restore`: creates a data directory for a new cluster from a snapshot file or a continuous backup. For a
+//! file, the flags, defaults and checks are those of `etcdutl snapshot restore`.
+
+mod continuous;
 
 use crate::print_to_stderr;
 use crate::progress::Printer;
-use anyhow::{Result, ensure};
-use ctl::{Call, Command, Exit, path};
+use ctl::backups::{self, Selection, reject_flags};
+use ctl::{Call, Command, Exit, Flag, path};
 use server::offline::{Restore, RestoredMember, clean_up_on_signals, restore};
 use std::path::PathBuf;
 
 pub static RESTORE: Command = Command::leaf(
     run,
     "restore",
-    "<snapshot>",
-    "Creates the data directory of a new cluster's member from a snapshot",
+    "<snapshot> | --from <backup>",
+    "Creates the data directory of a new cluster's member from a backup",
 )
 .details(
-    "For several members, run the command once for each member, with the same file and the same\n\
+    "For several members, run the command once for each member, with the same file or --point, and the same\n\
      --initial-cluster.",
 )
-.examples(&["restore backup.db --data-dir /var/lib/quorate # a cluster with one member"])
-.flags(utl::RESTORE_FLAGS)
-.takes_one_argument();
+.examples(&["restore backup.db --data-dir /var/lib/quorate # a cluster with one member",
+"restore --from s3://backups/prod --to-time 14:05 --dry-run # prints the value for --point"])
+.flags(&FLAGS);
+
+const CONTINUOUS_FLAGS: &[Flag] = &[
+    backups::FROM,
+    Flag::text("to-time", "time to restore, such as 14:05; the default is the newest state"),
+    Flag::number("to-revision", "revision to restore"),
+    backups::TIMELINE,
+    backups::PRIVATE_KEY_FILE,
+    Flag::switch("dry-run", "builds the state in TMPDIR, and prints the name of its point"),
+    Flag::text("point", "state that a dry run has named"),
+];
+
+static FLAGS: [Flag; utl::RESTORE_FLAGS.len() + CONTINUOUS_FLAGS.len()] =
+    Flag::concat(utl::RESTORE_FLAGS, CONTINUOUS_FLAGS);
 
 fn run(call: &mut Call) -> Result<(), Exit> {
+    let arguments = usize::from(!call.is_set("from"));
+    if call.args.len() != arguments {
+        return Err(Exit::error(format!(
+            "accepts {arguments} arg(s), received {}: specify either a snapshot file or --from",
+            call.args.len()
+        )));
+    }
     let (data_dir, wal_dir) = (call.optional_text("data-dir")?, call.optional_text("wal-dir")?);
     if let Some(warning) = utl::skipped_restore_warning(call) {
         print_to_stderr(&format!("{warning}\n"));
         return Ok(());
     }
-    restore_and_report(call, data_dir, wal_dir).map_err(|error| Exit::from_error(&*error))
-}
-
-/// Restores the snapshot, and prints the result. Without `data_dir`, the directory is `<name>.etcd`. Without `wal_dir`,
-/// the log is inside the data directory.
-fn restore_and_report(call: &Call, data_dir: Option<&str>, wal_dir: Option<&str>) -> Result<()> {
-    let bump_revision = u64::try_from(call.number("bump-revision"))?;
-    ensure!(
-        call.switch("mark-compacted") == (bump_revision > 0),
-        "--bump-revision and --mark-compacted must be set together"
-    );
+    let bump_revision = call.number("bump-revision").cast_unsigned();
     let (name, has_wal_dir) = (call.text("name").to_owned(), wal_dir.is_some());
     let data_dir = data_dir.map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
     let options = Restore {
-        snapshot: &path(&call.args[0]),
+        snapshot: &call.args.first().map(|word| path(word)).unwrap_or_default(),
         data_dir: data_dir.clone(),
         wal_dir: wal_dir.map(PathBuf::from),
         name,
@@ -52,19 +64,33 @@ fn restore_and_report(call: &Call, data_dir: Option<&str>, wal_dir: Option<&str>
         skip_hash_check: call.switch("skip-hash-check"),
         bump_revision,
     };
-    // Remove the unfinished files if a signal terminates the restore.
-    clean_up_on_signals()?;
-    let mut printer = Printer::default();
     let RestoredMember { member_id, revision, members } =
-        restore(&options, &mut |progress| printer.print(progress))?;
+        match Selection::from_flags(call, "to-time", "to-revision")? {
+            Some(selection) if call.switch("dry-run") => {
+                return continuous::dry_run(call, selection);
+            }
+            Some(selection) => continuous::restore(call, selection, options)?,
+            None => restore_snapshot(call, &options)?,
+        };
     let flags = if has_wal_dir { "--name and --wal-dir" } else { "--name" };
     print_to_stderr(&format!(
         "created {}: revision {revision}, member id {member_id}, cluster size {members}. Start quorate or etcd with \
          --data-dir {0} and the same {flags}\n",
         data_dir.display()
     ));
-    if bump_revision == 0 {
+    if bump_revision == 0 && !call.is_set("from") {
         print_to_stderr(&format!("Warning: {}\n", utl::NO_BUMP_WARNING));
     }
     Ok(())
+}
+
+fn restore_snapshot(call: &Call, options: &Restore<'_>) -> Result<RestoredMember, Exit> {
+    reject_flags(call, &["to-time", "to-revision", "dry-run", "point"], "requires --from")?;
+    if call.switch("mark-compacted") != (options.bump_revision > 0) {
+        return Err(Exit::error("--bump-revision and --mark-compacted must be set together"));
+    }
+    clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;
+    let mut printer = Printer::default();
+    restore(options, &mut |progress| printer.print(progress))
+        .map_err(|error| Exit::from_error(&error))
 }

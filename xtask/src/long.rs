@@ -198,6 +198,15 @@ pub const TESTS: &[Long] = &[
         steps: &["cargo xtask test -p quorate-kubernetes --test long helm:: -- --test-threads=1"],
     },
     Long {
+        name: "backup",
+        property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
+        duration: "8 min",
+        steps: &[
+            "QUORATE_BACKUP_FAULTS=50 cargo xtask test -p quorate-process --test process backups::faults",
+            "cargo xtask test -p quorate-kubernetes --test long continuous_backup::",
+        ],
+    },
+    Long {
         name: "kill",
         property: "a server with a million keys is killed 300 times under load: no acknowledged write \
                  is lost",

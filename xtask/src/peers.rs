@@ -71,11 +71,21 @@ const PEERS: [Peer; 4] = [
 
 type Install = fn() -> Result<()>;
 
+fn install_s3() -> Result<()> {
+    let (home, package) =
+        (crate::root().join("target/peers/s3"), "minio-server=2025.01.20.14.49.07");
+    if !kubernetes::install_from_conda_forge(&home, &[package.to_owned()], &["minio"])? {
+        println!("MinIO is skipped: it requires micromamba");
+    }
+    Ok(())
+}
+
 /// The groups of programs. `test/needs.rs` lists those that the tests of each package need.
 const GROUPS: &[(&str, Install)] = &[
     ("etcd", install_etcd),
     ("helm", kubernetes::run),
     ("control-plane", kubernetes::install_control_plane),
+    ("s3", install_s3),
     ("libraries", libraries::run),
     ("client", client::run),
 ];

@@ -185,19 +185,13 @@ fn copy_database<R: ReadAt>(
             import_keys(bucket, into, part_bytes, &mut *write_part, database.used_bytes())?;
             continue;
         }
-        let known = Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == name);
+        let is_meta = name == Bucket::Meta.name().as_bytes();
         let mut cursor = bucket.cursor()?;
         while let Some((key, value)) = cursor.next_item()? {
-            let Some(known) = known else {
-                let reason = "this version has no such bucket".to_owned();
-                return Err(ImageError::Unknown { bucket: name, reason });
-            };
-            match (known, key) {
-                (Bucket::Meta, CONSISTENT_INDEX) => {
-                    index = index.max(parse_u64(&name, key, value)?)
-                }
-                (Bucket::Meta, TERM) => term = term.max(parse_u64(&name, key, value)?),
-                _ => into.set(known, key, value),
+            match key {
+                CONSISTENT_INDEX if is_meta => index = index.max(parse_u64(&name, key, value)?),
+                TERM if is_meta => term = term.max(parse_u64(&name, key, value)?),
+                _ => import_item(into, &name, key, value)?,
             }
         }
     }
@@ -243,21 +237,11 @@ fn import_keys<R: ReadAt>(
     write_part: &mut WritePart<'_>,
     database_bytes: u64,
 ) -> Result<(), ImageError> {
-    let invalid = |reason: String| ImageError::Unknown { bucket: KEY_BUCKET.to_vec(), reason };
     let mut cursor = bucket.cursor()?;
     // Bytes of keys and values: since the last part, in all earlier parts, and at the time of the last log line.
     let (mut unwritten, mut copied, mut reported) = (0, 0, 0);
     while let Some((key, value)) = cursor.next_item()? {
-        let parsed = RevisionKey::parse(key);
-        let (revision, tombstone) = parsed.ok_or_else(|| {
-            invalid(format!("{} is not a valid revision key", key.escape_ascii()))
-        })?;
-        // The keys are sorted. So if a revision is not higher than the previous one, the database contains it twice,
-        // for example as a put and as a tombstone. No member writes such a database.
-        if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
-            return Err(invalid(format!("revision {revision} has an invalid or duplicate record")));
-        }
-        into.put(revision, tombstone, value);
+        import_item(into, KEY_BUCKET, key, value)?;
         unwritten += value.len() + key.len();
         if unwritten >= part_bytes {
             // Index and term stay 0 until the last commit of the import.
@@ -271,6 +255,37 @@ fn import_keys<R: ReadAt>(
             tracing::info!(copied_bytes = copied, database_bytes, "importing a database");
         }
     }
+    Ok(())
+}
+
+/// Adds an item of a database to a store, except for the database's index and term.
+///
+/// # Errors
+/// [`ImageError::Unknown`].
+pub fn import_item(
+    into: &mut Store,
+    bucket: &[u8],
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), ImageError> {
+    let invalid = |reason: String| ImageError::Unknown { bucket: bucket.to_vec(), reason };
+    if bucket != KEY_BUCKET {
+        match (Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == bucket), key) {
+            (None, _) => return Err(invalid("this version has no such bucket".to_owned())),
+            (Some(Bucket::Meta), CONSISTENT_INDEX | TERM) => {}
+            (Some(known), _) => into.set(known, key, value),
+        }
+        return Ok(());
+    }
+    let parsed = RevisionKey::parse(key);
+    let (revision, tombstone) = parsed
+        .ok_or_else(|| invalid(format!("{} is not a valid revision key", key.escape_ascii())))?;
+    // The keys are sorted. So if a revision is not higher than the previous one, the database contains it twice,
+    // for example as a put and as a tombstone. No member writes such a database.
+    if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
+        return Err(invalid(format!("revision {revision} has an invalid or duplicate record")));
+    }
+    into.put(revision, tombstone, value);
     Ok(())
 }
 

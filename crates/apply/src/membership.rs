@@ -59,6 +59,35 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Makes the store that of a new cluster, whose log starts with a snapshot at `index` and `term`. The alarms are
+    /// dropped with the old members.
+    #[doc(hidden)]
+    pub fn into_new_cluster(self, cluster: &Cluster, revision: i64, (index, term): (u64, u64)) {
+        let Self { mut store, mvcc, .. } = self;
+        for bucket in [Bucket::Alarm, Bucket::Members, Bucket::MembersRemoved] {
+            store.buckets().bucket(bucket).clone().keys().for_each(|key| store.delete(bucket, key));
+        }
+        for member in cluster.members() {
+            store.set(
+                Bucket::Members,
+                member::format_id(member.id).as_bytes(),
+                member.to_json().as_bytes(),
+            );
+        }
+        store.set(
+            Bucket::Meta,
+            CONF_STATE_KEY,
+            member::conf_state_json(&cluster.conf_state()).as_bytes(),
+        );
+        crate::image::mark_permissions_checked(&mut store);
+        lease::remove_foreign_checkpoints(&mut store, term);
+        mvcc.restart_at(&mut store, revision);
+        store.commit(index, term);
+        // The log cannot restore this data, so it must be in sealed segments, as after an import.
+        store.end_segment_before(u64::MAX);
+        store.commit(index, term);
+    }
+
     pub(crate) fn set_attributes(
         &mut self,
         request: &ClusterMemberAttrSetRequest,

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// A flag of a command.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub struct Flag {
     /// The long name.
     pub name: &'static str,
@@ -68,6 +68,16 @@ impl Flag {
     #[must_use]
     pub const fn number(name: &'static str, about: &'static str) -> Flag {
         Flag::new(name, Kind::Int, "0", about)
+    }
+
+    /// Joins two lists that have `N` flags together.
+    #[must_use]
+    pub const fn concat<const N: usize>(first: &[Flag], second: &[Flag]) -> [Flag; N] {
+        let mut all = [Flag::text("", ""); N];
+        let (start, end) = all.split_at_mut(first.len());
+        start.copy_from_slice(first);
+        end.copy_from_slice(second);
+        all
     }
 
     /// Sets the one-letter name.

@@ -28,7 +28,7 @@ impl Stop {
     /// Starts a task that waits for SIGINT or SIGTERM, runs `clean_up`, and then ends the process. `clean_up` does not
     /// run at a normal exit. The password prompt uses this to restore the terminal. Has no effect outside of a tokio
     /// runtime, or if the command handles the signals itself ([`Stop::new`]).
-    pub(crate) fn clean_up_before_end(clean_up: impl FnOnce() + Send + 'static) {
+    pub fn clean_up_before_end(clean_up: impl FnOnce() + Send + 'static) {
         if Handle::try_current().is_err() {
             return;
         }

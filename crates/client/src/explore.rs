@@ -10,6 +10,7 @@ const LIST: Method = Method::repeatable("/quoratepb.Explore/List");
 const SEARCH: &str = "/quoratepb.Explore/Search";
 const HISTORY: Method = Method::repeatable("/quoratepb.Explore/History");
 const TIMES: Method = Method::repeatable("/quoratepb.Past/Times");
+const RESTORE: Method = Method::not_repeatable("/quoratepb.Past/Restore");
 const UNDO: Method = Method::not_repeatable("/quoratepb.Explore/Undo");
 
 impl Client {
@@ -58,6 +59,15 @@ impl Client {
     /// error message from the server contains the number of these keys.
     pub async fn undo(&self, request: &pb::UndoRequest) -> Result<pb::UndoResponse> {
         self.caller().unary(UNDO, request).await
+    }
+
+    /// Like [`Client::undo_with`], with the old values in the request.
+    ///
+    /// # Errors
+    /// Those of [`Client::undo`].
+    #[doc(hidden)]
+    pub async fn restore(&self, request: &pb::RestoreRequest) -> Result<pb::FullUndoResponse> {
+        self.caller().unary(RESTORE, request).await
     }
 
     /// Like [`Client::undo`], with options for locks and busy keys. The response names the keys that were left out.

@@ -3,6 +3,7 @@
 //!
 //! Source: etcd `server/embed/config.go` (`Validate`).
 
+mod backup;
 mod discovery;
 mod member_config;
 

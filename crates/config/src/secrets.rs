@@ -18,6 +18,7 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
         "discovery-password" | "discovery-token" | "initial-cluster-token" if !value.is_empty() => {
             HIDDEN.into()
         }
+        "backup-to" if value.contains("://") && value.contains(['@', '?']) => HIDDEN.into(),
         "discovery-user" => match value.split_once(':') {
             Some((name, _)) => format!("{name}:{HIDDEN}").into(),
             None => value.into(),
@@ -65,7 +66,8 @@ pub fn redact_args(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
 }
 
 /// Flags whose value is a secret or contains one.
-const SECRET_FLAGS: [&str; 5] = [
+const SECRET_FLAGS: [&str; 6] = [
+    "backup-to",
     "discovery-password",
     "discovery-token",
     "initial-cluster-token",

@@ -317,6 +317,13 @@ flags! {
     WarningUnaryRequestDuration: Duration, "warning-unary-request-duration" = "300ms",
         "Warn if a unary request takes longer than this";
 }
+"Continuous backup" {
+    BackupTo: Path, "backup-to" = "", "Folder or s3://bucket/prefix that receives all changes (not in etcd)";
+    BackupInterval: Duration, "backup-interval" = "1s", "Time between two uploads";
+    BackupRetention: Duration, "backup-retention" = "168h0m0s",
+        "Period in which every moment can be restored";
+    BackupPublicKeyFile: Path, "backup-public-key-file" = "", "Encrypt the backup for the keys in this file";
+}
 "Audit log" {
     AuditLog: Path, "audit-log" = "", "Audit log file, one line per change; off if not set (not in etcd)";
     AuditLogRules: Exact, "audit-log-rules" = "",

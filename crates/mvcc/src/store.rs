@@ -108,6 +108,30 @@ impl Mvcc {
         Ok(Progress::Finished { revision, hash })
     }
 
+    /// Completes the compactions in progress at once, without a hash.
+    ///
+    /// # Errors
+    /// Those of [`Mvcc::compaction_step`].
+    #[doc(hidden)]
+    pub fn finish_compaction(&mut self, store: &mut Store) -> Result<()> {
+        self.compaction = self
+            .compaction
+            .take()
+            .map(|first| Compaction::without_hash(first.next.unwrap_or(first.target)));
+        while self.compaction_step(store, Budget::default())? != Progress::Idle {}
+        Ok(())
+    }
+
+    /// Makes the store continue at a higher revision and without its history, when it is opened again.
+    #[doc(hidden)]
+    pub fn restart_at(self, store: &mut Store, revision: i64) {
+        // etcd takes the revision from the last record.
+        store.put_value(Revision { main: revision, sub: 0 }, b"");
+        for key in [SCHEDULED, FINISHED] {
+            store.set(Bucket::Meta, key.as_bytes(), &meta_value(revision));
+        }
+    }
+
     /// Makes all changes visible to readers. The caller must have committed `Store` since the last change.
     pub fn publish(&mut self) {
         // A new compaction first computes a hash. `pin` keeps the records for that hash readable, so it must be called

@@ -1,7 +1,7 @@
 //! Proxies between clients and members: `gateway` forwards connections, `grpc-proxy` forwards gRPC calls.
 //!
 //! The program `quorate` runs the commands in [`PROXY`], and the crate `ctl` parses their flags. So this crate is
-//! between the two, in layer F8 of ARCHITECTURE.md. It does not depend on the server.
+//! between the two, in layer F9 of ARCHITECTURE.md. It does not depend on the server.
 
 mod address;
 mod gateway;

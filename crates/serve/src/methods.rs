@@ -91,6 +91,7 @@ methods! {
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
     PastTimes "quoratepb.Past/Times" Unary Reject User Read;
+    PastRestore "quoratepb.Past/Restore" Unary Reject CheckedLater CountedLater;
 }
 
 /// The number of methods that support fast calls (`fast_calls`). They are the first rows of the table, because each

@@ -71,6 +71,9 @@ pub struct Config {
     pub compact_near_quota: bool,
     /// Bytes of memory for the requests, responses and watches of all clients.
     pub memory_budget: u64,
+    /// The settings of the continuous backup, if there is one.
+    #[doc(hidden)]
+    pub backup: Option<backup::Settings>,
     /// Maximum size of a request in bytes.
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction.
@@ -194,6 +197,7 @@ impl Default for Config {
             max_wals: 5,
             quota_bytes: Some(2 << 30),
             compact_near_quota: false,
+            backup: None,
             // The other half is for the index of the keys, the log, and the page cache.
             memory_budget: MEMORY_LIMIT.map_or(512 << 20, |limit| limit / 2),
             // 1.5 MiB.

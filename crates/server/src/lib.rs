@@ -63,7 +63,7 @@ pub use requests::headers::Headers;
 pub use stages::inline_task::InlineTask;
 pub use tasks::compactor::AutoCompaction;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
-pub use backup::image::ImageStream;
+pub use self::backup::image::ImageStream;
 pub use leases::batches::{RenewBatchRequest, RenewBatchResponse};
 pub use leases::requests::LeaseTimes;
 pub use requests::members::NOT_A_LEARNER;

@@ -1,6 +1,7 @@
 //! [`Server`], the handle of a running member: all requests to the member are methods of this type. `start.rs` creates
 //! it.
 
+use crate::backup::continuous::BackupThread;
 use crate::leases::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;
@@ -37,6 +38,7 @@ pub struct Server {
 pub(crate) struct Running {
     pub threads: Vec<JoinHandle<()>>,
     pub tasks: JoinSet<()>,
+    pub backup: Option<BackupThread>,
     /// Dropping this sender stops the driver, which runs raft, and then the stages that get their work from the driver.
     pub stop_driver: oneshot::Sender<()>,
     /// Dropping this sender stops the raft thread, which runs both the driver and the transport's tasks. It does not
@@ -112,8 +114,14 @@ impl Server {
         self.transfer_leadership_before_stop().await;
         self.shared.stop();
         let running = lock(&self.running).take();
-        let Some(Running { threads, mut tasks, stop_driver: stop, stop_raft_thread, store }) =
-            running
+        let Some(Running {
+            threads,
+            mut tasks,
+            backup,
+            stop_driver: stop,
+            stop_raft_thread,
+            store,
+        }) = running
         else {
             return;
         };
@@ -134,5 +142,8 @@ impl Server {
         });
         // An error means that the runtime is shutting down, or that the closure has panicked. Both are ignored.
         let _ = joined.await;
+        if let Some(backup) = backup {
+            backup.stop().await;
+        }
     }
 }

@@ -99,6 +99,7 @@ pub(crate) struct Shared {
     pub bytes_at_rejection: AtomicU64,
     pub users: Users,
     pub times: Times,
+    pub backup: Option<Arc<backup::Feed>>,
     /// Decides with which peers the member exchanges raft messages.
     pub guard: Mutex<Guard>,
     /// Wakes the task of the guard.
@@ -134,6 +135,24 @@ pub(crate) enum Clock {
     /// Milliseconds that a simulation sets.
     #[cfg(any(test, feature = "stages"))]
     Simulated(Arc<AtomicU64>),
+}
+
+impl Clock {
+    fn now(&self) -> Duration {
+        match self {
+            Clock::Since(started) => started.elapsed(),
+            #[cfg(any(test, feature = "stages"))]
+            Clock::Simulated(millis) => Duration::from_millis(millis.load(Ordering::Relaxed)),
+        }
+    }
+
+    fn unix_millis(&self) -> i64 {
+        match self {
+            Clock::Since(_) => crate::times::unix_millis(),
+            #[cfg(any(test, feature = "stages"))]
+            Clock::Simulated(millis) => millis.load(Ordering::Relaxed).cast_signed(),
+        }
+    }
 }
 
 /// The state of raft that the driver shares with the member's other stages and tasks.
@@ -215,6 +234,13 @@ impl Shared {
             rejected_for_space: RejectedRequests::default(),
             bytes_at_rejection: AtomicU64::default(),
             times: Times::default(),
+            backup: config.backup.clone().map(|settings| {
+                let clock = clock.clone();
+                Arc::new(backup::Feed::new(id, settings, move || backup::Now {
+                    monotonic: clock.now(),
+                    unix_millis: clock.unix_millis(),
+                }))
+            }),
             users: Users::new(machine.auth(), config.auth_token_ttl),
             guard: Mutex::new(guard),
             guard_has_work: Notify::new(),
@@ -349,11 +375,7 @@ impl Shared {
 
     /// Returns the time on the member's clock.
     pub(crate) fn now(&self) -> Duration {
-        match &self.clock {
-            Clock::Since(started) => started.elapsed(),
-            #[cfg(any(test, feature = "stages"))]
-            Clock::Simulated(millis) => Duration::from_millis(millis.load(Ordering::Relaxed)),
-        }
+        self.clock.now()
     }
 
     #[cfg(test)]

@@ -4,6 +4,7 @@
 //! [`Server::stop`] stops the threads and tasks of the member.
 
 use crate::assemble::{Parts, assemble};
+use crate::backup::continuous::{BackupThread, open_target};
 use crate::boot::auto_join::{self, EmptyMember};
 use crate::boot::bootstrap::{Booted, check_for_log, has_log};
 use crate::boot::dirs::Dirs;
@@ -77,6 +78,7 @@ impl Server {
     ) -> Result<Server, Fatal> {
         let root_password =
             config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
+        let backup_target = open_target(&config)?;
         let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
             field: "peer-cert-file",
             reason: go::error_text(&error),
@@ -123,7 +125,15 @@ impl Server {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;
         }
-        Ok(Self::run(config, (booted, record), dialer, metrics, joined_version, root_password))
+        Ok(Self::run(
+            config,
+            (booted, record),
+            dialer,
+            metrics,
+            joined_version,
+            root_password,
+            backup_target,
+        ))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -143,6 +153,7 @@ impl Server {
         metrics: Arc<Metrics>,
         joined_version: Option<Version>,
         root_password: Option<RootPassword>,
+        backup_target: Option<Arc<dyn backup::Target>>,
     ) -> Server {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
@@ -219,6 +230,9 @@ impl Server {
         let comparison = corruption::compare_unchecked(server.clone_for_task());
         tasks.spawn(boxed(async move { reporter.report("keys", comparison.await) }));
         let running = Running {
+            backup: backup_target.and_then(|target| {
+                BackupThread::start(server.clone_for_task(), target, &mut tasks)
+            }),
             threads,
             tasks,
             stop_driver: task_channels.stop,

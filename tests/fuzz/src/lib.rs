@@ -10,6 +10,7 @@
 //! checksums.
 
 mod backend_files;
+mod backups;
 mod bolt_files;
 mod certificates;
 mod greetings;
@@ -24,7 +25,8 @@ mod wal_files;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 12] = [
+pub const TARGETS: [(&str, Target); 13] = [
+    ("backup", backups::run),
     ("wal", wal_files::run),
     ("snap", snap_files::run),
     ("peer-message", peer_streams::message),

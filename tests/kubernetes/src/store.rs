@@ -179,12 +179,25 @@ impl Store {
 
     /// Replaces the data of all members by a backup, with the flags that the manual names for Kubernetes.
     pub async fn restore(&mut self, backup: &Path) {
+        self.restore_with(
+            "etcdutl",
+            &[
+                "snapshot",
+                "restore",
+                &backup.to_string_lossy(),
+                "--bump-revision=1000000000",
+                "--mark-compacted",
+            ],
+        )
+        .await;
+    }
+
+    /// Replaces the data of all members with this command.
+    pub async fn restore_with(&mut self, tool: &str, args: &[&str]) {
         Self::MEMBERS.into_iter().for_each(|number| self.kill(number));
         for number in Self::MEMBERS {
             std::fs::remove_dir_all(&self.members[number].data_dir).expect("the member has data");
-            let mut restore = self.tool(number, "etcdutl");
-            restore.args(["snapshot", "restore"]).arg(backup).args(self.identity_flags(number));
-            output(restore.args(["--bump-revision=1000000000", "--mark-compacted"]));
+            output(self.tool(number, tool).args(args).args(self.identity_flags(number)));
         }
         self.start().await;
     }

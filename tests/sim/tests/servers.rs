@@ -41,13 +41,7 @@ fn histories_are_linearizable_and_watches_complete() {
 
 #[test]
 fn no_request_fails_without_faults() {
-    let seeds = testkit::seeds_from_environment().unwrap_or(0..SEEDS);
-    // A tenth of the seeds, because these runs have many more requests.
-    let seeds = match std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None => seeds.start / 10..seeds.end / 10,
-    };
-    let failure = run_all_with_calm_end(seeds).failure;
+    let failure = run_all_with_calm_end(fewer_seeds()).failure;
     assert!(failure.is_none(), "{}", failure.unwrap());
 }
 
@@ -59,4 +53,19 @@ fn a_seed_determines_the_run() {
         assert_eq!((one.digest, one.steps), (other.digest, other.steps));
         assert_eq!(one.coverage, other.coverage);
     }
+}
+
+fn fewer_seeds() -> std::ops::Range<u64> {
+    let seeds = testkit::seeds_from_environment().unwrap_or(0..SEEDS);
+    // A tenth of the seeds, because these runs have many more requests.
+    match std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok()) {
+        Some(seed) => seed..seed + 1,
+        None => seeds.start / 10..seeds.end / 10,
+    }
+}
+
+#[test]
+fn backups_have_the_states_of_the_model() {
+    let failure = quorate_sim::servers::run_all_with_backup(fewer_seeds()).failure;
+    assert!(failure.is_none(), "{}", failure.unwrap());
 }

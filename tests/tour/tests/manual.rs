@@ -13,11 +13,12 @@ use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
 
-const PAGES: [&str; 15] = [
+const PAGES: [&str; 16] = [
     "README.md",
     "docs/audit-log.md",
     "docs/backups.md",
     "docs/console.md",
+    "docs/continuous-backup.md",
     "docs/installing.md",
     "docs/json.md",
     "docs/load.md",
@@ -42,7 +43,7 @@ const SEPARATOR: &str = "=== next block ===";
 const QUORATE: &str = r#"#!/bin/sh
 client=http://127.0.0.1:2379 peer=http://127.0.0.1:2380
 case "$*" in
-export*|files*|restore*|gateway*|grpc-proxy*|*--config-file*) exec PROGRAM "$@" ;;
+backup*|export*|files*|restore*|gateway*|grpc-proxy*|*--config-file*) exec PROGRAM "$@" ;;
 *--listen-client-urls*) ;;
 *) set -- "$@" --listen-client-urls $client --advertise-client-urls $client ;;
 esac
@@ -233,6 +234,11 @@ fn backups_with_quorateutl() {
 #[test]
 fn console() {
     check("docs/console.md");
+}
+
+#[test]
+fn continuous_backup() {
+    check("docs/continuous-backup.md");
 }
 
 #[test]

@@ -66,7 +66,11 @@ pub(super) fn run() -> Result<()> {
 }
 
 /// Installs missing programs in `home` with `micromamba`. Returns false if this machine cannot do it.
-fn install_from_conda_forge(home: &Path, packages: &[String], programs: &[&str]) -> Result<bool> {
+pub(super) fn install_from_conda_forge(
+    home: &Path,
+    packages: &[String],
+    programs: &[&str],
+) -> Result<bool> {
     if programs.iter().all(|program| home.join(program).exists()) {
         return Ok(true);
     }

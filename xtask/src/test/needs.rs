@@ -22,7 +22,7 @@ const PACKAGES: [(&str, &str, &str); 11] = [
     ("quorate-history", "pip", "etcd"),
     ("quorate-interop", "pip xz", "etcd libraries"),
     ("quorate-kubernetes", "pip", "etcd helm control-plane"),
-    ("quorate-process", "pip curl openssl xz ip", "etcd"),
+    ("quorate-process", "pip curl openssl xz ip", "etcd s3"),
     ("quorate-tester", "pip", "etcd"),
     ("quorate-tour", "pip curl openssl", "etcd client"),
     ("xtask", "pip pgrep", ""),

@@ -40,15 +40,16 @@ const LAYERS: &[(&str, u32)] = &[
     ("quorate-mvcc", 4),
     ("quorate-apply", 5),
     ("quorate-lineage", 5),
-    ("quorate-server", 6),
-    ("quorate-config", 7),
-    ("quorate-ctl", 7),
-    ("quorate-serve", 8),
-    ("quorate-proxy", 8),
-    ("quorate-utl", 8),
-    ("quorate", 9),
-    ("quorate-benchmark", 8),
-    ("quorate-raftexample", 8),
+    ("quorate-backup", 6),
+    ("quorate-server", 7),
+    ("quorate-config", 8),
+    ("quorate-ctl", 8),
+    ("quorate-serve", 9),
+    ("quorate-proxy", 9),
+    ("quorate-utl", 9),
+    ("quorate", 10),
+    ("quorate-benchmark", 9),
+    ("quorate-raftexample", 9),
 ];
 
 /// The layer of tests and tools, which can depend on all crates.
@@ -62,7 +63,8 @@ const BANNED_IN_RAFT: [&str; 8] =
     ["tokio", "rustix", "nix", "crossbeam-channel", "rand", "mio", "hyper", "parking_lot"];
 
 /// The permitted licences. Of an expression with alternatives, one must be permitted.
-const LICENCES: [&str; 11] = [
+const LICENCES: [&str; 12] = [
+    "CDLA-Permissive-2.0",
     "MIT",
     "Apache-2.0",
     "BSD-2-Clause",

@@ -74,6 +74,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
                 return Err(verification_error(Flag::Repair, &text));
             }
         },
+        backup: super::backup::settings(raw)?,
         compact_near_quota: raw.is_on(Flag::CompactNearQuota),
         memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
             .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,

@@ -3,7 +3,9 @@
 use super::any_member::{at_any_member, responds};
 use super::key_note::{KeyNote, LEASE_ENDED};
 use super::times::{requested_time, revision_at};
+use super::undo_from::undo_from;
 use super::{one_argument, utf8_name};
+use crate::backups::{Selection, describe_state, terminal_progress};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::{EntryList, UndoneChanges};
@@ -77,6 +79,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         true => (key.clone(), prefix_end(&key)),
         false => (key, Bytes::new()),
     };
+    let selection = Selection::from_flags(call, "at", "revision")?;
     let dry_run = call.switch("dry-run");
     let busy_keys = match (call.switch("include-busy"), call.switch("prefix")) {
         (true, _) => BusyKeys::Overwrite,
@@ -103,13 +106,17 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
-    let revision = revision_at(call, &client, time).await?.unwrap_or(revision);
-    request.revision = revision;
-    let alternative = "`revert` restores a single key";
-    let undone = at_any_member(&client, time_limit, alternative, async |client| {
-        client.undo_with(&request).await
-    });
-    let response: FullUndoResponse = undone.await?;
+    let response = if let Some(selection) = selection {
+        let (backup, _directory) = selection.replay_temporarily(terminal_progress()).await?;
+        call.io.print_error(&format!("Note: the backup has {}", describe_state(&backup)));
+        request.revision = backup.position.revision;
+        undo_from(&client, time_limit, &backup, &request).await?
+    } else {
+        request.revision = revision_at(call, &client, time).await?.unwrap_or(revision);
+        let send = async |client: &Client| client.undo_with(&request).await;
+        at_any_member(&client, time_limit, "`revert` restores a single key", send).await?
+    };
+    let revision = request.revision;
     call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
     // The undo has succeeded, so a failure of these reads is no error.
     if request.range_end.is_empty()

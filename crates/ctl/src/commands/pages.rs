@@ -29,13 +29,11 @@ pub(super) struct Pages<'a> {
 impl<'a> Pages<'a> {
     pub(super) fn new(client: &'a Client, prefix: &[u8], revision: i64) -> Self {
         let range = Get::new(prefix).prefix().into_request();
-        Self {
-            client,
-            next_key: Some(range.key),
-            end: range.range_end,
-            keys: FIRST_PAGE_KEYS,
-            revision,
-        }
+        Self::of_range(client, range.key, range.range_end, revision)
+    }
+
+    pub(super) fn of_range(client: &'a Client, key: Bytes, end: Bytes, revision: i64) -> Self {
+        Self { client, next_key: Some(key), end, keys: FIRST_PAGE_KEYS, revision }
     }
 
     pub(super) async fn next(&mut self) -> client::Result<Option<Vec<KeyValue>>> {

@@ -23,10 +23,19 @@ pub(super) fn requested_time(call: &Call, has_revision: bool) -> Result<Option<T
     if has_revision {
         return Err(Exit::bad_args("--at replaces the revision: specify only one of them"));
     }
-    let text = call.text("at");
-    let time = parse(text, &Local::now());
-    time.map(Some)
-        .map_err(|reason| Exit::bad_flag_value(format!("--at: {} {reason}", go::quote(text))))
+    time_flag(call, "at").map(Some)
+}
+
+pub(crate) fn time_flag(call: &Call, flag: &str) -> Result<Time, Exit> {
+    let text = call.text(flag);
+    parse(text, &Local::now())
+        .map_err(|reason| Exit::bad_flag_value(format!("--{flag}: {} {reason}", go::quote(text))))
+}
+
+/// Formats milliseconds since 1970 in the local zone. All results have the same width.
+pub(crate) fn time_text(millis: i64) -> String {
+    let time = Local.timestamp_millis_opt(millis).single().filter(|_| millis > 0);
+    time.map_or_else(|| format!("{:30}", "unknown"), |time| time.format(FORMAT).to_string())
 }
 
 /// Returns the revision that was current at a time, and prints both.
@@ -56,10 +65,7 @@ pub(super) async fn times_of(
     let mut texts = Vec::new();
     for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
         let request = TimesRequest { revisions: revisions.to_vec(), time: 0 };
-        texts.extend(look_up(call, client, &request).await?.times.into_iter().map(|millis| {
-            let time = Local.timestamp_millis_opt(millis).single().filter(|_| millis > 0);
-            time.map_or_else(|| format!("{:30}", "unknown"), |time| time.format(FORMAT).to_string())
-        }));
+        texts.extend(look_up(call, client, &request).await?.times.into_iter().map(time_text));
     }
     Ok(texts)
 }

@@ -1,5 +1,6 @@
 //! The commands `ls` and `search`, which find keys, and `undo`, which restores keys. etcdctl does not have them.
 
+use crate::backups;
 use crate::command::Command;
 use crate::commands::{block_on, explore};
 use crate::flag::Flag;
@@ -65,6 +66,9 @@ pub(super) static UNDO: Command = Command::leaf(
 .flags(&[
     Flag::number("revision", "revision whose values to restore"),
     Flag::text("at", "time instead of a revision, such as 14:05 or \"10m ago\""),
+    backups::FROM,
+    backups::TIMELINE,
+    backups::PRIVATE_KEY_FILE,
     Flag::switch("prefix", "restores all keys with this prefix"),
     Flag::switch("include-busy", "also overwrites keys that another client changes at the same time"),
     Flag::switch("include-locks", "also restores and deletes locks; two clients can then hold one"),

@@ -340,7 +340,7 @@ fn read_range(method: Method, request: &[u8]) -> Option<(Bytes, Bytes)> {
         Method::ExploreSearch => prefix_range(decode::<SearchRequest>(request).prefix),
         Method::ExploreHistory => (decode::<HistoryRequest>(request).key, Bytes::new()),
         // An undo reads the earlier values of this range. The transactions that restore them have their own lines.
-        Method::ExploreUndo => {
+        Method::ExploreUndo | Method::PastRestore => {
             let request: FullUndoRequest = decode(request);
             (request.key, request.range_end)
         }

@@ -94,6 +94,7 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::ExploreSearch => server_stream!(explore::search),
         Method::ExploreHistory => unary!(explore::history, Reply::from),
         Method::ExploreUndo => unary!(explore::undo, Reply::from),
+        Method::PastRestore => unary!(explore::restore, Reply::from),
         Method::PastTimes => unary!(explore::times),
         Method::UsageActivity => unary!(usage::activity),
         Method::UsageLeaseClients => unary!(usage::lease_clients),

@@ -1,4 +1,5 @@
-//! Copies of the whole store, which a running member sends to a client or a follower. `offline/restore.rs` creates a
-//! data directory from such a copy.
+//! Copies of the data that a running member sends: the whole store for a client or a follower, and the continuous
+//! backup. `offline/restore.rs` creates a data directory from them.
 
+pub(crate) mod continuous;
 pub(crate) mod image;

@@ -36,6 +36,8 @@ pub(super) struct NewMember<'a> {
     pub entries: &'a [Entry],
 }
 
+type WriteData<'a> = dyn FnMut(&Path) -> Result<(), Fatal> + 'a;
+
 /// Name of the directory `member` until it is complete. A separate log directory has a temporary subdirectory with the
 /// same name.
 pub(crate) const PARTIAL: &str = "member.partial";
@@ -78,19 +80,30 @@ impl NewMember<'_> {
         bytes: u64,
         report_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), Fatal> {
-        check_new(&*fs, self.data_dir, self.wal_dir)?;
+        self.write_with(&fs, log_options, &mut |member| {
+            write_database(&*fs, &member.join("snap/db"), database, bytes, report_progress)
+        })
+    }
+
+    /// Like [`Self::write_on`]. `write_data` creates a database or a store in the unfinished directory `member`.
+    pub(super) fn write_with(
+        &self,
+        fs: &Arc<dyn Fs>,
+        log_options: wal::Options,
+        write_data: &mut WriteData<'_>,
+    ) -> Result<(), Fatal> {
+        check_new(&**fs, self.data_dir, self.wal_dir)?;
         let partial = self.data_dir.join(PARTIAL);
         let log = self.partial_log(&partial);
         let remove = || {
-            remove_dir(&*fs, &partial)?;
-            if log.starts_with(&partial) { Ok(()) } else { remove_dir(&*fs, &log) }
+            remove_dir(&**fs, &partial)?;
+            if log.starts_with(&partial) { Ok(()) } else { remove_dir(&**fs, &log) }
         };
         // Remove the remains of an interrupted run.
         remove()?;
         // If a signal ends the process, its handler first removes these directories.
         let _unfinished = Unfinished::new(vec![partial.clone(), log.clone()]);
-        let written =
-            self.write_parts(&fs, log_options, &partial, &log, database, bytes, report_progress);
+        let written = self.write_parts(fs, log_options, &partial, &log, write_data);
         if written.is_err()
             && let Err(error) = remove()
         {
@@ -120,13 +133,11 @@ impl NewMember<'_> {
         log_options: wal::Options,
         partial: &Path,
         log: &Path,
-        database: &mut impl Source,
-        bytes: u64,
-        report_progress: &mut ProgressCallback<'_>,
+        write_data: &mut WriteData<'_>,
     ) -> Result<(), Fatal> {
         let snap = partial.join("snap");
         fs.create_dir_all(&snap).map_err(Fatal::disk(&snap))?;
-        write_database(&**fs, &snap.join("db"), database, bytes, report_progress)?;
+        write_data(partial)?;
         Snapshotter::new(Arc::clone(fs), &snap).save_snap(&self.snapshot)?;
         let metadata = self.snapshot.metadata.clone().unwrap_or_default();
         let mut wal = Wal::create(Arc::clone(fs), log, self.metadata, log_options)?;
@@ -389,15 +400,9 @@ mod tests {
             let single = SingleMember::start(crate::Config::default());
             let mut image = single.member.with_machine(|machine| machine.image());
             let fs: Arc<dyn Fs> = Arc::new(OsFs);
-            new.write_parts(
-                &fs,
-                wal::Options::default(),
-                &partial,
-                &log,
-                &mut image,
-                0,
-                &mut |_| (),
-            )
+            new.write_parts(&fs, wal::Options::default(), &partial, &log, &mut |member| {
+                write_database(&OsFs, &member.join("snap/db"), &mut image, 0, &mut |_| ())
+            })
         };
         // The last step fails, because it would replace a directory with content.
         std::fs::create_dir_all(data_dir.join("member/other")).expect("the directory is writable");

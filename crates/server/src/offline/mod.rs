@@ -23,6 +23,8 @@ pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
 pub use member::Version;
+#[doc(hidden)]
+pub use restore::restore_replayed;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use restore::write_member;
 pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};

@@ -107,22 +107,9 @@ pub(crate) fn write_member(
     let bytes = reader.used_bytes();
     let cluster = Cluster::with_members(initial.members.clone());
     let members = initial.members.len();
-    // The log of a new cluster normally starts with one entry for each member. The snapshot stands for these entries,
-    // so it has the index of the last one.
-    let index = members as u64;
-    let metadata = SnapshotMetadata {
-        conf_state: Some(cluster.conf_state()),
-        index: Some(index),
-        term: Some(FIRST_TERM),
-    };
-    let new = NewMember {
-        data_dir: &restore.data_dir,
-        wal_dir: restore.wal_dir.as_deref(),
-        metadata: &initial.log_metadata().encode_to_vec(),
-        snapshot: Snapshot { data: Some(v2_store_json(&cluster).into()), metadata: Some(metadata) },
-        hard_state: HardState { term: Some(FIRST_TERM), vote: None, commit: Some(index) },
-        entries: &[],
-    };
+    let metadata = initial.log_metadata().encode_to_vec();
+    let new = new_member(restore, &cluster, &metadata);
+    let index = new.snapshot.index();
     let mut database = RestoredDatabase {
         reader,
         cluster: &cluster,
@@ -134,6 +121,60 @@ pub(crate) fn write_member(
     // A store without keys has revision 1.
     let (member_id, revision) = (format_id(initial.own_member().id), database.last.main.max(1));
     Ok(RestoredMember { member_id, revision, members })
+}
+
+fn new_member<'a>(
+    restore: &'a Restore<'_>,
+    cluster: &Cluster,
+    log_metadata: &'a [u8],
+) -> NewMember<'a> {
+    // The log of a new cluster normally starts with one entry for each member. The snapshot stands for these entries,
+    // so it has the index of the last one.
+    let index = cluster.members().len() as u64;
+    let metadata = SnapshotMetadata {
+        conf_state: Some(cluster.conf_state()),
+        index: Some(index),
+        term: Some(FIRST_TERM),
+    };
+    NewMember {
+        data_dir: &restore.data_dir,
+        wal_dir: restore.wal_dir.as_deref(),
+        metadata: log_metadata,
+        snapshot: Snapshot { data: Some(v2_store_json(cluster).into()), metadata: Some(metadata) },
+        hard_state: HardState { term: Some(FIRST_TERM), vote: None, commit: Some(index) },
+        entries: &[],
+    }
+}
+
+/// Creates a member's data directory from a continuous backup. `replay` builds the store in the directory that it
+/// receives, and also returns the revision at which the new cluster starts.
+///
+/// # Errors
+/// Those of `replay` and [`restore`].
+pub fn restore_replayed(
+    restore: &Restore<'_>,
+    mut replay: impl FnMut(&Path) -> Result<(backup::Replayed, i64), String>,
+) -> Result<RestoredMember, Fatal> {
+    let invalid = |reason| Fatal::Config { field: "from", reason };
+    let initial = InitialMembers::of_config(&config(restore)?)?;
+    let (cluster, metadata) =
+        (Cluster::with_members(initial.members.clone()), initial.log_metadata().encode_to_vec());
+    let (new, mut revision) = (new_member(restore, &cluster, &metadata), 0);
+    new.write_with(&(Arc::new(OsFs) as _), wal::Options::default(), &mut |member| {
+        let mut replayed;
+        (replayed, revision) = replay(&member.join("store")).map_err(invalid)?;
+        if !(replayed.position.revision + 1..=REVISION_MAX).contains(&revision) {
+            return Err(invalid(format!("the cluster cannot continue at revision {revision}: check --point and --bump-revision")));
+        }
+        replayed.store.machine.into_new_cluster(&cluster, revision, (new.snapshot.index(), FIRST_TERM));
+        replayed.store.flusher.step(std::time::Duration::ZERO, u64::MAX)?;
+        Ok(replayed.store.flusher.sync()?)
+    })?;
+    Ok(RestoredMember {
+        member_id: format_id(initial.own_member().id),
+        revision,
+        members: initial.members.len(),
+    })
 }
 
 /// Converts the options to the configuration from which the members of the new cluster are computed.

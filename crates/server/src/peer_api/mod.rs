@@ -92,11 +92,13 @@ pub(crate) enum Path {
     Records,
     /// The times of the revisions after this one. Only Quorate supports this request.
     Times(i64),
+    /// The progress of the continuous backup. Only Quorate supports this request.
+    Backup,
 }
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 15] = [
+    const FIXED: [(&str, Path); 16] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -112,6 +114,7 @@ impl Path {
         ("/quorate/lost-id", Path::LostId),
         ("/quorate/identity", Path::Identity),
         ("/quorate/records", Path::Records),
+        ("/quorate/backup", Path::Backup),
     ];
 
     /// Parses the path of a request. Returns `None` if it is not one of these paths.

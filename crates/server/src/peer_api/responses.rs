@@ -86,6 +86,11 @@ async fn respond(
                 server.shared.times.response_for_peer(after),
             )
         }),
+        Path::Backup => get_only(&request, || {
+            let report =
+                server.shared.backup.as_ref().map(|feed| feed.report()).unwrap_or_default();
+            http_response(StatusCode::OK, "application/protobuf", report.encode_to_vec())
+        }),
         Path::RenewMany => leader::renew_many(server, request).await,
         Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join | Path::Digest | Path::Records if has_other_cluster_id(server, &request) => {

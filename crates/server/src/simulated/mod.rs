@@ -480,6 +480,15 @@ impl Member {
         result
     }
 
+    /// Returns a writer of the continuous backup, if the member has one. The caller runs its steps.
+    pub fn backup_writer(
+        &self,
+        target: Arc<dyn backup::Target>,
+        random: u64,
+    ) -> Option<(Arc<backup::Feed>, backup::Writer)> {
+        self.shared().backup_writer(target, random)
+    }
+
     /// Returns the state of raft.
     #[must_use]
     pub fn raft(&self) -> RaftState {

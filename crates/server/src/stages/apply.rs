@@ -254,7 +254,7 @@ impl<O: EventHandler> ApplyStage<O> {
             self.shared.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
             let first = message.entries.first().map_or(0, Entry::index);
             self.shared.metrics.stages.applied(first, started, self.last_applied_at);
-            self.finish(applied, replies);
+            self.finish(&message.entries, applied, replies);
         }
         Ok(self.machine.mvcc().compact_revision() > before)
     }
@@ -350,7 +350,12 @@ impl<O: EventHandler> ApplyStage<O> {
     }
 
     /// Publishes a batch, sends the results to the clients, and notifies raft.
-    fn finish(&mut self, applied: Applied, replies: Vec<(u64, Result<Reply, Error>)>) {
+    fn finish(
+        &mut self,
+        entries: &[Entry],
+        applied: Applied,
+        replies: Vec<(u64, Result<Reply, Error>)>,
+    ) {
         let index = applied.index;
         self.advance_to(index);
         // Publish permissions before the keys to which they apply.
@@ -358,6 +363,9 @@ impl<O: EventHandler> ApplyStage<O> {
         failpoint::hit("beforeWritebackBuf");
         self.machine.commit(index, self.term);
         failpoint::hit("afterWritebackBuf");
+        if let Some(feed) = &self.shared.backup {
+            feed.applied(entries, &self.machine);
+        }
         self.notify_store();
         let shared = &self.shared;
         let leases = &shared.metrics.leases;
@@ -524,6 +532,9 @@ impl<O: EventHandler> ApplyStage<O> {
             }
             ApplyRequest::Image { reply } => {
                 let _ = reply.send((self.machine.image(), self.snapshot_state()));
+            }
+            ApplyRequest::BackupImage => {
+                self.shared.backup.iter().for_each(|feed| feed.supply_image(&self.machine))
             }
             ApplyRequest::Snapshot { reply } => {
                 let _ = reply.send(self.snapshot_state());

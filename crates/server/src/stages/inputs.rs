@@ -150,6 +150,8 @@ pub(crate) enum ApplyRequest {
     /// version can contain writes that other members rejected, so `corruption/unchecked.rs` compares its keys with
     /// theirs. It sends this request if they are equal.
     Checked { reply: oneshot::Sender<()> },
+    /// Passes an image to the continuous backup.
+    BackupImage,
     /// Requests the state after the entry `index`, for a comparison with other members.
     RecentState { index: u64, reply: oneshot::Sender<Option<apply::RecentState>> },
     /// Requests the content of a raft snapshot of the current state.

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod audit;
+mod backups;
 mod bad_input;
 mod client;
 mod client_faults;

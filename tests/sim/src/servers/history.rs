@@ -202,28 +202,35 @@ impl History {
 
     /// Checks that a member that has applied all entries up to `index` has the same state as the model.
     pub(crate) fn compare_state(&self, index: u64, member: &Member) -> Result<(), String> {
-        let position = usize::try_from(index).expect("the log fits into memory");
-        let Some(state) = self.states.get(position) else {
-            return Err(format!("applied {index}, but only {} is committed", self.last()));
-        };
-        let view = member.view();
-        let leases = member.with_machine(|machine| {
-            let list = machine.lessor().list();
-            let mut leases: Vec<(i64, i64)> = list.map(|lease| (lease.id, lease.ttl)).collect();
-            leases.sort_unstable();
-            leases.into_iter().fold(0, |hash, (id, ttl)| hash_lease(hash, id, ttl))
-        });
-        let (revision, compacted) = (view.revision(), view.compact_revision());
-        let users = member.with_machine(|machine| machine.auth().users().count());
-        let actual = State { revision, compacted, leases, users };
-        if actual != *state {
-            return Err(format!("at {index}: {actual:?}, expected {state:?}"));
-        }
+        member.with_machine(|machine| self.compare_data(index, machine))?;
         let has_expected_members =
             member.with_machine(|machine| self.members_at(index).0.matches(machine.cluster()));
         if !has_expected_members {
             let actual = member.with_machine(|machine| machine.cluster().clone());
             return Err(format!("at {index}: {actual:?}, expected {:?}", self.members_at(index).0));
+        }
+        Ok(())
+    }
+
+    /// Compares keys, leases and users with the model.
+    pub(crate) fn compare_data(
+        &self,
+        index: u64,
+        machine: &apply::StateMachine,
+    ) -> Result<(), String> {
+        let position = usize::try_from(index).expect("the log fits into memory");
+        let Some(state) = self.states.get(position) else {
+            return Err(format!("applied {index}, but only {} is committed", self.last()));
+        };
+        let view = machine.mvcc().views().latest();
+        let leases: BTreeMap<_, _> =
+            machine.lessor().list().map(|lease| (lease.id, lease.ttl)).collect();
+        let leases = leases.into_iter().fold(0, |hash, (id, ttl)| hash_lease(hash, id, ttl));
+        let (revision, compacted) = (view.revision(), view.compact_revision());
+        let users = machine.auth().users().count();
+        let actual = State { revision, compacted, leases, users };
+        if actual != *state {
+            return Err(format!("at {index}: {actual:?}, expected {state:?}"));
         }
         let kvs = read_all(&view).map_err(|error| format!("at {index}: {error}"))?;
         let expected = self.model.range_at(b"\0", b"\0", revision);

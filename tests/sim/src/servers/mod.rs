@@ -9,6 +9,7 @@
 //! Not covered are races inside a stage, and the layer above the members: connections, and the checks of requests
 //! there.
 
+mod backups;
 mod calm;
 mod clients;
 mod coverage;
@@ -48,4 +49,10 @@ pub fn run_all(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_with_calm_end(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<calm::EndsCalm>(seeds)
+}
+
+/// Like [`run_all`], with a continuous backup.
+#[must_use]
+pub fn run_all_with_backup(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<backups::WithBackup>(seeds)
 }

@@ -49,6 +49,7 @@ pub(crate) enum Fault {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
+    pub(crate) backup: Option<backup::Settings>,
     pub(crate) members: u64,
     pub(crate) clients: usize,
     pub(crate) watchers: usize,
@@ -97,6 +98,7 @@ impl Plan {
             strict: rng.coin(),
             pre_vote: rng.coin(),
             snapshot_count: rng.pick(&[5, 12, 30, 60]),
+            backup: None,
             catch_up: rng.pick(&[0, 3, 10]),
             log_bytes: rng.pick(&[2048, 4096, 20_000]),
             segment_bytes: rng.pick(&[1500, 4000, 20_000]),
@@ -131,6 +133,7 @@ impl Plan {
             snapshot_catch_up_entries: self.catch_up,
             max_snapshots: 2,
             max_wals: 1,
+            backup: self.backup.clone(),
             quota_bytes: None,
             max_learners: self.learners_max,
             strict_reconfig_check: self.strict,

@@ -192,6 +192,7 @@ fn reads() -> Vec<Row> {
         row(Method::ExploreSearch, Read, &search, r#"{"key":"/a/","range_end":"/a0"}"#),
         row(Method::ExploreHistory, Read, &history, r#"{"key":"a","range_end":""}"#),
         // An undo changes keys, but this line covers only its read. Its transactions have their own lines, as changes.
+        row(Method::PastRestore, Read, &undo, a_to_b),
         row(Method::ExploreUndo, Read, &undo, a_to_b),
     ]
 }

@@ -59,6 +59,7 @@ pub(crate) const ROUTES: &[(&str, &str)] = &[
     ("maintenance/snapshot", "etcdserverpb.Maintenance/Snapshot"),
     ("maintenance/status", "etcdserverpb.Maintenance/Status"),
     ("maintenance/transfer-leadership", "etcdserverpb.Maintenance/MoveLeader"),
+    ("past/restore", "quoratepb.Past/Restore"),
     ("past/times", "quoratepb.Past/Times"),
     ("usage/activity", "quoratepb.Usage/Activity"),
     ("usage/lease-clients", "quoratepb.Usage/LeaseClients"),

@@ -4,6 +4,7 @@
 //! Compat: the types, labels and help texts are also etcd's, even where they look like mistakes: for example the label
 //! `Reason`, gauges whose names end in `_total`, and "v2 apply".
 
+mod backup;
 mod clients;
 mod constant;
 mod peers;
@@ -52,6 +53,7 @@ pub(super) fn render(page: &mut Page, server: &Server) {
     clients::leases(page, metrics);
     peers::peers(page, server, metrics);
     repairs::render(page, &server.repairs().status());
+    backup::render(page, &server.backup_status().unwrap_or_default());
     constant::constant_metrics(page);
 }
 

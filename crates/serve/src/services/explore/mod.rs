@@ -15,7 +15,7 @@ pub(crate) use history::history;
 pub(crate) use list::list;
 pub(crate) use search::search;
 pub(crate) use times::times;
-pub(crate) use undo::undo;
+pub(crate) use undo::{restore, undo};
 
 use crate::call::budget::MemoryShare;
 use crate::call::connection::Connection;

@@ -17,7 +17,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use api::quoratepb::undo_request::BusyKeys;
-use api::quoratepb::{FullUndoRequest, FullUndoResponse, KeyEntry, SkippedKeys};
+use api::quoratepb::{FullUndoRequest, FullUndoResponse, KeyEntry, RestoreRequest, SkippedKeys};
 use auth::AuthStore;
 use bytes::Bytes;
 use client::concurrency::steps::entry_key;
@@ -55,6 +55,59 @@ pub(crate) async fn undo(
         let text = "revision: specify the revision whose values to restore, above 0";
         return Err(Status::new(Code::InvalidArgument, text));
     }
+    start(call, request, None).await
+}
+
+/// Like [`undo`], with the old values in the request.
+pub(crate) async fn restore(
+    call: Call<'_>,
+    request: RestoreRequest,
+) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
+    let RestoreRequest { key, range_end, dry_run, unchanged_since, busy_keys, include_locks, keys } =
+        request;
+    if key.is_empty() {
+        return Err(api::Error::EmptyKey.into());
+    }
+    let changes = Vec::from_iter(keys.into_iter().map(
+        |api::quoratepb::RestoredKey { old, present_revision }| {
+            let old = old.unwrap_or_default();
+            Change {
+                key: old.key.clone(),
+                present_revision,
+                create_revision: 0,
+                old: (old.version != 0).then_some(old),
+            }
+        },
+    ));
+    // The permissions are checked for the range.
+    let is_in_range = |change: &Change| match KeyRange::new(&key, &range_end) {
+        KeyRange::One(key) => change.key == key,
+        KeyRange::From(start) => change.key >= start,
+        KeyRange::Between(start, end) => (start..end).contains(&&change.key[..]),
+    };
+    if !changes.iter().all(is_in_range) {
+        return Err(Status::new(
+            Code::InvalidArgument,
+            "keys: all keys must be in the range of the request",
+        ));
+    }
+    let request = FullUndoRequest {
+        key,
+        range_end,
+        revision: 0,
+        dry_run,
+        unchanged_since,
+        busy_keys,
+        include_locks,
+    };
+    start(call, request, Some(changes)).await
+}
+
+async fn start(
+    call: Call<'_>,
+    request: FullUndoRequest,
+    supplied: Option<Vec<Change>>,
+) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
     let reader = Reader::linearizable(call).await?;
     let (server, user) = (call.server(), reader.identity.info());
     server.auth().check_read(user, &request.key, &request.range_end)?;
@@ -70,7 +123,6 @@ pub(crate) async fn undo(
     let is_range = !request.range_end.is_empty();
     let view = server.view();
     let policy = Policy {
-        revision: request.revision,
         busy_after: match request.unchanged_since {
             ..=0 => view.revision(),
             revision => revision.min(view.revision()),
@@ -79,7 +131,16 @@ pub(crate) async fn undo(
         skips_locks: is_range && !request.include_locks,
     };
     let mut undo = Undo { call, reader, dry_run, is_range, policy, response, changes_bytes: 0 };
-    match undo.run(view, request).await {
+    undo.response.header = Some(server.headers().at(view.revision()));
+    let result = match supplied {
+        Some(changes) => undo.run_with(changes).await,
+        None => undo.run(view, request).await,
+    };
+    if dry_run && result.is_ok() {
+        // Only a dry run needs this check: the permissions for each written transaction are checked when it is applied.
+        server.check_auth_unchanged(&undo.reader.identity)?;
+    }
+    match result {
         Ok(()) => Ok(BudgetedResponse { response: undo.response, share }),
         Err(status) => Err(undo.with_restored_count(status)),
     }
@@ -107,7 +168,6 @@ impl Undo<'_> {
         let keys_max = config.max_txn_ops.max(1);
         let bytes_max = config.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
         let Policy { busy_keys, busy_after, .. } = self.policy;
-        let mut header = self.call.server().headers().at(view.revision());
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
             let FullUndoRequest { key, range_end, revision, unchanged_since, .. } = request;
@@ -135,21 +195,29 @@ impl Undo<'_> {
             let keys;
             (restoration, keys) = part.await?;
             let Some(keys) = keys.map_err(|error| read_status(&error))? else { break };
-            let mut changes = keys.into_iter().map(Change::new).collect::<Result<Vec<_>, _>>()?;
-            if self.dry_run {
-                self.remove_skipped(&mut changes, self.policy).await?;
-                self.resolve_leases(&mut changes).await?;
-            } else if let Some(revision) = self.write(&mut changes).await? {
-                header.revision = revision;
-            }
-            changes.iter().for_each(|change| self.record(change));
+            self.process(keys.into_iter().map(Change::new).collect::<Result<_, _>>()?).await?;
         }
+        Ok(())
+    }
+
+    async fn run_with(&mut self, changes: Vec<Change>) -> Result<(), Status> {
+        let (mut changes, keys_max) =
+            (changes.into_iter(), self.call.server().config().max_txn_ops.max(1));
+        while changes.len() > 0 {
+            self.process(changes.by_ref().take(keys_max).collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes or previews the changes of one transaction.
+    async fn process(&mut self, mut changes: Vec<Change>) -> Result<(), Status> {
         if self.dry_run {
-            // Only a dry run needs this check: the permissions for each written transaction are checked when it is
-            // applied.
-            self.call.server().check_auth_unchanged(&self.reader.identity)?;
+            self.remove_skipped(&mut changes, self.policy).await?;
+            self.resolve_leases(&mut changes).await?;
+        } else if let Some(revision) = self.write(&mut changes).await? {
+            self.response.header.get_or_insert_default().revision = revision;
         }
-        self.response.header = Some(header);
+        changes.iter().for_each(|change| self.record(change));
         Ok(())
     }
 
@@ -313,8 +381,6 @@ fn record_skipped(skipped: &mut Option<SkippedKeys>, key: Bytes) {
 /// The settings that determine which keys an undo leaves out.
 #[derive(Clone, Copy)]
 struct Policy {
-    /// The revision to restore.
-    revision: i64,
     /// Keys that have changed after this revision are busy.
     busy_after: i64,
     busy_keys: BusyKeys,
@@ -339,7 +405,8 @@ impl Policy {
                 return Ok(KeyClass::Lock);
             }
             // Libraries name their locks differently, but all acquire one by creating a key with a lease.
-            if let Some(new) = present.filter(|meta| meta.create_revision > self.revision) {
+            let old_creation = change.old.as_ref().map(|old| old.create_revision);
+            if let Some(new) = present.filter(|meta| Some(meta.create_revision) != old_creation) {
                 let records = match view.gather(&[new.location]) {
                     // A compaction only removes a record that a later change has replaced.
                     Err(mvcc::Error::Compacted) => return Ok(KeyClass::Busy),
@@ -463,8 +530,7 @@ mod tests {
         let reader = Reader::new(call, false).await.expect("there is no authentication");
         // Pretend that earlier transactions have restored 8 keys.
         let response = FullUndoResponse { puts: 7, deletes: 1, ..FullUndoResponse::default() };
-        let policy =
-            Policy { revision: 1, busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
+        let policy = Policy { busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
         let mut undo = Undo {
             call,
             reader,

@@ -1,0 +1,232 @@
+//! The state that a member shares with its writer: the times of the applied entries, and the reports of its peers.
+
+use crate::block::Mark;
+use crate::{Position, Settings};
+use apply::{Image, StateMachine};
+use parking_lot::{Mutex, MutexGuard};
+use raftpb::Entry;
+use std::time::Duration;
+
+/// The time between two calls of [`Feed::polled`].
+pub const POLL_PERIOD: Duration = Duration::from_secs(1);
+
+/// A member may lack entries if the leader has not confirmed its state for this long.
+const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// Only the last batch of each such period has a note.
+const RESOLUTION_MILLIS: i64 = 100;
+
+limits::limit! {
+    /// Maximum number of times of entries that a member keeps for its backup. During an outage, they become coarser.
+    const BACKUP_NOTES_MAX: usize = 16_384, random_min 8;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Now {
+    pub monotonic: Duration,
+    pub unix_millis: i64,
+}
+
+/// The message with which members agree on one writer. A wrong one only causes duplicates or a delay.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Report {
+    #[prost(uint64, tag = "1")]
+    pub(crate) member: u64,
+    /// A hash. Members with different locations write separate backups.
+    #[prost(bytes = "vec", tag = "2")]
+    location: Vec<u8>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_writing: bool,
+    /// The last index that this member's writer has found restorable.
+    #[prost(uint64, tag = "4")]
+    saved: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Status {
+    /// The age of the oldest change that may be missing from the backup.
+    pub lag: Duration,
+    pub saved_index: u64,
+    pub is_writing: bool,
+    pub failures: u64,
+    pub last_error: String,
+}
+
+/// The state after a batch of entries.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Note {
+    pub position: Position,
+    pub term: u64,
+    pub last_request: Mark,
+    /// Whether the entries since the previous note can be much older than this one.
+    pub is_late: bool,
+    applied_at: Duration,
+}
+
+pub struct Feed {
+    pub(crate) member: u64,
+    pub(crate) settings: Settings,
+    clock: Box<dyn Fn() -> Now + Send + Sync>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub notes: Vec<Note>,
+    pub image: Option<(Image, Note)>,
+    /// The member has all entries that were committed before this time.
+    pub confirmed_at: Option<Duration>,
+    pub peers: Vec<Report>,
+    pub saved_by_peers: u64,
+    pub saved: u64,
+    pub claimed_until: Duration,
+    failures: u64,
+    last_error: String,
+}
+
+impl State {
+    pub(crate) fn is_current(&self, now: Duration) -> bool {
+        self.confirmed_at.is_some_and(|confirmed| now <= confirmed + CONFIRMATION_AGE_MAX)
+    }
+
+    pub(crate) fn is_writing(&self, now: Duration) -> bool {
+        now < self.claimed_until && self.is_current(now)
+    }
+
+    pub(crate) fn notes_after(&self, index: u64) -> &[Note] {
+        &self.notes[self.notes.partition_point(|note| note.position.index <= index)..]
+    }
+
+    pub(crate) fn unsaved(&self) -> &[Note] {
+        self.notes_after(self.saved.max(self.saved_by_peers))
+    }
+
+    fn shorten_notes(&mut self) {
+        let saved = self.notes.len() - self.unsaved().len();
+        if saved > self.notes.len() / 2 {
+            self.notes.drain(..self.notes.len() / 2);
+            self.notes[0].is_late = true;
+        } else {
+            let merge = |pair: &[Note]| {
+                let (first, last) = (pair[0], pair[pair.len() - 1]);
+                let is_coarse = last.applied_at > first.applied_at + CONFIRMATION_AGE_MAX;
+                Note {
+                    is_late: first.is_late || last.is_late || is_coarse,
+                    applied_at: first.applied_at,
+                    ..last
+                }
+            };
+            let merged = Vec::from_iter(self.notes[saved..].chunks(2).map(merge));
+            self.notes.splice(saved.., merged);
+        }
+    }
+}
+
+impl Feed {
+    pub fn new(
+        member: u64,
+        settings: Settings,
+        clock: impl Fn() -> Now + Send + Sync + 'static,
+    ) -> Self {
+        Self { member, settings, clock: Box::new(clock), state: Mutex::default() }
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        (self.clock)()
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Notes a batch that `machine` has just committed.
+    pub fn applied(&self, entries: &[Entry], machine: &StateMachine) {
+        let index = machine.consistent_index();
+        let Some(first) =
+            entries.first().filter(|first| first.index() + entries.len() as u64 > index)
+        else {
+            return;
+        };
+        let (now, request, mut state) =
+            (self.now(), entries.iter().rev().find_map(Mark::of), self.lock());
+        let previous =
+            state.notes.last().copied().filter(|note| note.position.index + 1 == first.index());
+        let mut note = Note {
+            position: Position {
+                index,
+                revision: machine.mvcc().revision(),
+                time: now.unix_millis,
+            },
+            term: machine.term(),
+            last_request: request.or(previous.map(|note| note.last_request)).unwrap_or_default(),
+            is_late: previous.is_none() || !state.is_current(now.monotonic),
+            applied_at: now.monotonic,
+        };
+        let period = |note: &Note| (note.position.time / RESOLUTION_MILLIS, note.is_late);
+        if let Some(replaced) = state.notes.pop_if(|last| period(last) == period(&note)) {
+            note.applied_at = replaced.applied_at;
+        }
+        state.notes.push(note);
+        if state.notes.len() > BACKUP_NOTES_MAX.get() {
+            state.shorten_notes();
+        }
+    }
+
+    /// Responds to [`Step::NeedsImage`](crate::Step::NeedsImage), between two batches.
+    pub fn supply_image(&self, machine: &StateMachine) {
+        let mut state = self.lock();
+        let note =
+            state.notes.last().filter(|note| note.position.index == machine.consistent_index());
+        state.image = note.map(|note| (machine.image(), *note));
+    }
+
+    /// Receives the reports that were requested at `started`. `is_confirmed` is the result of a linearizable read that
+    /// followed them.
+    pub fn polled(&self, started: Duration, mut peers: Vec<Report>, is_confirmed: bool) {
+        let own = self.report();
+        peers.retain(|peer| peer.location == own.location && peer.member != own.member);
+        let mut state = self.lock();
+        state.saved_by_peers =
+            peers.iter().map(|peer| peer.saved).fold(state.saved_by_peers, u64::max);
+        state.peers = peers;
+        state.confirmed_at = state.confirmed_at.max(is_confirmed.then_some(started));
+    }
+
+    pub fn report(&self) -> Report {
+        let location =
+            crate::block::checksum(self.settings.location.trim_end_matches('/').as_bytes())
+                .to_vec();
+        let state = self.lock();
+        Report {
+            member: self.member,
+            location,
+            is_writing: state.is_writing(self.now().monotonic),
+            saved: state.saved,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        let (now, state) = (self.now().monotonic, self.lock());
+        let known_until =
+            if state.is_current(now) { now } else { state.confirmed_at.unwrap_or_default() };
+        Status {
+            lag: now.saturating_sub(
+                state
+                    .unsaved()
+                    .first()
+                    .map_or(known_until, |note| note.applied_at.min(known_until)),
+            ),
+            saved_index: state.saved.max(state.saved_by_peers),
+            is_writing: state.is_writing(now),
+            failures: state.failures,
+            last_error: state.last_error.clone(),
+        }
+    }
+
+    pub(crate) fn failed(&self, error: &crate::Error) {
+        let mut state = self.lock();
+        (state.failures, state.last_error) = (state.failures + 1, error.to_string());
+        drop(state);
+        tracing::warn!(%error, "failed to write the backup");
+    }
+}

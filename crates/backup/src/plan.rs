@@ -1,0 +1,146 @@
+//! Selects the objects from which a state is restored. It never guesses between histories.
+
+use crate::catalog::Part;
+use crate::name::Name;
+use crate::{Catalog, Error, Position, Result, Span, Target, Timeline, block};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    Newest,
+    /// The last noted state at or before this number of milliseconds since 1970.
+    Time(i64),
+    /// The state after the entry that created this revision.
+    Revision(i64),
+    /// The state after this entry.
+    Index(u64),
+}
+
+pub(crate) struct Plan {
+    pub base: Name,
+    pub parts: Vec<Part>,
+    /// The replay ends at this index or revision, whichever it reaches first.
+    pub index: u64,
+    pub revision: i64,
+}
+
+fn no_state(text: &str) -> Error {
+    Error::NoState(text.to_owned())
+}
+
+const NOT_COVERED: &str =
+    "the backup does not contain the requested state: select another time or revision";
+
+impl Goal {
+    /// Returns whether a position is before, at or after the goal.
+    fn order_of(self, position: Position) -> std::cmp::Ordering {
+        match self {
+            Self::Newest => std::cmp::Ordering::Less,
+            Self::Time(time) => position.time.cmp(&time),
+            Self::Revision(revision) => position.revision.cmp(&revision),
+            Self::Index(index) => position.index.cmp(&index),
+        }
+    }
+
+    fn span(self, timeline: &Timeline) -> Option<Span<'_>> {
+        timeline
+            .spans()
+            .into_iter()
+            .find(|span| self.order_of(span.start).is_le() && self.order_of(span.end).is_ge())
+    }
+
+    /// Returns the first object that reaches the goal. Timelines that share it have the same state.
+    fn object(self, timeline: &Timeline) -> Option<Name> {
+        let span = self.span(timeline)?;
+        let part = span.parts.iter().find(|part| self.order_of(part.end).is_ge());
+        Some(
+            part.filter(|_| self.order_of(span.start).is_lt())
+                .map_or(span.bases[0], |part| part.name),
+        )
+    }
+}
+
+/// Returns the only timeline that has the goal and contains `run`, or an error.
+pub(crate) fn select(catalog: &Catalog, goal: Goal, run: Option<u64>) -> Result<Timeline> {
+    let mut timelines = catalog.timelines();
+    if let Some(id) = run {
+        let is_exact =
+            matches!(goal, Goal::Index(_)) || timelines.iter().any(|timeline| timeline.id == id);
+        timelines.retain(|timeline| !is_exact && timeline.runs.iter().any(|run| run.id == id));
+        if timelines.is_empty() {
+            return catalog.timeline(id).ok_or_else(|| no_state("the backup has no such timeline"));
+        }
+    }
+    if timelines.is_empty() {
+        return Err(no_state("there is no backup at this location"));
+    }
+    timelines.retain(|timeline| goal == Goal::Newest || goal.span(timeline).is_some());
+    let newest = timelines.pop().ok_or_else(|| no_state(NOT_COVERED))?;
+    let origin = newest.last_object.run.root;
+    let competes = |other: &Timeline| match goal {
+        // A cluster that was started by mistake is newer, but has started below the revision of the real one.
+        Goal::Newest => {
+            !other.bases.is_empty()
+                && (other.end.revision > origin.revision || other.last_object.run.root == origin)
+        }
+        _ => goal.object(other) != goal.object(&newest),
+    };
+    match timelines.iter().any(competes) {
+        true => Err(no_state("several timelines match: select one with --timeline")),
+        false => Ok(newest),
+    }
+}
+
+pub(crate) fn plan(target: &dyn Target, timeline: &Timeline, goal: Goal) -> Result<Plan> {
+    let span = goal.span(timeline).ok_or_else(|| no_state(NOT_COVERED))?;
+    let (index, revision) = match goal {
+        Goal::Newest => (timeline.end.index, i64::MAX),
+        Goal::Index(index) => (index, i64::MAX),
+        Goal::Time(time) => (index_at(target, &span, time)?, i64::MAX),
+        Goal::Revision(revision) => (u64::MAX, revision),
+    };
+    let is_before_goal = |base: &&Name| base.end.index <= index && base.end.revision < revision;
+    let base = *span.bases.iter().rfind(is_before_goal).unwrap_or(&span.bases[0]);
+    let (mut parts, mut end) = (Vec::new(), base.end);
+    for part in span.parts.iter().filter(|part| part.end.index > base.end.index) {
+        if end.index < index && end.revision < revision {
+            parts.push(*part);
+            end = part.end;
+        }
+    }
+    Ok(Plan { base, parts, index, revision })
+}
+
+fn index_at(target: &dyn Target, span: &Span<'_>, time: i64) -> Result<u64> {
+    if span.time_gaps().any(|gap| gap.contains(&time)) {
+        return Err(no_state(
+            "the times of the changes around this time are unknown: select another time, or a revision",
+        ));
+    }
+    let mut index = span
+        .bases
+        .iter()
+        .rfind(|base| base.end.time <= time)
+        .map_or(span.start, |base| base.end)
+        .index;
+    let earlier = span.parts.partition_point(|part| part.end.time <= time);
+    let is_noted = span.parts[..earlier].last().map_or(span.start, |part| part.end).time == time;
+    // A part can end after its last moment, or have none.
+    for part in span.parts.iter().take(earlier + usize::from(!is_noted)).rev() {
+        if part.end.index <= index {
+            break;
+        }
+        for block in block::download(target, part.name)? {
+            let block = block?;
+            let moment = block
+                .header
+                .moments
+                .iter()
+                .rfind(|moment| moment.time <= time && moment.index <= part.end.index);
+            index = index.max(moment.map_or(0, |moment| moment.index));
+            if block.name.end.time > time {
+                break;
+            }
+        }
+    }
+    Ok(index)
+}

@@ -1,0 +1,40 @@
+//! The places in which a backup can be stored.
+
+mod folder;
+#[cfg(feature = "s3")]
+mod s3;
+
+pub use folder::Folder;
+pub(crate) use folder::UNFINISHED_SUFFIX;
+
+use crate::{Error, Result};
+use bytes::Bytes;
+use std::sync::Arc;
+
+pub trait Target: Send + Sync {
+    /// Returns the names and sizes of all objects.
+    fn list(&self) -> Result<Vec<(String, u64)>>;
+
+    /// Fails with [`Error::Missing`] if the object does not exist.
+    fn get(&self, name: &str) -> Result<Bytes>;
+
+    /// Stores an object atomically and durably. After an error, the object may still appear.
+    fn put(&self, name: &str, content: Bytes) -> Result<()>;
+
+    /// Succeeds if the object does not exist.
+    fn delete(&self, name: &str) -> Result<()>;
+}
+
+/// Returns the target for a folder or `s3://bucket/prefix`, without accessing it. No error quotes the location, because
+/// it may contain a secret.
+pub fn open(location: &str) -> Result<Arc<dyn Target>> {
+    let (scheme, rest) = location.split_once("://").unwrap_or(("file", location));
+    match &*scheme.to_ascii_lowercase() {
+        "file" if !rest.is_empty() && !rest.starts_with("s3:") => Ok(Arc::new(Folder { fs: Arc::new(vfs::OsFs), dir: rest.into() })),
+        #[cfg(feature = "s3")]
+        "s3" => Ok(Arc::new(s3::Bucket::new(rest)?)),
+        #[cfg(not(feature = "s3"))]
+        "s3" => Err(Error::Other("this program was built without the Cargo feature `programs`: use a folder".to_owned())),
+        _ => Err(Error::Other("the location must be a folder or s3://bucket/prefix; the variable AWS_ENDPOINT_URL selects the server".to_owned())),
+    }
+}

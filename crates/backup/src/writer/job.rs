@@ -1,0 +1,229 @@
+//! Long work that must not delay the parts: the upload of a base, and the merging of small parts.
+
+use super::run::Base;
+use super::{Context, FAILURE_PAUSE, Step, retention};
+use crate::block::{self, BACKUP_OBJECT_BYTES, Header};
+use crate::catalog::{Part, pieces};
+use crate::feed::Note;
+use crate::name::{Kind, Name, Run};
+use crate::{Catalog, Error, Feed, Result, Timeline};
+use apply::Image;
+use bolt::Source as _;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+const CLEANUP_PERIOD_MAX: Duration = Duration::from_secs(600);
+const INTERVALS_PER_CLEANUP: u32 = 600;
+
+/// The base that the job has found in the target for its run.
+type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
+
+pub(super) enum Task {
+    Base(Box<Image>, Note),
+    Cleanup,
+}
+
+/// Starts one job at a time.
+pub(super) struct Jobs {
+    running: Option<Arc<Outcome>>,
+    paused_until: Duration,
+    next_pause: Duration,
+    cleanup_period: Duration,
+    cleanup_at: Duration,
+    last_base: (u64, i64),
+}
+
+impl Jobs {
+    pub(super) fn new(feed: &Feed) -> Self {
+        let cleanup_period =
+            feed.settings.interval.saturating_mul(INTERVALS_PER_CLEANUP).min(CLEANUP_PERIOD_MAX);
+        let cleanup_at = feed.now().monotonic + cleanup_period;
+        Self {
+            running: None,
+            paused_until: Duration::ZERO,
+            next_pause: FAILURE_PAUSE,
+            cleanup_period,
+            cleanup_at,
+            last_base: (0, 0),
+        }
+    }
+
+    pub(super) fn can_start(&self, now: Duration) -> bool {
+        self.running.is_none() && now >= self.paused_until
+    }
+
+    pub(super) fn is_cleanup_due(&self, now: Duration) -> bool {
+        now >= self.cleanup_at
+    }
+
+    pub(super) fn request_cleanup(&mut self) {
+        self.cleanup_at = Duration::ZERO;
+    }
+
+    pub(super) fn start(&mut self, context: &Context, run: Run, mut task: Task) -> Step {
+        match &mut task {
+            Task::Cleanup => self.cleanup_at = context.feed.now().monotonic + self.cleanup_period,
+            Task::Base(_, Note { position, .. }) => {
+                // A second attempt needs other names.
+                if position.index == self.last_base.0 {
+                    position.time = self.last_base.1 + 1;
+                }
+                self.last_base = (position.index, position.time);
+            }
+        }
+        let outcome = Arc::downgrade(self.running.insert(Arc::default()));
+        Step::Start(Box::new(Job { context: context.clone(), run, task, outcome }))
+    }
+
+    pub(super) fn take_result(&mut self, now: Duration) -> Option<(Run, Option<Base>)> {
+        let result = self.running.as_ref()?.get()?.clone().ok();
+        self.running = None;
+        (self.paused_until, self.next_pause) = match result {
+            Some((_, Some(_))) => (now, FAILURE_PAUSE),
+            _ => (
+                now + self.next_pause,
+                (self.next_pause * 2).min(self.cleanup_period / 10).max(FAILURE_PAUSE),
+            ),
+        };
+        result
+    }
+}
+
+/// The upload of a base stops early if its writer is dropped.
+pub struct Job {
+    context: Context,
+    run: Run,
+    task: Task,
+    outcome: Weak<Outcome>,
+}
+
+impl Job {
+    pub fn run(mut self) {
+        let result = self.work().map(|base| (self.run, base));
+        if let Some(outcome) = self.outcome.upgrade() {
+            outcome.get_or_init(|| result.inspect_err(|error| self.context.feed.failed(error)));
+        }
+    }
+
+    fn work(&mut self) -> Result<Option<Base>> {
+        let is_base = matches!(self.task, Task::Base(..));
+        if let Task::Base(image, note) = std::mem::replace(&mut self.task, Task::Cleanup) {
+            let mut name =
+                Name { run: self.run, after: 0, end: note.position, kind: Kind::BasePiece };
+            self.upload_base(*image, &note, &mut name).inspect_err(|_| {
+                // After the last piece, a reader may already use the base. The retention removes any remains.
+                if name.kind == Kind::BasePiece {
+                    let _ = pieces(name)
+                        .rev()
+                        .try_for_each(|piece| self.context.target.delete(&piece.to_string()));
+                }
+            })?;
+            tracing::info!(revision = name.end.revision, "uploaded a base of the backup");
+        }
+        let catalog = Catalog::read(&*self.context.target)?;
+        let Some(timeline) = catalog.timeline(self.run.id) else { return Ok(None) };
+        let cleaned = if is_base {
+            retention::expire(&self.context, &catalog, &timeline)
+        } else {
+            self.merge(&catalog, &timeline)
+        };
+        // The backup continues if the target permits no deletions.
+        let error = cleaned.inspect_err(|error| self.context.feed.failed(error)).err();
+        let current = timeline.current_base();
+        let is_needed = |name: Name| {
+            current.is_some_and(|base| name.run.root == base.run.root && name.end > base.end)
+        };
+        let needs_base = matches!(error, Some(Error::Damaged(name, _)) if Name::parse(&name).is_some_and(is_needed));
+        Ok(Base::of(&catalog, &timeline).filter(|_| !needs_base))
+    }
+
+    fn upload_base(&self, mut image: Image, note: &Note, name: &mut Name) -> Result<()> {
+        let Context { target, feed, header } = &self.context;
+        let (mut items, mut previous) = (Vec::new(), Vec::new());
+        let mut upload = |items: &mut Vec<u8>, kind| {
+            self.outcome
+                .upgrade()
+                .ok_or_else(|| Error::Other("the member has stopped".to_owned()))?;
+            name.kind = kind;
+            let header = Header {
+                previous: previous.clone(),
+                last_request: note.last_request,
+                ..header.clone()
+            };
+            previous =
+                block::upload(&**target, *name, header, items, &feed.settings.keys)?.0.to_vec();
+            name.after += 1;
+            items.clear();
+            Ok(())
+        };
+        for bucket in image.buckets().map_err(Error::other)? {
+            let visited = image.visit(&bucket, &mut |key, value| {
+                [&bucket, key, value].iter().for_each(|item| block::push_item(&mut items, item));
+                match items.len() >= BACKUP_OBJECT_BYTES.get() {
+                    true => upload(&mut items, Kind::BasePiece).map_err(bolt::Error::source),
+                    false => Ok(()),
+                }
+            });
+            visited.map_err(Error::other)?;
+        }
+        upload(&mut items, Kind::LastBasePiece)
+    }
+
+    /// Concatenates small parts. They are deleted in the next round, so that a running restore can still read them.
+    fn merge(&self, catalog: &Catalog, timeline: &Timeline) -> Result<()> {
+        let (mut result, mut bytes) = (Ok(()), 0);
+        let is_small = |part: &Part| {
+            part.name.kind == Kind::Part
+                && catalog.bytes([part.name]) < BACKUP_OBJECT_BYTES.get() as u64 / 2
+        };
+        let groups = timeline.parts.chunk_by(|part, next| {
+            bytes += catalog.bytes([part.name]);
+            let follows = (part.name.run, part.end.index) == (next.name.run, next.name.after);
+            let joins = follows
+                && is_small(part)
+                && is_small(next)
+                && bytes < BACKUP_OBJECT_BYTES.get() as u64 / 2;
+            bytes *= u64::from(joins);
+            joins
+        });
+        for group in groups {
+            let merged = match group {
+                [part] if part.name.kind == Kind::Merged => {
+                    self.delete_originals(catalog, part.name)
+                }
+                [_, _, _, ..] => self.concatenate(group),
+                _ => Ok(()),
+            };
+            match merged {
+                Err(Error::Damaged(..)) => result = merged,
+                merged => merged?,
+            }
+        }
+        result
+    }
+
+    fn concatenate(&self, parts: &[Part]) -> Result<()> {
+        let mut content = Vec::new();
+        for part in parts {
+            let bytes = self.context.target.get(&part.name.to_string())?;
+            content.extend_from_slice(&bytes);
+            block::blocks(part.name, bytes).try_for_each(|block| block.map(drop))?;
+        }
+        let name = Name { end: parts[parts.len() - 1].end, kind: Kind::Merged, ..parts[0].name };
+        self.context.target.put(&name.to_string(), content.into())
+    }
+
+    fn delete_originals(&self, catalog: &Catalog, merged: Name) -> Result<()> {
+        let later = catalog
+            .sizes
+            .range(Name { end: crate::Position::default(), ..merged }..)
+            .map(|(name, _)| name);
+        let within =
+            later.take_while(|name| name.run == merged.run && name.after < merged.end.index);
+        let mut originals = within.filter(|name| name.kind == Kind::Part).peekable();
+        if originals.peek().is_some() {
+            block::last_block(&*self.context.target, merged)?;
+        }
+        originals.try_for_each(|name| self.context.target.delete(&name.to_string()))
+    }
+}

@@ -1,0 +1,197 @@
+//! Uploads the parts of one run, and decides when a base is due.
+
+use super::job::{Jobs, Task};
+use super::{CLOCK_DIFFERENCE_MAX_MILLIS, Context, Step};
+use crate::block::{self, BACKUP_OBJECT_BYTES, Checksum, Header, Mark};
+use crate::catalog::pieces;
+use crate::feed::Note;
+use crate::name::{Kind, Name, Run};
+use crate::{Catalog, Error, POLL_PERIOD, Position, Result, Timeline};
+use apply::Image;
+use std::time::Duration;
+use wal::Tail;
+
+/// The number of bases in one period of retention.
+pub(super) const BASES_PER_RETENTION: i64 = 7;
+
+/// The log counts as damaged if it does not have an applied entry after this time.
+const LOG_DELAY_MAX: Duration = Duration::from_secs(10);
+
+limits::limit! {
+    /// Bytes of parts that a backup must have after its last base, before their size makes a new base due.
+    const BACKUP_REPLAY_BYTES: u64 = 512 << 20, random_min 4 << 10;
+}
+
+/// The base from which the newest state would be restored.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Base {
+    end: Position,
+    bytes: u64,
+    later_bytes: u64,
+}
+
+impl Base {
+    pub(super) fn of(catalog: &Catalog, timeline: &Timeline) -> Option<Self> {
+        let base = timeline.current_base()?;
+        let later = timeline.parts.iter().map(|part| part.name).filter(|part| part.end > base.end);
+        Some(Self {
+            end: base.end,
+            bytes: catalog.bytes(pieces(base)),
+            later_bytes: catalog.bytes(later),
+        })
+    }
+}
+
+pub(super) struct OpenRun {
+    run: Run,
+    tail: Tail,
+    pub end: Position,
+    last_request: Mark,
+    previous: Option<Checksum>,
+    pub base: Option<Base>,
+    /// The next base. It waits until the parts have reached it.
+    pub image: Option<(Image, Note)>,
+    pub is_log_unreadable: bool,
+    waits_for_log_since: Option<Duration>,
+    next_part_at: Duration,
+}
+
+impl OpenRun {
+    pub(super) fn new(
+        run: Run,
+        tail: Tail,
+        end: Position,
+        last_request: Mark,
+        previous: Option<Checksum>,
+    ) -> Self {
+        Self {
+            run,
+            tail,
+            end,
+            last_request,
+            previous,
+            base: None,
+            image: None,
+            is_log_unreadable: false,
+            waits_for_log_since: None,
+            next_part_at: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn step(&mut self, context: &Context, jobs: &mut Jobs) -> Result<Step> {
+        let (now, start) = (context.feed.now().monotonic, self.end.index);
+        match jobs.take_result(now) {
+            Some((run, base)) if run == self.run => self.base = base,
+            Some((run, Some(_))) if run.root == self.run.root => jobs.request_cleanup(),
+            _ => {}
+        }
+        if now >= self.next_part_at && !self.upload_part(context)? {
+            self.next_part_at = now + context.feed.settings.interval;
+        }
+        if self.base.is_some() {
+            context.feed.lock().saved = self.end.index;
+        }
+        let needs_base = self.base.is_none_or(|base| {
+            base.later_bytes > base.bytes.max(BACKUP_REPLAY_BYTES.get())
+                || self.end.time - base.end.time
+                    > context.header.retention_millis / BASES_PER_RETENTION
+        });
+        if !jobs.can_start(now) || !needs_base {
+            self.image = None;
+        }
+        if jobs.can_start(now) {
+            if self.end.index > start && jobs.is_cleanup_due(now) {
+                return Ok(jobs.start(context, self.run, Task::Cleanup));
+            } else if let Some((image, note)) =
+                self.image.take_if(|(_, note)| note.position.index <= self.end.index)
+            {
+                return Ok(jobs.start(context, self.run, Task::Base(Box::new(image), note)));
+            } else if needs_base && self.image.is_none() {
+                return Ok(Step::NeedsImage);
+            }
+        }
+        Ok(Step::Wait(
+            self.next_part_at.saturating_sub(context.feed.now().monotonic).min(POLL_PERIOD),
+        ))
+    }
+
+    /// Uploads the next entries, if there are any. Returns true if more should follow at once.
+    pub(super) fn upload_part(&mut self, context: &Context) -> Result<bool> {
+        let mut notes = context.feed.lock().notes_after(self.end.index).to_vec();
+        let Some(&newest) = notes.last() else { return Ok(false) };
+        if self.end.time > context.feed.now().unix_millis + CLOCK_DIFFERENCE_MAX_MILLIS {
+            return Err(Error::Other("the clock was set back".to_owned()));
+        }
+        let mut previous = self.end;
+        for note in &mut notes {
+            // Otherwise, each restart would make the idle time before it a gap.
+            note.is_late &= note.position.revision != previous.revision;
+            note.position.time = note.position.time.max(previous.time);
+            previous = note.position;
+        }
+        let is_late = notes[0].is_late;
+        notes.truncate(notes.iter().take_while(|note| note.is_late == is_late).count());
+        let last_index = notes[notes.len() - 1].position.index;
+
+        let read = self.read_entries(context, &newest, last_index);
+        let (items, index) = read.inspect_err(|_| self.is_log_unreadable = true)?;
+        if items.is_empty() {
+            return Ok(false);
+        }
+        notes.retain(|note| note.position.index <= index);
+        let end = Position { index, ..notes.last().map_or(self.end, |note| note.position) };
+        let name = Name {
+            run: self.run,
+            after: self.end.index,
+            end,
+            kind: if is_late { Kind::LatePart } else { Kind::Part },
+        };
+        let header = Header {
+            previous: self.previous.map(Vec::from).unwrap_or_default(),
+            moments: notes.iter().map(|note| note.position.into()).collect(),
+            last_request: self.last_request,
+            base: self.base.map_or(0, |base| base.end.index),
+            ..context.header.clone()
+        };
+        let (checksum, bytes) =
+            block::upload(&*context.target, name, header, &items, &context.feed.settings.keys)?;
+        (self.end, self.previous) = (end, Some(checksum));
+        if let Some(base) = &mut self.base {
+            base.later_bytes += bytes;
+        }
+        Ok(items.len() >= BACKUP_OBJECT_BYTES.get() || last_index < newest.position.index)
+    }
+
+    /// Returns the items of a part, and its last index.
+    fn read_entries(
+        &mut self,
+        context: &Context,
+        newest: &Note,
+        last_index: u64,
+    ) -> Result<(Vec<u8>, u64)> {
+        let (mut items, mut index, mut last_request) = (Vec::new(), 0, None);
+        let read = self.tail.read((newest.position.index, newest.term), &mut |entry| {
+            let request = block::request(entry).inspect(|_| last_request = Some(entry.clone()));
+            block::push_item(&mut items, request.map_or(&[], |request| request));
+            index = entry.index();
+            index < last_index && items.len() < BACKUP_OBJECT_BYTES.get()
+        });
+        read.map_err(|error| {
+            Error::Other(format!(
+                "the log no longer has the next entries: {}",
+                go::error_text(&error)
+            ))
+        })?;
+        self.last_request = last_request.as_ref().and_then(Mark::of).unwrap_or(self.last_request);
+
+        let now = context.feed.now().monotonic;
+        self.waits_for_log_since =
+            self.waits_for_log_since.or(Some(now)).filter(|_| items.is_empty());
+        match self.waits_for_log_since {
+            Some(since) if now > since + LOG_DELAY_MAX => {
+                Err(Error::Other("the next entry of the log cannot be read".to_owned()))
+            }
+            _ => Ok((items, index)),
+        }
+    }
+}

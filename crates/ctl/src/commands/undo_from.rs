@@ -1,0 +1,120 @@
+//! `undo --from`: compares a state of a backup with the cluster, and sends the differences. The server treats locks,
+//! leases and busy keys as in any other undo.
+
+use super::any_member::at_any_member;
+use super::pages::Pages;
+use crate::Exit;
+use api::mvccpb::KeyValue;
+use api::quoratepb::{FullUndoRequest, FullUndoResponse, RestoreRequest, RestoredKey};
+use backup::Replayed;
+use bytes::Bytes;
+use client::Client;
+use prost::Message as _;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+const OLD_PAGE_KEYS: i64 = 64;
+const REQUEST_BYTES: usize = 128 << 10;
+
+/// The number of keys that each list of the result names.
+const LISTED_KEYS_MAX: usize = 1000;
+
+pub(super) async fn undo_from(
+    client: &Client,
+    time_limit: Duration,
+    backup: &Replayed,
+    undo: &FullUndoRequest,
+) -> Result<FullUndoResponse, Exit> {
+    let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, .. } = undo.clone();
+    let request = RestoreRequest {
+        key,
+        range_end,
+        dry_run,
+        busy_keys,
+        include_locks,
+        ..RestoreRequest::default()
+    };
+    let mut undo =
+        Undo { client, time_limit, request, bytes: 0, total: FullUndoResponse::default() };
+    match (undo.run(backup).await, undo.total.puts + undo.total.deletes) {
+        (Err(error), count @ 1..) if !dry_run => Err(error.map_text(|text| {
+            format!("repeat the command, which has restored at least {count} keys: {text}")
+        })),
+        (result, _) => result.map(|()| undo.total),
+    }
+}
+
+struct Undo<'a> {
+    client: &'a Client,
+    time_limit: Duration,
+    request: RestoreRequest,
+    bytes: usize,
+    total: FullUndoResponse,
+}
+
+impl Undo<'_> {
+    async fn run(&mut self, backup: &Replayed) -> Result<(), Exit> {
+        let (start, end) = (self.request.key.clone(), self.request.range_end.clone());
+        let mut pages = Pages::of_range(self.client, start.clone(), end.clone(), 0);
+        let (mut old, mut present, mut next_old) = (VecDeque::new(), VecDeque::new(), Some(start));
+        loop {
+            if let Some(key) = next_old.take_if(|_| old.is_empty()) {
+                old.extend(
+                    backup
+                        .page(key, end.clone(), OLD_PAGE_KEYS)
+                        .map_err(|error| Exit::from_error(&error))?,
+                );
+                next_old = old
+                    .back()
+                    .filter(|_| !end.is_empty())
+                    .map(|last| Bytes::from([&last.key[..], &[0]].concat()));
+            }
+            if present.is_empty() {
+                present.extend(pages.next().await?.into_iter().flatten());
+                self.request.unchanged_since = pages.revision;
+            }
+            let Some(key) =
+                old.front().into_iter().chain(present.front()).map(|kv| kv.key.clone()).min()
+            else {
+                return self.send().await;
+            };
+            let [old, present] =
+                [&mut old, &mut present].map(|page| page.pop_front_if(|kv| kv.key == key));
+            if old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value) {
+                let old = old.or(Some(KeyValue { key, ..KeyValue::default() }));
+                let change =
+                    RestoredKey { old, present_revision: present.map_or(0, |kv| kv.mod_revision) };
+                if self.bytes > 0 && self.bytes + change.encoded_len() > REQUEST_BYTES {
+                    self.send().await?;
+                }
+                self.bytes += change.encoded_len();
+                self.request.keys.push(change);
+            }
+        }
+    }
+
+    async fn send(&mut self) -> Result<(), Exit> {
+        let send = async |client: &Client| client.restore(&self.request).await;
+        let response =
+            at_any_member(self.client, self.time_limit, "restore the whole cluster", send).await?;
+        (self.request.keys, self.bytes) = (Vec::new(), 0);
+
+        let total = &mut self.total;
+        (total.header, total.puts, total.deletes) =
+            (response.header, total.puts + response.puts, total.deletes + response.deletes);
+        total.changes.extend(response.changes);
+        total.changes.truncate(LISTED_KEYS_MAX);
+        for (all, skipped) in [
+            (&mut total.busy, response.busy),
+            (&mut total.locks, response.locks),
+            (&mut total.expired, response.expired),
+        ] {
+            let Some(skipped) = skipped else { continue };
+            let all = all.get_or_insert_default();
+            all.count += skipped.count;
+            all.keys.extend(skipped.keys);
+            all.keys.truncate(LISTED_KEYS_MAX);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,13 @@
+//! The metrics of the continuous backup, which do not exist in etcd. They are 0 without a backup.
+
+use super::bool_value;
+use crate::metrics::text::Page;
+
+pub(super) fn render(page: &mut Page, status: &backup::Status) {
+    let help = "Age of the oldest change that may be missing from the continuous backup.";
+    page.gauge("quorate_backup_lag_seconds", help, status.lag.as_secs_f64());
+    let help = "Whether this member writes the continuous backup.";
+    page.gauge("quorate_backup_is_writer", help, bool_value(status.is_writing));
+    let help = "Number of failed attempts to write or clean up the continuous backup.";
+    page.counter("quorate_backup_failures_total", help, status.failures);
+}

@@ -1,0 +1,127 @@
+//! `quorate restore --from`.
+
+use crate::print_to_stderr;
+use crate::progress::Printer;
+use backup::{Goal, Replayed};
+use ctl::backups::{Selection, describe_state, reject_flags};
+use ctl::{Call, Exit, block_on};
+use server::offline::{Progress, Restore, RestoredMember, clean_up_on_signals, restore_replayed};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::SystemTime;
+
+/// Clients may have seen revisions that have not reached the backup.
+const REVISION_MARGIN: i64 = 1_000_000_000;
+
+/// Everything that must be equal for all members of the restored cluster.
+#[derive(Clone, Copy)]
+struct Point {
+    timeline: u64,
+    index: u64,
+    new_revision: i64,
+}
+
+impl Point {
+    fn of(call: &Call, replayed: &Replayed) -> Self {
+        let new_revision = replayed
+            .highest_revision
+            .saturating_add(call.number("bump-revision").max(REVISION_MARGIN));
+        Self { timeline: replayed.timeline, index: replayed.position.index, new_revision }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let [timeline, index, revision] = text.trim().split('-').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let point = Self {
+            timeline: u64::from_str_radix(timeline, 16).ok()?,
+            index: index.parse().ok()?,
+            new_revision: revision.parse().ok()?,
+        };
+        (point.new_revision > REVISION_MARGIN).then_some(point)
+    }
+
+    /// Applies `--point`, if it is set.
+    fn select(call: &Call, selection: &mut Selection) -> Result<Option<Self>, Exit> {
+        let Some(text) = call.optional_text("point")? else { return Ok(None) };
+        reject_flags(
+            call,
+            &["to-time", "to-revision", "timeline", "bump-revision"],
+            "is already part of --point",
+        )?;
+        let point = Self::parse(text)
+            .ok_or_else(|| Exit::bad_flag_value("--point must be the whole output of --dry-run"))?;
+        (selection.timeline, selection.goal) = (Some(point.timeline), Goal::Index(point.index));
+        Ok(Some(point))
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{}-{}", self.timeline, self.index, self.new_revision)
+    }
+}
+
+fn progress() -> impl FnMut(u64, u64) {
+    let mut printer = Printer::default();
+    move |done, total| printer.print(Progress { step: "reading the backup", done, total })
+}
+
+/// Prints what the state contains, and returns its point.
+fn report(call: &Call, replayed: &Replayed, requested: Option<Point>) -> Point {
+    let (machine, point) =
+        (&replayed.store.machine, requested.unwrap_or(Point::of(call, replayed)));
+    print_to_stderr(&format!(
+        "The backup has {}: {} keys, {} leases, {} users.\nPasswords and locks return as they were then; alarms do not. Revisions continue at {}.\n",
+        describe_state(replayed),
+        replayed.key_count(),
+        machine.lessor().list().count(),
+        machine.auth().users().count(),
+        point.new_revision,
+    ));
+    if point.new_revision < replayed.highest_revision {
+        print_to_stderr(
+            "Warning: a cluster has already passed that revision. Unless this member joins it, repeat the dry run.\n",
+        );
+    }
+    point
+}
+
+pub(super) fn dry_run(call: &mut Call, mut selection: Selection) -> Result<(), Exit> {
+    let requested = Point::select(call, &mut selection)?;
+    block_on(async {
+        let (replayed, _directory) = selection.replay_temporarily(progress()).await?;
+        let point = report(call, &replayed, requested);
+        call.io.print(format!("{point}\n"))
+    })
+}
+
+pub(super) fn restore(
+    call: &Call,
+    mut selection: Selection,
+    mut options: Restore<'_>,
+) -> Result<RestoredMember, Exit> {
+    let requested = Point::select(call, &mut selection)?;
+    let names: BTreeSet<_> = options
+        .initial_cluster
+        .split(',')
+        .filter_map(|member| Some(member.split_once('=')?.0))
+        .collect();
+    // The new cluster id keeps out surviving old members, and members that were restored from another point.
+    options.initial_cluster_token += &match requested {
+        Some(point) => point.to_string(),
+        None if names.len() <= 1 => format!("{:?}", SystemTime::now()),
+        None => {
+            return Err(Exit::bad_args(
+                "all members must restore the same state: add --dry-run once, and pass its output to each member's --point",
+            ));
+        }
+    };
+    clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;
+    let restored = restore_replayed(&options, |dir| {
+        let replayed = selection.replay(dir, &mut progress()).map_err(|error| error.text)?;
+        let point = report(call, &replayed, requested);
+        Ok((replayed, point.new_revision))
+    });
+    restored.map_err(|error| Exit::from_error(&error))
+}
