@@ -277,6 +277,17 @@ groups:
             {{ $labels.instance }} in {{ $labels.job }} has had damage in the part "{{ $labels.part }}" for 30 minutes.
             It may serve no clients, and another failure may stop the cluster. Its log has the finding and the remedy.
 
+      - alert: quorateBackupLags
+        expr: quorate_backup_lag_seconds{job=~".*(etcd|quorate).*"} > 120
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: Changes do not reach the continuous backup.
+          description: >-
+            According to {{ $labels.instance }}, the backup of {{ $labels.job }} lacks the last
+            {{ $value | humanizeDuration }}. The members log the reason in the line "failed to write the backup".
+
       - alert: quorateRepairWaits
         expr: quorate_repair_waiting{job=~".*(etcd|quorate).*"} == 1
         for: 5m

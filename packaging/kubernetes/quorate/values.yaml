@@ -57,7 +57,22 @@ backup:
   # A claim for the backups. An empty name makes the chart create one, which stays when the release is deleted.
   existingClaim: ""
 
+# See docs/continuous-backup.md.
+continuousBackup:
+  # s3://bucket/prefix
+  to: ""
+  # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.
+  credentialsSecret: ""
+  # A Secret with the entry backup.pub, to encrypt the backup.
+  publicKeySecret: ""
+  interval: 1s
+  retention: 168h
+
 restore:
+  # A point of the continuous backup, from `quorate restore --dry-run`. It is used like `file`.
+  point: ""
+  # A Secret with the entry backup.key. Only the restore receives it.
+  privateKeySecret: ""
   # Name of a backup, such as 2026-05-31T180000Z.db, for the first start of a new release with one member. See "Restore" in
   # docs/kubernetes.md.
   file: ""

@@ -2,6 +2,8 @@
 {{- define "quorate.memberPod" -}}
 {{- $name := include "quorate.name" . }}
 {{- $scheme := include "quorate.scheme" . }}
+{{- $backup := .Values.continuousBackup | default dict }}
+{{- $privateKey := and .Values.restore.point .Values.restore.privateKeySecret }}
 {{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "quorate.peers" .) -}}
 metadata:
   labels: {{- include "quorate.selector" . | nindent 4 }}
@@ -45,15 +47,31 @@ spec:
                 app.kubernetes.io/component: member
     {{- end }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
-  {{- if .Values.restore.file }}
+  {{- if or .Values.restore.file .Values.restore.point }}
   initContainers:
     - name: restore
       {{- include "quorate.image" . | nindent 6 }}
+      {{- if .Values.restore.point }}
+      {{- with $backup.credentialsSecret }}
+      envFrom:
+        - secretRef:
+            name: {{ . }}
+      {{- end }}
+      command: [/usr/local/bin/etcd]
+      args:
+        - restore
+        - {{ print "--from=" (required "restore.point requires continuousBackup.to" $backup.to) | quote }}
+        - {{ print "--point=" .Values.restore.point | quote }}
+        {{- if $privateKey }}
+        - --private-key-file=/etc/quorate/backup/backup.key
+        {{- end }}
+      {{- else }}
       command: [/usr/local/bin/etcdutl]
       args:
         - snapshot
         - restore
         - /backups/{{ .Values.restore.file }}
+      {{- end }}
         - --data-dir=/var/lib/etcd/data
         # This container runs again at each restart of the pod.
         - --skip-if-exists
@@ -71,9 +89,16 @@ spec:
       volumeMounts:
         - name: data
           mountPath: /var/lib/etcd
+        {{- if $privateKey }}
+        - name: private-key
+          mountPath: /etc/quorate/backup
+          readOnly: true
+        {{- end }}
+        {{- if .Values.restore.file }}
         - name: backups
           mountPath: /backups
           readOnly: true
+        {{- end }}
   {{- end }}
   containers:
     - name: quorate
@@ -102,6 +127,14 @@ spec:
         {{- if .Values.auth.enabled }}
         # An image that does not know this flag fails to start. It would ignore a variable, and serve all clients.
         - --root-password-file=/etc/quorate/auth/password
+        {{- end }}
+        {{- if $backup.to }}
+        - {{ print "--backup-to=" $backup.to | quote }}
+        - {{ print "--backup-interval=" ($backup.interval | default "1s") | quote }}
+        - {{ print "--backup-retention=" ($backup.retention | default "168h") | quote }}
+        {{- if $backup.publicKeySecret }}
+        - --backup-public-key-file=/etc/quorate/backup/backup.pub
+        {{- end }}
         {{- end }}
         {{- if .Values.forceNewCluster }}
         - --force-new-cluster
@@ -132,6 +165,11 @@ spec:
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with $backup.credentialsSecret }}
+      envFrom:
+        - secretRef:
+            name: {{ . }}
+      {{- end }}
       ports:
         - name: client
           containerPort: 2379
@@ -176,8 +214,23 @@ spec:
           mountPath: /etc/quorate/auth
           readOnly: true
         {{- end }}
-  {{- if or .Values.tls.enabled .Values.auth.enabled .Values.restore.file }}
+        {{- if $backup.publicKeySecret }}
+        - name: public-key
+          mountPath: /etc/quorate/backup
+          readOnly: true
+        {{- end }}
+  {{- if or .Values.tls.enabled .Values.auth.enabled .Values.restore.file $backup.publicKeySecret $privateKey }}
   volumes:
+    {{- with $backup.publicKeySecret }}
+    - name: public-key
+      secret:
+        secretName: {{ . }}
+    {{- end }}
+    {{- with $privateKey }}
+    - name: private-key
+      secret:
+        secretName: {{ . }}
+    {{- end }}
     {{- if .Values.auth.enabled }}
     - name: auth
       secret:

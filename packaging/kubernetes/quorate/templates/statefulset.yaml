@@ -2,6 +2,9 @@
 {{- if and .Values.restore.file (ne (int .Values.replicaCount) 1) }}
 {{- fail "restore.file requires replicaCount 1: add the other members after the restore" }}
 {{- end }}
+{{- if and .Values.restore.point (or .Values.restore.file (ne (int .Values.replicaCount) 1)) }}
+{{- fail "restore.point requires replicaCount 1, and no restore.file: add the other members after the restore" }}
+{{- end }}
 {{- if and .Values.forceNewCluster (gt (int .Values.replicaCount) 1) }}
 {{- fail "forceNewCluster requires replicaCount 1: set it to false when you add the other members" }}
 {{- end }}
