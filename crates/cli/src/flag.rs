@@ -182,7 +182,7 @@ impl Kind {
             Kind::Switch => Value::Switch(go::parse_bool(text)?),
             Kind::Int => Value::Int(go::parse_int(text, 0)?),
             Kind::Uint => Value::Uint(go::parse_uint(text, 0)?),
-            Kind::Duration => Value::Duration(go::parse_duration(text)?),
+            Kind::Duration => Value::Duration(go::parse_duration_with_days(text)?),
             Kind::List => Value::List(split_list(text)?),
         })
     }

@@ -29,6 +29,9 @@ pub enum Parsed {
     InvalidArguments(Vec<&'static Command>, String),
 }
 
+/// Each command that has one of these flags accepts all of them.
+const REVISION_FLAGS: [&str; 3] = ["rev", "revision", "to-revision"];
+
 /// The start of the error for an unknown flag. The name of the flag follows.
 const UNKNOWN_FLAG: &str = "unknown flag: --";
 
@@ -230,6 +233,12 @@ pub fn parse_arguments(
                 }
                 let flag = accepted_flags(&parsed.path)
                     .find(|flag| flag.name == name && exists_in(program, flag));
+                let is_revision =
+                    |name: &str| REVISION_FLAGS.contains(&name) && !is_etcd_program(program);
+                let flag = flag.or_else(|| {
+                    accepted_flags(&parsed.path)
+                        .find(|flag| is_revision(flag.name) && is_revision(&name))
+                });
                 let flag = flag.ok_or_else(|| format!("{UNKNOWN_FLAG}{name}"))?;
                 let missing = || format!("flag needs an argument: --{name}");
                 parsed.set_flag(flag, value, &mut words, missing)?;

@@ -74,7 +74,8 @@ fn jwt(options: &BTreeMap<&str, &str>) -> Result<JwtOptions, String> {
     let ttl = match option("ttl") {
         None => DEFAULT_TTL,
         Some(text) => {
-            let nanos = go::parse_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+            let nanos =
+                go::parse_duration_with_days(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
             let ttl = nanos.filter(|nanos| *nanos > 0).map(Duration::from_nanos);
             ttl.ok_or_else(|| {
                 format!("{INVALID}: ttl={text} must be a positive duration, such as 10m")

@@ -3,7 +3,7 @@
 //!
 //! The table of flags (`table.rs`) contains the key of each flag. Unknown keys are ignored, as in etcd, but Quorate
 //! also logs them. Each value must have the right type: a number is not accepted as a string, and a duration is a
-//! number of nanoseconds.
+//! number of nanoseconds, unless it has a unit.
 //!
 //! Compat: scalars have their YAML 1.1 types (`yes` is a boolean, `017` is 15), keys are case-insensitive, and errors
 //! have the text of Go's decoder.
@@ -359,6 +359,11 @@ fn read_value(
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, FlagError> {
     let (kind, default) = flag.kind();
+    if let Value::Text(text) = &value
+        && let Some(parsed) = kind.parse_with_unit(flag.name(), text)
+    {
+        return Ok(Some(parsed));
+    }
     let wrong = |value: &Value| type_error(key_path, value, go_type(kind));
     let text = match (kind, value) {
         (_, Value::Null) => return Ok(None),
@@ -385,7 +390,7 @@ fn read_value(
             Ok(nanos) => {
                 let duration = go::format_nanos(nanos);
                 if (1..DURATION_WARNING_NANOS).contains(&nanos) {
-                    let reason = format!("{nanos} means {duration}; for 5s, write 5000000000");
+                    let reason = format!("{nanos} means {duration}; add a unit, as in 5s");
                     let message = "a duration in a configuration file is in nanoseconds";
                     notes.push(Note { message, setting: key_path.to_owned(), reason });
                 }

@@ -31,9 +31,9 @@ impl FlagError {
             Self::Boolean { name, .. } | Self::Value { name, .. } => flag_description(name),
             Self::Variable { variable, .. } => flag_description(&flag_name(variable)),
             // Errors in a file have the text of Go's decoder, which ends with the expected Go type.
-            Self::File(text) if text.ends_with("time.Duration") => Some(
-                "in a file, a duration is a number of nanoseconds: 5000000000 is 5s".to_owned(),
-            ),
+            Self::File(text) if text.ends_with("time.Duration") => {
+                Some("write a duration such as 5s, 1h30m or 1d".to_owned())
+            }
             _ => None,
         }
     }
@@ -54,9 +54,7 @@ fn flag_description(name: &str) -> Option<String> {
     let form = match flag.row().kind {
         Kind::Switch => "true or false",
         Kind::Duration => "a duration such as 100ms, 5s or 1h30m",
-        Kind::Uint | Kind::Uint32 | Kind::Uint64 | Kind::Int | Kind::Int64 => {
-            "a number without a unit"
-        }
+        Kind::Uint | Kind::Uint32 | Kind::Uint64 | Kind::Int | Kind::Int64 => "a number",
         _ => return Some(help_line(flag)),
     };
     Some(format!("{}. It must be {form}", help_line(flag)))
@@ -84,9 +82,8 @@ mod tests {
             "it starts with a long dash, perhaps pasted from a web page: type --name=x",
         );
         check(
-            "--heartbeat-interval=100ms",
-            "--heartbeat-interval: Time between heartbeats, in milliseconds [100]. It must be a number \
-             without a unit",
+            "--heartbeat-interval=fast",
+            "--heartbeat-interval: Time between heartbeats, in milliseconds [100]. It must be a number",
         );
         check("run", "");
         // A flag of an earlier version without its value.

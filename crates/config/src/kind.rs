@@ -43,6 +43,28 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// Parses a size or a duration with a unit, where etcd accepts only a number.
+    pub(super) fn parse_with_unit(self, flag: &str, value: &str) -> Option<String> {
+        let value = Some(normalize::unquoted(value))
+            .filter(|value| value.ends_with(char::is_alphabetic))?;
+        let whole = |unit: i64| {
+            go::parse_duration_with_days(value)
+                .ok()
+                .filter(|nanos| nanos % unit == 0)
+                .map(|nanos| (nanos / unit).to_string())
+        };
+        let number = match flag {
+            _ if self == Self::Duration => value.to_owned(),
+            "heartbeat-interval" | "election-timeout" => whole(1_000_000)?,
+            "auth-token-ttl" => whole(1_000_000_000)?,
+            _ if flag.ends_with("-bytes") => {
+                value.parse::<bytesize::ByteSize>().ok()?.0.to_string()
+            }
+            _ => return None,
+        };
+        self.parse("", &number).ok()
+    }
+
     /// Parses a value, and returns it in normalized form. `default` is the flag's default, which replaces an empty list
     /// of URLs. Integers are parsed with base 0, as in Go: a prefix such as `0x` selects the base.
     ///
@@ -66,7 +88,9 @@ impl Kind {
             Self::Int | Self::Int64 => {
                 go::parse_int::<i64>(value, 0).map_err(parse_error)?.to_string()
             }
-            Self::Duration => go::format_nanos(go::parse_duration(value).map_err(parse_error)?),
+            Self::Duration => {
+                go::format_nanos(go::parse_duration_with_days(value).map_err(parse_error)?)
+            }
             // Compat: an empty list leaves the default in force.
             Self::Urls if value.is_empty() => default.to_owned(),
             Self::Urls => {

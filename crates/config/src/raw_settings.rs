@@ -241,7 +241,9 @@ impl CollectedSettings {
         let (kind, default) = flag.kind();
         let parsed = match flag {
             AnyFlag::Flag(Flag::Name) => normalize::name(value).to_owned(),
-            _ => kind.parse(default, value)?,
+            _ => kind
+                .parse(default, value)
+                .or_else(|error| kind.parse_with_unit(flag.name(), value).ok_or(error))?,
         };
         if kind == Kind::Path {
             self.notes.extend(normalize::note_path(flag.name(), value, &parsed));

@@ -10,8 +10,8 @@ const HEAD: &str = "\
 #
 # Each setting has a description, and its default as a comment. To change a setting, remove the `# ` before its name. If
 # the setting is indented, also remove the `# ` before the names of the groups that contain it, such as
-# `socket-options:`. With a file, the server ignores flags and environment variables. Durations are numbers of
-# nanoseconds: 5000000000 is 5 s.
+# `socket-options:`. With a file, the server ignores flags and environment variables. Durations and sizes can have
+# units, as in 5s or 8GB. A duration without one is in nanoseconds.
 ";
 
 /// Returns the text of the file. The keys in `set` are not commented out, and have the given values.

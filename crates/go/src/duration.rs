@@ -11,6 +11,18 @@ use std::time::Duration;
 /// # Errors
 /// [`ParseError`] with Go's message, if the text is malformed or the result does not fit into an `i64`.
 pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
+    parse(text, false)
+}
+
+/// Like [`parse_duration`], with the unit `d` for 24 hours, which Go lacks.
+///
+/// # Errors
+/// The same.
+pub fn parse_duration_with_days(text: &str) -> Result<i64, ParseError> {
+    parse(text, true)
+}
+
+fn parse(text: &str, has_days: bool) -> Result<i64, ParseError> {
     let error = |message| ParseError { message, is_out_of_range: false };
     let invalid = || error(format!("time: invalid duration {}", quote(text)));
     let (is_negative, mut rest) = match text.strip_prefix('-') {
@@ -43,6 +55,7 @@ pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
+            "d" if has_days => 86_400_000_000_000,
             _ => {
                 let (unit, text) = (quote(unit), quote(text));
                 return Err(error(format!("time: unknown unit {unit} in duration {text}")));

@@ -15,7 +15,7 @@ mod quote;
 mod sort;
 mod varint;
 
-pub use duration::{format_duration, format_nanos, parse_duration};
+pub use duration::{format_duration, format_nanos, parse_duration, parse_duration_with_days};
 pub use error::{ParseError, error_text, io_error_text, path_error_text};
 #[cfg(feature = "http")]
 pub use http::{http_error, http_invalid_host, http_method_not_allowed, http_not_found};

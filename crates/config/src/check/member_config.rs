@@ -293,7 +293,7 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
             number.saturating_mul(3_600_000_000_000)
         }
         _ => {
-            let nanos = go::parse_duration(text).map_err(|error| {
+            let nanos = go::parse_duration_with_days(text).map_err(|error| {
                 start_error(retention_flag, &format!("error parsing CompactionRetention: {error}"))
             })?;
             // Compat: in revision mode, a duration is converted to nanoseconds, and that number is used as a number of

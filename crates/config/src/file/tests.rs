@@ -102,7 +102,7 @@ fn errors_for_wrong_types_have_gos_text() {
          securityConfig.configJSON.client-transport-security.auto-tls of type bool",
     );
     check(
-        "compaction-sleep-interval: 10m",
+        "compaction-sleep-interval: long",
         "string into Go struct field configYAML.Config.compaction-sleep-interval of type \
          time.Duration",
     );
@@ -218,7 +218,7 @@ fn probable_mistakes_are_noted() {
         notes,
         [
             ("data_dir", "did you mean data-dir?"),
-            ("grpc-keepalive-interval", "5 means 5ns; for 5s, write 5000000000"),
+            ("grpc-keepalive-interval", "5 means 5ns; add a unit, as in 5s"),
             ("--wal-dir", "\"\u{201c}/w\u{201d}\" is read as \"/w\""),
         ]
     );
@@ -270,9 +270,25 @@ fn an_empty_list_of_urls_is_the_default() {
 }
 
 #[test]
-fn a_duration_with_a_unit_has_a_suggestion() {
+fn sizes_and_durations_can_have_units() {
+    for (flag, text, expected) in [
+        (Flag::QuotaBackendBytes, "8GB", "8000000000"),
+        (Flag::MaxRequestBytes, "1.5 Mi", "1572864"),
+        (Flag::BackupRetention, "1d12h", "36h0m0s"),
+        (Flag::ElectionTimeout, "2s", "2000"),
+    ] {
+        assert_eq!(
+            parse(&format!("{}: {text}", flag.name()), "c.yml").unwrap().get(flag),
+            expected
+        );
+    }
+    assert!(parse("quota-backend-bytes: 99EB", "c.yml").is_err());
+}
+
+#[test]
+fn an_invalid_duration_has_a_suggestion() {
     let hint = |text: &str| parse(text, "c.yml").expect_err(text).hint();
-    let expected = "in a file, a duration is a number of nanoseconds: 5000000000 is 5s";
-    assert_eq!(hint("grpc-keepalive-interval: 5s").as_deref(), Some(expected));
+    let expected = "write a duration such as 5s, 1h30m or 1d";
+    assert_eq!(hint("grpc-keepalive-interval: 5 secs").as_deref(), Some(expected));
     assert_eq!(hint("max-wals: 5s"), None);
 }

@@ -100,13 +100,7 @@ fn parse(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str
 }
 
 fn parse_age(text: &str) -> Option<TimeDelta> {
-    let text = text.replace(' ', "");
-    let (days, rest) = match text.split_once('d') {
-        Some((days, "")) => (days, "0"),
-        parts => parts.unwrap_or(("0", &text)),
-    };
-    TimeDelta::try_days(days.parse().ok()?)?
-        .checked_add(&TimeDelta::nanoseconds(go::parse_duration(rest).ok()?))
+    go::parse_duration_with_days(&text.replace(' ', "")).ok().map(TimeDelta::nanoseconds)
 }
 
 fn parse_date(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str> {
