@@ -21,6 +21,8 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 
+const TRY_HTTPS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nThis port requires TLS: try https.\n";
+
 /// Accepts TLS connections on one kind of port.
 #[derive(Debug)]
 pub struct Acceptor {
@@ -107,7 +109,7 @@ impl Acceptor {
     /// Performs the handshake with a client. `from` is its address, or `None` on a unix socket.
     pub(crate) async fn accept(
         &self,
-        socket: Socket,
+        mut socket: Socket,
         from: Option<IpAddr>,
     ) -> Result<Stream, Rejected> {
         let rejected = |error: io::Error| Rejected {
@@ -116,6 +118,12 @@ impl Acceptor {
             certificate: None,
             socket: None,
         };
+        if self.port_kind == PortKind::Client && socket.starts_with_http1().await {
+            // The client may have gone.
+            let _ = socket.write_all(TRY_HTTPS).await;
+            let error = io::Error::other("tls: first record does not look like a TLS handshake");
+            return Err(Rejected { socket: Some(socket), ..rejected(error) });
+        }
         let mut lazy_acceptor = LazyConfigAcceptor::new(HelloReader::default(), socket);
         let hello = match (&mut lazy_acceptor).await {
             Ok(hello) => hello,

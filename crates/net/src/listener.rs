@@ -229,19 +229,29 @@ impl Socket {
     /// Returns the first byte without removing it from the stream, or `None` if the client has closed the connection.
     async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut byte = [0];
+        Ok((self.peek(&mut byte).await? == 1).then_some(byte[0]))
+    }
+
+    pub(crate) async fn starts_with_http1(&self) -> bool {
+        let mut start = [0; 4];
+        self.peek(&mut start).await.is_ok()
+            && [b"GET ", b"POST", b"PUT ", b"HEAD"].contains(&&start)
+    }
+
+    async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = match self {
             Socket::Tcp(stream) => {
-                let peek = || Ok(recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?);
+                let peek = || Ok(recv(stream.as_raw_fd(), bytes, MsgFlags::MSG_PEEK)?);
                 stream.async_io(Interest::READABLE, peek).await?
             }
             Socket::Unix(stream) => {
-                let peek = || Ok(recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?);
+                let peek = || Ok(recv(stream.as_raw_fd(), bytes, MsgFlags::MSG_PEEK)?);
                 stream.async_io(Interest::READABLE, peek).await?
             }
             // In-memory connections do not come from a listener.
-            Socket::Memory(_) => unreachable!("a listener has no such connections"),
+            Socket::Memory(_) => 0,
         };
-        Ok((read == 1).then_some(byte[0]))
+        Ok(read)
     }
 }
 

@@ -55,16 +55,24 @@ pub async fn connect(
     builder.initial_connection_window_size(windows.connection);
     builder.enable_push(false);
     let has_received = Arc::new(AtomicBool::new(false));
-    let received = Arc::clone(&has_received);
+    let is_tls = Arc::new(AtomicBool::new(false));
+    let (received, found_tls) = (Arc::clone(&has_received), Arc::clone(&is_tls));
     let stream = InspectReader::new(stream, move |bytes: &[u8]| {
-        if !bytes.is_empty() {
-            received.store(true, Ordering::Relaxed);
+        // An alert of TLS starts with these bytes. No first frame of HTTP/2 is that long.
+        if !bytes.is_empty()
+            && !received.swap(true, Ordering::Relaxed)
+            && bytes.starts_with(&[21, 3])
+        {
+            found_tls.store(true, Ordering::Relaxed);
         }
     });
     // `Gather` buffers small writes until the next flush.
     let opened = builder.handshake(Gather::new(stream)).await;
     let (sender, mut connection) = opened.map_err(io::Error::other)?;
     poll_fn(|context| match Pin::new(&mut connection).poll(context) {
+        _ if is_tls.load(Ordering::Relaxed) => {
+            Poll::Ready(Err(io::Error::other("the port requires TLS: try https")))
+        }
         Poll::Ready(Err(error)) => Poll::Ready(Err(io::Error::other(error))),
         Poll::Ready(Ok(())) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
         Poll::Pending if has_received.load(Ordering::Relaxed) => Poll::Ready(Ok(())),
