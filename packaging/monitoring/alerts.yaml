@@ -170,6 +170,20 @@ groups:
           severity: critical
         annotations: *fsync
 
+      - alert: quorateSlowSyncs
+        expr: |
+          rate(etcd_disk_wal_fsync_duration_seconds_sum{job=~".*(etcd|quorate).*"}[5m])
+            / rate(etcd_disk_wal_fsync_duration_seconds_count{job=~".*(etcd|quorate).*"}[5m])
+            > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk is slow all the time.
+          description: >-
+            A sync of the log at {{ $labels.instance }} in {{ $labels.job }} takes {{ $value | humanizeDuration }} on
+            average, and writes wait for it. "quoratectl doctor" shows the remedy.
+
       - alert: etcdHighCommitDurations
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (

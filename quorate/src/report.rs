@@ -364,6 +364,13 @@ fn id_text(id: u64) -> String {
     format!("{id:x}")
 }
 
+/// Returns the flags that are set, without secrets. The rules of the audit log are left out, because they name keys.
+pub fn flags_for_support(raw: &RawSettings) -> String {
+    let flags =
+        serve::config::FLAGS.iter().filter(|flag| raw.has(**flag) && **flag != Flag::AuditLogRules);
+    flags.map(|flag| format!("--{}={}\n", flag.name(), raw.redacted(*flag))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{SettingsLine, command_to_try, local_url};

@@ -149,6 +149,19 @@ impl Config {
         self
     }
 
+    /// Replaces the endpoints.
+    #[doc(hidden)]
+    pub fn only(self, endpoint: &str) -> Config {
+        Config { endpoints: vec![endpoint.to_owned()], sync_interval: None, ..self }
+    }
+
+    /// Returns the files for TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tls_options(&self) -> TlsOptions {
+        self.tls.clone().unwrap_or_default().0
+    }
+
     pub(crate) fn addresses(&self) -> Result<Vec<Address>> {
         parse_all(&self.endpoints, self.tls.is_some())
     }

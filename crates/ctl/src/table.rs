@@ -58,6 +58,7 @@ pub static ROOT: Command = {
             &additional::EXPORT,
             &additional::IMPORT,
             &additional::EDIT,
+            &usage::DOCTOR,
             &usage::TOP,
             &usage::USAGE,
             &usage::LIMIT,

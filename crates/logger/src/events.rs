@@ -68,7 +68,10 @@ impl Subscriber for Events {
         let caller = caller(file, metadata.line().unwrap_or_default());
         let message = if fields.message.is_empty() { metadata.name() } else { &fields.message };
         let target = metadata.target();
-        let line = Line { level, caller, message, fields: fields.fields, target };
+        let mut line = Line { level, caller, message, fields: fields.fields, target };
+        if level >= Severity::Warn {
+            crate::warnings::complete_and_keep(&mut line);
+        }
         let state = self.0.read();
         output::log(&state.outputs, &line);
     }

@@ -26,12 +26,15 @@ mod output;
 mod readable;
 mod rotate;
 mod user_info;
+mod warnings;
 
 pub use go::error_text;
 pub use line::timestamp_of;
 pub use output::Output;
 pub use rotate::{RotatingFile, Rotation};
 pub use user_info::{HIDDEN, hide_user_info_ignoring_quotes, without_user_info};
+#[doc(hidden)]
+pub use warnings::{name_members, recent_warnings};
 
 use line::{Line, caller};
 use output::OpenOutput;

@@ -222,6 +222,19 @@ pub(crate) fn read_certificates(path: &Path, file: &[u8]) -> Result<Vec<Certific
     Ok(certificates)
 }
 
+/// Returns the second since 1970 after which a file is of no use: when any certificate of a chain has expired, or all of
+/// a list of authorities.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn expiry(path: &Path) -> Result<i64, Error> {
+    let certificates =
+        read_certificates(path, &std::fs::read(path).map_err(Error::of_file(path))?)?;
+    let ends = certificates.iter().map(|certificate| certificate.not_after);
+    Ok(if certificates.iter().all(Certificate::is_authority) { ends.max() } else { ends.min() }
+        .unwrap_or(i64::MAX))
+}
+
 /// Returns the common name of the first certificate in a file; empty if it has none.
 ///
 /// # Errors

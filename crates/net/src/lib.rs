@@ -44,6 +44,8 @@ pub use acceptor::Acceptor;
 pub use address::{Address, AddressError, Endpoint, redact_credentials};
 pub use boxed::{Boxed, boxed};
 pub use certificate::common_name;
+#[doc(hidden)]
+pub use certificate::expiry;
 pub use dialer::Dialer;
 pub use dns::{Service, services};
 pub use error::Error;

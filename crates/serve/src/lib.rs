@@ -33,6 +33,7 @@ pub mod spans;
 #[cfg(test)]
 mod testing;
 mod unread_body;
+mod vitals;
 
 pub use ::config;
 pub use ::grpc::Status;

@@ -15,6 +15,7 @@ use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
 use crate::ports::{ClientPort, Ports, serve_peers_until_started};
 use crate::spans::{Exporter, Tracing};
+use crate::vitals::{Setup, Vitals};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
 use net::{Boxed, boxed};
@@ -59,6 +60,7 @@ pub struct Opened {
 
 /// The configuration of the client API.
 struct ApiSettings {
+    setup: Setup,
     http2: Http2Limits,
     access: Access,
     extensive_metrics: bool,
@@ -88,6 +90,7 @@ impl Opened {
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;
+        let setup = Setup::new(&checked, &ports.client_tls, &ports.peer_tls);
         // The audit log is opened after the ports, so that a second process with the same flags fails on the ports
         // before it writes to the log.
         let audit = checked.audit.clone();
@@ -105,6 +108,7 @@ impl Opened {
             config.initial_cluster_token = token.unwrap_or(config.initial_cluster_token);
         }
         let settings = ApiSettings {
+            setup,
             http2: checked.http2,
             access: checked.access,
             extensive_metrics: checked.extensive_metrics,
@@ -114,6 +118,14 @@ impl Opened {
             console: checked.console,
         };
         Ok(Opened { config, ports, settings, audit })
+    }
+
+    /// Sets the text with the flags, without their secrets, for a support bundle.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_flags(mut self, flags: String) -> Self {
+        self.settings.setup.flags = flags;
+        self
     }
 
     /// Starts the member.
@@ -157,6 +169,15 @@ impl Opened {
         });
         let api = Api::grpc(&server, Arc::clone(&metrics.requests), settings.http2);
         let api = api.with_audit_log(audit.clone());
+        let mut tasks = JoinSet::new();
+        if let Some(grpc) = api.grpc_service() {
+            let vitals = Arc::new(Vitals::new(
+                server.clone(),
+                Arc::clone(&metrics.requests),
+                settings.setup,
+            ));
+            tasks.spawn(boxed(Arc::clone(grpc.resources.vitals.get_or_init(|| vitals)).record()));
+        }
         let http = Http::new(server.clone(), Arc::clone(&metrics), settings.access)
             .with_client_tls(&ports.client_tls)
             .with_profiles(settings.profiles);
@@ -186,7 +207,7 @@ impl Opened {
             peer_addresses,
             in_process: Arc::new(in_process),
             stop,
-            tasks: JoinSet::new(),
+            tasks,
             client_ports: JoinSet::new(),
             span_exporter,
             audit,

@@ -90,6 +90,8 @@ methods! {
     UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
+    DoctorFacts "quoratepb.Doctor/Facts" Unary Serve Admin Ignored;
+    DoctorSeries "quoratepb.Doctor/Series" Unary Serve Admin Ignored;
     PastTimes "quoratepb.Past/Times" Unary Reject User Read;
     PastRestore "quoratepb.Past/Restore" Unary Reject CheckedLater CountedLater;
 }
@@ -297,6 +299,7 @@ mod tests {
             include_str!("../../api/proto/health.proto"),
             include_str!("../../api/proto/explore.proto"),
             include_str!("../../api/proto/usage.proto"),
+            include_str!("../../api/proto/doctor.proto"),
         ] {
             let (mut package, mut service) = ("", "");
             for line in text.lines() {

@@ -13,12 +13,13 @@ use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
 
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 17] = [
     "README.md",
     "docs/audit-log.md",
     "docs/backups.md",
     "docs/console.md",
     "docs/continuous-backup.md",
+    "docs/doctor.md",
     "docs/installing.md",
     "docs/json.md",
     "docs/load.md",
@@ -239,6 +240,11 @@ fn console() {
 #[test]
 fn continuous_backup() {
     check("docs/continuous-backup.md");
+}
+
+#[test]
+fn doctor() {
+    check("docs/doctor.md");
 }
 
 #[test]

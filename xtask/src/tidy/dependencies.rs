@@ -35,6 +35,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("quorate-peer", 3),
     ("quorate-auth", 4),
     ("quorate-cli", 4),
+    ("quorate-doctor", 4),
     ("quorate-lease", 4),
     ("quorate-member", 4),
     ("quorate-mvcc", 4),

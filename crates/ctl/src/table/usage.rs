@@ -105,3 +105,22 @@ pub(super) static LIMIT: Command = Command::group(
     ],
 )
 .only_in_quorate();
+
+pub(super) static DOCTOR: Command = Command::leaf(
+    |call| block_on(crate::commands::doctor::doctor(call)),
+    "doctor",
+    "[bundle-file]",
+    "Examines the cluster, and prints its problems with their remedies",
+)
+.details("It only reads. The exit code is 1 if there is a problem; advice does not change it.")
+.examples(&[
+    "doctor # one endpoint is enough",
+    "doctor --before-stop m2 # fails if the cluster needs m2 now",
+])
+.flags(&[
+    Flag::text("before-stop", "only checks that the quorum survives a stop of this member"),
+    Flag::switch("bundle", "also writes an archive for a support request, without secrets"),
+    Flag::switch("include-key-names", "keeps the names of keys in the bundle"),
+    Flag::new("threshold", Kind::List, "", "changes thresholds, as in sync-seconds=0.1"),
+])
+.only_in_quorate();

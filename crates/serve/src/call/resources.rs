@@ -13,10 +13,11 @@ use crate::overload::effects::Effects;
 use crate::overload::rules::Rules;
 use crate::overload::write_window::WriteWindow;
 use crate::services::usage::requests::UsageRequests;
+use crate::vitals::Vitals;
 use grpc::{Code, Status};
 use http2::Turns;
 use server::{Headers, Identity, Server};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use usage::Usage;
@@ -27,6 +28,8 @@ pub(crate) struct Resources {
     pub(crate) server: Server,
     budget: Budget,
     pub(crate) writes: Arc<WriteWindow>,
+    /// Set by a member with ports.
+    pub(crate) vitals: Arc<OnceLock<Arc<Vitals>>>,
     pub(crate) rules: Arc<Rules>,
     pub(crate) effects: Arc<Effects>,
     /// Creates the `ResponseHeader` of responses.
@@ -67,6 +70,7 @@ impl Resources {
         let (runtime, usage_requests) = (Handle::current(), Arc::default());
         Self {
             writes: WriteWindow::new(budget.waiting_writes_bytes()),
+            vitals: Arc::default(),
             rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),
             effects,
             server,

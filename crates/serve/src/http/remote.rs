@@ -14,8 +14,8 @@ use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use api::quoratepb::{
-    ActivityRequest, ActivityResponse, EffectsRequest, EffectsResponse, LeaseClientsRequest,
-    LeaseClientsResponse,
+    ActivityRequest, ActivityResponse, EffectsRequest, EffectsResponse, FactsRequest,
+    LeaseClientsRequest, LeaseClientsResponse, SeriesRequest, SeriesResponse,
 };
 use client::{Client, Config, Tls};
 use futures_util::StreamExt as _;
@@ -121,12 +121,46 @@ impl Remote {
                 check_responder(self.id, response.header.as_ref())?;
                 Reply::new(response)
             }
+            Method::DoctorSeries => {
+                check_responder(self.id, client.status().await.map_err(status)?.header.as_ref())?;
+                Reply::new(
+                    forward::<SeriesRequest, SeriesResponse>(
+                        &client,
+                        "/quoratepb.Doctor/Series",
+                        requests,
+                    )
+                    .await?,
+                )
+            }
             _ => {
                 let text = format!("the console sends {} only to its own member", method.name());
                 return Err(Status::new(Code::Unimplemented, text));
             }
         };
         Ok(CallReplies::One(reply))
+    }
+
+    /// Examines the cluster as `quoratectl doctor` does, and returns the same JSON.
+    pub(super) async fn examine(
+        &self,
+        grpc: &GrpcService,
+        caller: &Caller,
+    ) -> Result<String, Status> {
+        Call::admit(&grpc.resources, caller, Method::DoctorFacts).await?;
+        let urls = grpc
+            .resources
+            .server()
+            .cluster()
+            .members()
+            .flat_map(|member| member.client_urls.clone())
+            .collect::<Vec<_>>();
+        let program = format!("quoratectl --endpoints={}", doctor::shell_word(&urls.join(",")));
+        let access = doctor::Access::new(
+            self.config(urls, caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN)),
+        )
+        .map_err(status)?;
+        let cluster = doctor::examine(&access, FactsRequest::default()).await.map_err(status)?;
+        Ok(cluster.report(&doctor::Thresholds::default()).to_json(&program).to_string())
     }
 
     /// Returns the certificates of this server for connections to other members.

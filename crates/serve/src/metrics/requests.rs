@@ -237,6 +237,21 @@ impl RequestMetrics {
         totals
     }
 
+    /// Returns the number of calls, by [`Method::index`].
+    pub(crate) fn started_calls(&self) -> Vec<u64> {
+        let of_connections = self
+            .totals()
+            .methods
+            .map(|totals| totals.started)
+            .into_iter()
+            .chain(std::iter::repeat(0));
+        self.methods
+            .iter()
+            .zip(of_connections)
+            .map(|(method, more)| method.started.get() + more)
+            .collect()
+    }
+
     #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
     pub(super) fn render(&self, page: &mut Page) {
         let totals = self.totals();

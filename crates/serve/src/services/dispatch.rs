@@ -95,6 +95,8 @@ pub(crate) fn handler(method: Method) -> Handler {
         Method::ExploreHistory => unary!(explore::history, Reply::from),
         Method::ExploreUndo => unary!(explore::undo, Reply::from),
         Method::PastRestore => unary!(explore::restore, Reply::from),
+        Method::DoctorFacts => unary!(super::doctor::facts),
+        Method::DoctorSeries => unary!(super::doctor::series),
         Method::PastTimes => unary!(explore::times),
         Method::UsageActivity => unary!(usage::activity),
         Method::UsageLeaseClients => unary!(usage::lease_clients),

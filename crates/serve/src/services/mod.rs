@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 mod deferred;
 mod direct;
 pub(crate) mod dispatch;
+mod doctor;
 pub(crate) mod explore;
 mod handlers;
 pub(crate) mod health;

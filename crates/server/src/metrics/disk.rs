@@ -114,7 +114,15 @@ impl MeasuredFile {
 
     fn sync(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
-        self.kind.record_error(&self.metrics, sync())?;
+        let publish = |started| {
+            if matches!(self.kind, Kind::Log) {
+                *super::lock(&self.metrics.sync_started) = started;
+            }
+        };
+        publish(Some(began));
+        let synced = sync();
+        publish(None);
+        self.kind.record_error(&self.metrics, synced)?;
         self.disk_metrics().syncs.record(began.elapsed());
         Ok(())
     }

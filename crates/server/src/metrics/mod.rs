@@ -30,7 +30,7 @@ use api::etcdserverpb::AlarmMember;
 use apply::{Op, Operations};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// All metrics of a member. They can be updated on any thread.
 #[derive(Debug)]
@@ -69,6 +69,8 @@ pub struct Metrics {
     pub(crate) stages: StageClock,
     /// Disk writes and syncs of the raft log.
     pub log: Disk,
+    /// The start of the log's sync that is in progress.
+    sync_started: Mutex<Option<Instant>>,
     /// Disk writes and syncs of the files of raft's snapshots.
     pub snapshots: Disk,
     /// Disk writes and syncs of the databases in snapshots that this member receives.
@@ -257,6 +259,7 @@ impl Default for Metrics {
             ranges: OutcomeHistograms::new(apply_histogram),
             slow_applies: Counter::default(),
             log: Disk::default(),
+            sync_started: Mutex::default(),
             snapshots: Disk::default(),
             databases: Disk::default(),
             store: Disk::default(),
@@ -305,6 +308,13 @@ impl Metrics {
     #[must_use]
     pub fn alarms(&self) -> BTreeSet<(u64, i32)> {
         lock(&self.alarms).clone()
+    }
+
+    /// Returns the time that the running sync of the log has taken so far. No histogram shows a disk that hangs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn running_sync(&self) -> Option<Duration> {
+        lock(&self.sync_started).map(|started| started.elapsed())
     }
 
     /// Records the active alarms.

@@ -15,6 +15,7 @@ pub(crate) mod ids;
 pub(crate) mod members;
 pub(crate) mod no_space;
 pub(crate) mod permitted_promotions;
+mod probes;
 pub(crate) mod propose;
 pub(crate) mod raft_status;
 pub(crate) mod read;

@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod connections;
 mod discovery;
+mod doctor;
 mod early_responses;
 mod embedding;
 mod force_new_cluster;

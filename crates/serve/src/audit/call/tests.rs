@@ -48,6 +48,8 @@ fn rows() -> Vec<Row> {
         (Method::RoleList, Read),
         (Method::UsageActivity, Read),
         (Method::UsageStorage, Read),
+        (Method::DoctorFacts, Read),
+        (Method::DoctorSeries, Read),
         (Method::LimitsEffects, Read),
         (Method::PastTimes, Read),
         (Method::UsageLeaseClients, Read),

@@ -21,6 +21,9 @@ use http::{HeaderValue, Request, header};
 use net::{Endpoint, TlsOptions};
 use std::net::SocketAddr;
 
+/// The only call that the client port lacks. It makes this member a client of all others.
+const DOCTOR_PATH: &str = "/v3/doctor/report";
+
 /// The handler of a console port.
 #[derive(Debug)]
 pub(crate) struct ConsolePort {
@@ -128,6 +131,12 @@ impl ConsolePort {
             head.extensions.insert(Remote { id, tls: self.tls.clone() });
         }
         let caller = caller.without_certificate();
+        if path == DOCTOR_PATH {
+            let remote = Remote { id: self.grpc.resources.server().id(), tls: self.tls.clone() };
+            return Ok(gateway::json_response(
+                remote.examine(&self.grpc, &caller.with_metadata(&head.headers)).await,
+            ));
+        }
         let request = Request::from_parts(head, body);
         let mut response = gateway::handle(&self.grpc, &caller, &path, request).await;
         // By default, nginx delays the events of a watch until they fill its buffer.

@@ -44,6 +44,14 @@ pub(super) fn path(path: &str) -> Option<String> {
     Some(format!("{PATH}{rest}"))
 }
 
+pub(super) fn json_response(result: Result<String, Status>) -> Response {
+    let (code, text) = result.map_or_else(
+        |status| (status.code, response::status_json(&status)),
+        |json| (Code::Ok, json),
+    );
+    super::responses::respond(response::http_status(code), "application/json", text)
+}
+
 /// Responds to a request for `path`.
 pub(super) async fn handle(
     grpc: &GrpcService,

@@ -26,6 +26,8 @@ pub(crate) const ROUTES: &[(&str, &str)] = &[
     ("cluster/member/promote", "etcdserverpb.Cluster/MemberPromote"),
     ("cluster/member/remove", "etcdserverpb.Cluster/MemberRemove"),
     ("cluster/member/update", "etcdserverpb.Cluster/MemberUpdate"),
+    ("doctor/facts", "quoratepb.Doctor/Facts"),
+    ("doctor/series", "quoratepb.Doctor/Series"),
     ("election/campaign", "v3electionpb.Election/Campaign"),
     ("election/leader", "v3electionpb.Election/Leader"),
     ("election/observe", "v3electionpb.Election/Observe"),

@@ -1,0 +1,101 @@
+//! `doctor`: prints the findings of `crates/doctor`.
+
+mod bundle;
+
+use super::no_arguments;
+use crate::backups::reject_flags;
+use crate::key_text::message_text;
+use crate::output::Format;
+use crate::{Call, Exit};
+use api::quoratepb::FactsRequest;
+use doctor::{Access, Cluster, Report, Thresholds, shell_word};
+
+pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
+    let bundle_path = match (call.switch("bundle"), &call.args[..]) {
+        (true, []) => Some(
+            chrono::Utc::now().format("quorate-bundle-%Y%m%d-%H%M%S.tar.gz").to_string().into(),
+        ),
+        (true, [path]) => Some(crate::path(path)),
+        _ => {
+            no_arguments(call, "doctor accepts only one argument: the file for --bundle")?;
+            reject_flags(call, &["include-key-names"], "requires --bundle").map(|()| None)?
+        }
+    };
+    let mut thresholds = Thresholds::default();
+    call.list("threshold")
+        .iter()
+        .try_for_each(|text| thresholds.set(text))
+        .map_err(|text| Exit::bad_flag_value(format!("--threshold: {text}")))?;
+    // The variables also apply to the printed commands, and a flag would conflict with them.
+    let own_flags = ["cacert", "cert", "key", "user"].into_iter().filter(|flag| call.is_set(flag));
+    let own_flags = String::from_iter(own_flags.map(|flag| {
+        let value = call.text(flag);
+        format!(
+            " --{flag}={}",
+            shell_word(
+                value.split_once(':').filter(|_| flag == "user").map_or(value, |(name, _)| name)
+            )
+        )
+    }));
+    let access = Access::new(call.prepare_config()?)?;
+    let is_json = call.is_format(Format::Json);
+    if !is_json && !call.is_format(Format::Simple) {
+        return Err(Exit::bad_flag_value("--write-out must be simple or json"));
+    }
+    let request = FactsRequest {
+        details: bundle_path.is_some(),
+        key_names: call.switch("include-key-names"),
+    };
+    let cluster = doctor::examine(&access, request).await.map_err(|error| {
+        Exit::from(error).map_text(|text| format!("{text}: specify --user root")).with_code(2)
+    })?;
+
+    if let Some(path) = &bundle_path {
+        bundle::write(path, &access, &cluster, cluster.report(&thresholds), request.key_names)
+            .await?;
+        call.io.print_error(&format!("Bundle saved at {}", path.display()));
+    }
+    let (is_good, text, json) = if let Some(name) = call.optional_text("before-stop")? {
+        let (can_stop, text) = cluster.can_stop(name).map_err(|text| {
+            Exit::bad_flag_value(format!("--before-stop: {}", message_text(&text)))
+        })?;
+        (can_stop, message_text(&text), serde_json::json!({"can_stop": can_stop, "summary": text}))
+    } else {
+        let (report, program) =
+            (cluster.report(&thresholds), program_with_endpoints(call, &cluster) + &own_flags);
+        (report.is_well(), text(&report, &program), report.to_json(&program))
+    };
+    call.io.print(if is_json { json.to_string() } else { text } + "\n")?;
+    if is_good { Ok(()) } else { Err(Exit::silent(1)) }
+}
+
+/// Names the leader, because `move-leader` needs it.
+fn program_with_endpoints(call: &Call, cluster: &Cluster) -> String {
+    let leader = cluster.members.iter().find_map(|member| {
+        member.observation.as_ref().ok().filter(|found| found.status.leader == member.info.id)
+    });
+    let endpoints = shell_word(
+        &leader.map_or_else(|| call.list("endpoints").join(","), |found| found.url.clone()),
+    );
+    match call.variable("ETCDCTL_ENDPOINTS") {
+        "" => format!("quoratectl --endpoints={endpoints}"),
+        _ => format!("ETCDCTL_ENDPOINTS={endpoints} quoratectl"),
+    }
+}
+
+fn text(report: &Report, program: &str) -> String {
+    let mut lines = vec![report.summary.clone()];
+    for finding in &report.findings {
+        lines.extend([
+            String::new(),
+            format!("{:9}{}", if finding.is_problem { "PROBLEM" } else { "advice" }, finding.text),
+            format!("         Evidence: {}", finding.evidence),
+            format!("         {}", finding.remedy),
+        ]);
+        lines.extend(
+            (!finding.command.is_empty())
+                .then(|| format!("           {program} {}", finding.command)),
+        );
+    }
+    Vec::from_iter(lines.iter().map(|line| message_text(line))).join("\n")
+}

@@ -1,0 +1,100 @@
+//! `doctor --bundle`: an archive for a support request. The members remove the secrets from their flags and warnings.
+
+use crate::Exit;
+use doctor::{Access, Cluster, Member, Report};
+use flate2::write::GzEncoder;
+use futures_util::future::join_all;
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+const PROFILE: &str = "/debug/pprof/profile?seconds=5";
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) async fn write(
+    path: &Path,
+    access: &Access,
+    cluster: &Cluster,
+    mut report: Report,
+    with_keys: bool,
+) -> Result<(), Exit> {
+    for finding in report.findings.iter_mut().filter(|_| !with_keys) {
+        finding.evidence = without_keys(&finding.evidence);
+    }
+    let mut files = vec![
+        ("findings.txt".to_owned(), super::text(&report, "quoratectl").into_bytes()),
+        ("findings.json".to_owned(), report.to_json("quoratectl").to_string().into_bytes()),
+    ];
+    let of_members =
+        join_all(cluster.members.iter().map(|member| member_files(access, member, with_keys)))
+            .await;
+    for (member, own) in cluster.members.iter().zip(of_members) {
+        let name = member.name().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        files.extend(
+            own.into_iter()
+                .map(|(file, content)| (format!("{name}-{:x}/{file}", member.info.id), content)),
+        );
+    }
+    archive(path, &files).map_err(|error| {
+        Exit::error(format!("cannot write {}: {}", path.display(), go::io_error_text(&error)))
+    })
+}
+
+/// Cuts off the description of a damage, which can name a key.
+fn without_keys(text: &str) -> String {
+    let details = text.find("damage in ").and_then(|start| Some(start + text[start..].find(':')?));
+    text[..details.unwrap_or(text.len())].to_owned()
+}
+
+async fn member_files(
+    access: &Access,
+    member: &Member,
+    with_keys: bool,
+) -> Vec<(&'static str, Vec<u8>)> {
+    let Ok(found) = &member.observation else {
+        return vec![("member.txt", format!("{:#?}\n", member.info).into())];
+    };
+    let page = async |path| {
+        Some(
+            tokio::time::timeout(PAGE_TIMEOUT, access.get(&found.url, path))
+                .await
+                .ok()??
+                .into_body(),
+        )
+    };
+    let (metrics, profile, heap) =
+        tokio::join!(page("/metrics"), page(PROFILE), page("/debug/pprof/heap"));
+    let metrics = String::from_utf8_lossy(&metrics.unwrap_or_default()).into_owned();
+    let metrics: String = metrics
+        .split_inclusive('\n')
+        .filter(|line| with_keys || !line.contains("prefix=\""))
+        .collect();
+
+    let (mut status, mut facts) = (found.status.clone(), found.facts.clone().unwrap_or_default());
+    status.errors.iter_mut().filter(|_| !with_keys).for_each(|error| *error = without_keys(error));
+    let mut files = vec![
+        ("metrics.txt", metrics.into()),
+        ("flags.txt", std::mem::take(&mut facts.flags).into()),
+        ("warnings.jsonl", std::mem::take(&mut facts.warnings).join("\n").into()),
+        ("member.txt", format!("{:#?}\n{status:#?}\n{facts:#?}\n", member.info).into()),
+        profile.map_or(("no-profile.txt", "Profiles need --enable-pprof.\n".into()), |profile| {
+            ("processor.pprof", profile.into())
+        }),
+    ];
+    files.extend(heap.map(|heap| ("heap.pprof", heap.into())));
+    files
+}
+
+fn archive(path: &Path, files: &[(String, Vec<u8>)]) -> std::io::Result<()> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut archive = tar::Builder::new(GzEncoder::new(file, flate2::Compression::default()));
+    for (name, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(chrono::Utc::now().timestamp().cast_unsigned());
+        archive.append_data(&mut header, format!("quorate-bundle/{name}"), &content[..])?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}

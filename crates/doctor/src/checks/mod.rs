@@ -1,0 +1,133 @@
+//! Turns facts into findings.
+
+mod members;
+mod settings;
+mod space;
+mod speed;
+#[cfg(test)]
+mod tests;
+
+use crate::{Cluster, Finding, Member, Observation, Report, Thresholds};
+use api::quoratepb::FactsResponse;
+
+/// The worst first, and causes before their effects.
+const CHECKS: [fn(&mut Checks<'_>); 16] = [
+    members::quorum,
+    members::damage,
+    space::quota,
+    space::disk,
+    members::absent,
+    speed::disks,
+    speed::links,
+    members::stalled,
+    settings::certificates,
+    settings::backup,
+    settings::clocks,
+    settings::differences,
+    speed::clients,
+    speed::elections,
+    space::compaction,
+    settings::open_ports,
+];
+
+struct Checks<'a> {
+    cluster: &'a Cluster,
+    thresholds: &'a Thresholds,
+    findings: Vec<Finding>,
+}
+
+impl Checks<'_> {
+    fn add(
+        &mut self,
+        check: &'static str,
+        is_problem: bool,
+        text: impl Into<String>,
+    ) -> &mut Finding {
+        let [evidence, remedy, command] = Default::default();
+        self.findings.push_mut(Finding {
+            is_problem,
+            check,
+            text: text.into(),
+            evidence,
+            remedy,
+            command,
+        })
+    }
+
+    fn problem(&mut self, check: &'static str, text: impl Into<String>) -> &mut Finding {
+        self.add(check, true, text)
+    }
+
+    fn advice(&mut self, check: &'static str, text: impl Into<String>) -> &mut Finding {
+        self.add(check, false, text)
+    }
+}
+
+impl Finding {
+    fn evidence(&mut self, text: impl Into<String>) -> &mut Self {
+        self.evidence = text.into();
+        self
+    }
+
+    fn remedy(&mut self, text: impl Into<String>) -> &mut Self {
+        self.remedy = text.into();
+        self
+    }
+
+    fn command(&mut self, arguments: impl Into<String>) {
+        self.command = arguments.into();
+    }
+}
+
+impl Cluster {
+    #[must_use]
+    pub fn report(&self, thresholds: &Thresholds) -> Report {
+        let mut checks = Checks { cluster: self, thresholds, findings: Vec::new() };
+        CHECKS.iter().for_each(|check| check(&mut checks));
+        let mut findings = checks.findings;
+        findings.sort_by_key(|finding| !finding.is_problem);
+
+        let running = self.voters().filter(|member| self.is_running(member)).count();
+        let stalled = self
+            .voters()
+            .filter(|member| member.observation.as_ref().is_ok_and(|found| !found.is_serving))
+            .count();
+        let tolerated_failures = running.saturating_sub(stalled + self.majority());
+        let mut summary = match findings.iter().filter(|finding| finding.is_problem).count() {
+            0 => "The cluster is well.".to_owned(),
+            1 => "The cluster has 1 problem.".to_owned(),
+            count => format!("The cluster has {count} problems."),
+        };
+        if !self.members.is_empty() {
+            summary += &format!(
+                " {running} of {} voting members run, and {tolerated_failures} more may fail.",
+                self.voters().count()
+            );
+        }
+        Report { summary, tolerated_failures, findings }
+    }
+
+    fn observed(&self) -> impl Iterator<Item = (&Member, &Observation)> {
+        self.members.iter().filter_map(|member| Some((member, member.observation.as_ref().ok()?)))
+    }
+
+    fn facts(&self) -> impl Iterator<Item = (&Member, &Observation, &FactsResponse)> {
+        self.observed().filter_map(|(member, found)| Some((member, found, found.facts.as_ref()?)))
+    }
+}
+
+fn join(texts: impl IntoIterator<Item = String>) -> String {
+    Vec::from_iter(texts).join(", ")
+}
+
+#[allow(clippy::cast_possible_truncation, reason = "the text is rounded")]
+fn size(bytes: f64) -> String {
+    bytesize::ByteSize(bytes as u64).display().si().to_string()
+}
+
+fn duration(seconds: f64) -> String {
+    let units = [("days", 86_400.0), ("hours", 3600.0), ("minutes", 60.0), ("s", 1.0)];
+    let (unit, length) =
+        units.into_iter().find(|(_, length)| seconds >= 2.0 * length).unwrap_or(("ms", 0.001));
+    format!("{:.0} {unit}", seconds / length)
+}

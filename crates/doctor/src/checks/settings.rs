@@ -1,0 +1,157 @@
+//! Certificates, backups, clocks, ports, and differences between the members.
+
+use super::{Checks, duration, join, size};
+use std::collections::BTreeMap;
+
+const DAY: f64 = 86_400.0;
+
+pub(super) fn certificates(checks: &mut Checks<'_>) {
+    let threshold = checks.thresholds.certificate_days * DAY;
+    for (member, _, facts) in checks.cluster.facts() {
+        for file in &facts.certificates {
+            let seconds = file.expiry_time.saturating_sub(facts.end_time) as f64 / 1e3;
+            let state = if seconds > 0.0 {
+                format!("expires in {}", duration(seconds))
+            } else {
+                "has expired".to_owned()
+            };
+            if seconds < 2.0 * threshold {
+                checks
+                    .add(
+                        "certificate",
+                        seconds < threshold,
+                        format!("A certificate of {} {state}.", member.name()),
+                    )
+                    .evidence(&file.path)
+                    .remedy("Replace the file and its key. The member needs no restart.");
+            }
+        }
+    }
+}
+
+pub(super) fn backup(checks: &mut Checks<'_>) {
+    let all = Vec::from_iter(
+        checks
+            .cluster
+            .facts()
+            .filter(|(_, _, facts)| !facts.release.is_empty())
+            .map(|(_, _, facts)| facts),
+    );
+    // A member that has just started, or is cut off, does not know the lag.
+    let serving = checks.cluster.facts().filter(|(_, found, _)| found.is_serving);
+    let lag = serving.map(|(_, _, facts)| facts.backup_lag_seconds).fold(0.0, f64::max);
+    let snapshot_age = all
+        .iter()
+        .filter(|facts| facts.snapshot_time > 0)
+        .map(|facts| facts.end_time.saturating_sub(facts.snapshot_time) as f64 / 1e3)
+        .reduce(f64::min);
+    if lag > checks.thresholds.backup_seconds {
+        checks
+            .problem("backup", format!("The continuous backup lacks the last {}.", duration(lag)))
+            .evidence(all.iter().map(|facts| &*facts.backup_error).find(|error| !error.is_empty()).unwrap_or("the uploads are slow, and report no error"))
+            .remedy("Make the target of --backup-to available again. The members then continue by themselves.");
+    } else if !all.is_empty()
+        && !all.iter().any(|facts| facts.has_continuous_backup)
+        && snapshot_age.is_none_or(|age| age > DAY)
+    {
+        checks
+            .advice("backup", "No recent backup is known.")
+            .evidence(
+                snapshot_age.map_or(
+                    "no snapshot was requested since the members started".to_owned(),
+                    |age| format!("the last snapshot is {} old", duration(age)),
+                ),
+            )
+            .remedy("Set --backup-to (docs/continuous-backup.md), or save snapshots regularly.");
+    }
+}
+
+pub(super) fn clocks(checks: &mut Checks<'_>) {
+    let clocks = Vec::from_iter(
+        checks
+            .cluster
+            .observed()
+            .filter_map(|(member, found)| Some((member, found.clock.clone()?))),
+    );
+    // Our own clock only decides which member is the reference.
+    let Some((reference, base)) =
+        clocks.iter().min_by(|one, other| one.1.start().abs().total_cmp(&other.1.start().abs()))
+    else {
+        return;
+    };
+    for (member, clock) in &clocks {
+        for (seconds, relation) in
+            [(clock.start() - base.end(), "ahead of"), (base.start() - clock.end(), "behind")]
+        {
+            if seconds > checks.thresholds.clock_seconds {
+                checks
+                    .problem("clock", format!("The clock of {} differs, so times in the history and in backups are wrong.", member.name()))
+                    .evidence(format!("it is {} {relation} that of {}", duration(seconds), reference.name()))
+                    .remedy("Synchronize the machines, for example with `timedatectl set-ntp true`.");
+            }
+        }
+    }
+}
+
+/// Lists the members' values, if they differ.
+fn differing(values: Vec<(String, String)>) -> Option<String> {
+    values
+        .iter()
+        .any(|(_, value)| *value != values[0].1)
+        .then(|| join(values.iter().map(|(name, value)| format!("{name} has {value}"))))
+}
+
+pub(super) fn differences(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let quotas = cluster.facts().map(|(member, _, facts)| match facts.quota_bytes {
+        0.0 => (member.name(), "no limit".to_owned()),
+        bytes => (member.name(), format!("{bytes} ({})", size(bytes))),
+    });
+    if let Some(evidence) = differing(quotas.collect()) {
+        checks
+            .problem(
+                "settings",
+                "The members have different quotas, and the smallest one stops all writes.",
+            )
+            .evidence(evidence)
+            .remedy("Give all members the same --quota-backend-bytes, and restart one at a time.");
+    }
+    let mut settings = BTreeMap::<_, Vec<_>>::new();
+    for (member, _, facts) in cluster.facts() {
+        for (flag, value) in
+            facts.shared_settings.iter().filter_map(|setting| setting.split_once('='))
+        {
+            settings.entry(flag).or_default().push((member.name(), value.to_owned()));
+        }
+    }
+    for (flag, evidence) in
+        settings.into_iter().filter_map(|(flag, values)| Some((flag, differing(values)?)))
+    {
+        checks
+            .advice("settings", format!("The members differ in {flag}."))
+            .evidence(evidence)
+            .remedy("Give all members the same value, and restart one at a time.");
+    }
+    let releases = cluster.facts().map(|(member, found, facts)| match &*facts.release {
+        "" => (member.name(), format!("etcd {}", found.status.version)),
+        release => (member.name(), format!("Quorate {release}")),
+    });
+    if let Some(evidence) = differing(releases.collect()) {
+        checks
+            .advice("releases", "The members run different releases.")
+            .evidence(evidence)
+            .remedy("Complete the upgrade: see docs/upgrading.md.");
+    }
+}
+
+pub(super) fn open_ports(checks: &mut Checks<'_>) {
+    let urls = join(checks.cluster.facts().flat_map(|(member, _, facts)| {
+        facts.open_urls.iter().map(|url| format!("{} at {url}", member.name()))
+    }));
+    if !urls.is_empty() {
+        checks
+            .advice("open-ports", "Everyone who reaches these ports can read or change the data.")
+            .evidence(urls)
+            .remedy("Require certificates (docs/tls.md). For the ports of clients, a login is enough (docs/users.md).");
+    }
+}

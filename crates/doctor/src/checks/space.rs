@@ -1,0 +1,133 @@
+//! The quota, the disks, and compactions.
+
+use super::{Checks, duration, size};
+use crate::Observation;
+use api::quoratepb::FactsResponse;
+
+const ADVICE_PERCENT: f64 = 80.0;
+
+/// A shorter growth can be an import, or the time between two compactions.
+const STEADY_GROWTH_SECONDS: f64 = 3600.0;
+
+const FORECAST_SECONDS: f64 = 7.0 * 86_400.0;
+
+/// Room for new files of the log and the store.
+const FREE_BYTES_MIN: f64 = 256e6;
+
+fn compact_command(found: &Observation) -> String {
+    format!("compaction --physical {}", found.status.header.unwrap_or_default().revision)
+}
+
+/// Returns the seconds until `bytes` more are used, and a text with them.
+fn forecast(facts: &FactsResponse, bytes: f64) -> (f64, String) {
+    match bytes / facts.growth_bytes_per_second {
+        seconds @ 0.0..FORECAST_SECONDS => (
+            seconds,
+            format!(
+                "; full in {} at the growth of the last {}",
+                duration(seconds),
+                duration(facts.growth_seconds)
+            ),
+        ),
+        _ => (f64::INFINITY, String::new()),
+    }
+}
+
+pub(super) fn quota(checks: &mut Checks<'_>) {
+    let (cluster, unknown) = (checks.cluster, FactsResponse::default());
+    let has_alarm = cluster
+        .observed()
+        .any(|(_, found)| found.status.errors.iter().any(|error| error.contains("NOSPACE")));
+    let members = cluster.observed().map(|(member, found)| {
+        let facts = found.facts.as_ref().unwrap_or(&unknown);
+        let percent = if facts.quota_bytes > 0.0 {
+            100.0 * found.status.db_size as f64 / facts.quota_bytes
+        } else {
+            0.0
+        };
+        (percent, member.name(), found, facts)
+    });
+    let Some((percent, name, found, facts)) =
+        members.max_by(|one, other| one.0.total_cmp(&other.0))
+    else {
+        return;
+    };
+    let used = found.status.db_size as f64;
+    let (seconds, forecast) = forecast(facts, facts.quota_bytes - used);
+    let has_forecast = seconds.is_finite()
+        && (facts.growth_seconds >= STEADY_GROWTH_SECONDS || percent >= ADVICE_PERCENT);
+    let is_problem = has_alarm
+        || percent > checks.thresholds.quota_percent
+        || (has_forecast && seconds < checks.thresholds.full_in_hours * 3600.0);
+    let text = match has_alarm {
+        true => "The alarm NOSPACE is active, so the cluster accepts only reads and deletions."
+            .to_owned(),
+        false if is_problem || has_forecast || percent >= ADVICE_PERCENT => {
+            format!("The store of {name} is running out of space.")
+        }
+        false => return,
+    };
+    let finding = checks.add("quota", is_problem, text).evidence(format!(
+        "{name} uses {} of {} ({percent:.0} %){forecast}",
+        size(used),
+        size(facts.quota_bytes)
+    ));
+    if has_alarm && percent > 0.0 && percent < ADVICE_PERCENT {
+        finding.remedy("There is space again, so end the alarm:").command("alarm disarm");
+    } else if (found.status.db_size_in_use as f64) < 0.75 * used {
+        finding.remedy("Return the unused space of the files:").command("defrag --cluster");
+    } else if facts.old_revisions > 1.0 {
+        finding.remedy("Raise --quota-backend-bytes on all members, delete keys, or drop the earlier values of all keys:").command(compact_command(found));
+    } else {
+        finding.remedy("Raise --quota-backend-bytes on all members, or delete keys and compact. This shows the largest prefixes:").command("usage");
+    }
+}
+
+pub(super) fn disk(checks: &mut Checks<'_>) {
+    for (member, found, facts) in
+        checks.cluster.facts().filter(|(_, _, facts)| facts.free_disk_bytes >= 0.0)
+    {
+        let (free, (seconds, forecast)) =
+            (facts.free_disk_bytes, forecast(facts, facts.free_disk_bytes));
+        let is_soon = facts.growth_seconds >= STEADY_GROWTH_SECONDS
+            && seconds < checks.thresholds.full_in_hours * 3600.0;
+        let is_problem = free < FREE_BYTES_MIN || is_soon;
+        if is_problem || free < facts.quota_bytes - found.status.db_size as f64 {
+            checks
+                .add(
+                    "disk-space",
+                    is_problem,
+                    format!(
+                        "The disk of {} has too little free space for the store.",
+                        member.name()
+                    ),
+                )
+                .evidence(format!("{} are free{forecast}", size(free)))
+                .remedy("Free or enlarge the disk: a member stops when it is full.");
+        }
+    }
+}
+
+pub(super) fn compaction(checks: &mut Checks<'_>) {
+    let (cluster, thresholds) = (checks.cluster, checks.thresholds);
+    let longest = cluster.facts().max_by(|one, other| {
+        one.2.seconds_since_compaction.total_cmp(&other.2.seconds_since_compaction)
+    });
+    let Some((_, found, facts)) =
+        longest.filter(|_| !cluster.facts().any(|(_, _, facts)| facts.compacts_automatically))
+    else {
+        return;
+    };
+    // Kubernetes compacts by itself, every five minutes.
+    let is_due = facts.seconds_since_compaction > thresholds.compaction_seconds / 4.0
+        && facts.old_revisions > thresholds.old_revisions / 10.0;
+    let is_problem = facts.seconds_since_compaction > thresholds.compaction_seconds
+        && facts.old_revisions > thresholds.old_revisions;
+    if is_due {
+        checks
+            .add("compaction", is_problem, "Nothing compacts the history, so the store keeps growing.")
+            .evidence(format!("at least {:.0} old revisions, and no compaction for {}", facts.old_revisions, duration(facts.seconds_since_compaction)))
+            .remedy("Restart the members in turn with --auto-compaction-retention=1h. This drops the earlier values of all keys once:")
+            .command(compact_command(found));
+    }
+}

@@ -1,0 +1,75 @@
+//! Examines a cluster for `quoratectl doctor` and the console. It only reads.
+//!
+//! [`examine`] collects the facts of all members, and [`Cluster::report`] judges them without any I/O. This crate is not
+//! part of the API.
+
+#![allow(missing_docs, reason = "only Quorate's own crates use these items")]
+
+mod checks;
+mod examine;
+mod metrics;
+mod thresholds;
+
+pub use examine::{Access, Cluster, Member, Observation, examine};
+pub use thresholds::Thresholds;
+
+use serde_json::{Value, json};
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Finding {
+    /// False for advice.
+    pub is_problem: bool,
+    /// A stable name, for programs.
+    pub check: &'static str,
+    pub text: String,
+    pub evidence: String,
+    pub remedy: String,
+    /// The arguments of `quoratectl` for the remedy, quoted for a shell; empty if no command can help.
+    pub command: String,
+}
+
+#[derive(Debug)]
+pub struct Report {
+    pub summary: String,
+    pub tolerated_failures: usize,
+    /// The worst first.
+    pub findings: Vec<Finding>,
+}
+
+impl Report {
+    #[must_use]
+    pub fn is_well(&self) -> bool {
+        !self.findings.iter().any(|finding| finding.is_problem)
+    }
+
+    /// `program` starts each command.
+    #[must_use]
+    pub fn to_json(&self, program: &str) -> Value {
+        let findings = self.findings.iter().map(
+            |Finding { is_problem, check, text, evidence, remedy, command }| {
+                json!({
+                    "severity": if *is_problem { "problem" } else { "advice" },
+                    "check": check,
+                    "text": text,
+                    "evidence": evidence,
+                    "remedy": remedy,
+                    "command": (!command.is_empty()).then(|| format!("{program} {command}")),
+                })
+            },
+        );
+        json!({
+            "well": self.is_well(),
+            "summary": self.summary,
+            "tolerated_failures": self.tolerated_failures,
+            "findings": Vec::from_iter(findings),
+        })
+    }
+}
+
+/// Returns a text as one word of a shell.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty()
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}

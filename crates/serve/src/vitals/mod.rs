@@ -1,0 +1,265 @@
+//! What a member knows about its own health, for the service `Doctor`. `crates/doctor` judges it.
+
+mod series;
+
+use crate::methods::Method;
+use crate::metrics::RequestMetrics;
+use api::quoratepb::{CertificateFile, FactsRequest, FactsResponse, Link, Sample, SeriesResponse};
+use config::{ServerSettings, Url, log};
+use mvcc::Read as _;
+use net::{Endpoint, TlsOptions};
+use parking_lot::Mutex;
+use series::Series;
+use server::{AutoCompaction, Config, Server};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::time::{sleep, timeout};
+
+const OBSERVATION: Duration = Duration::from_secs(1);
+
+/// The facts that do not change while the member runs.
+#[derive(Debug, Default)]
+pub(crate) struct Setup {
+    pub flags: String,
+    certificates: BTreeSet<PathBuf>,
+    /// URLs that other machines can use without a certificate.
+    open_client_urls: Vec<String>,
+    open_peer_urls: Vec<String>,
+}
+
+impl Setup {
+    pub(crate) fn new(settings: &ServerSettings, client: &TlsOptions, peer: &TlsOptions) -> Self {
+        let is_remote = |url: &&Url| matches!(&url.address.endpoint, Endpoint::Tcp(address) if !address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback()));
+        let open = |urls: &[Url], tls: &TlsOptions| {
+            urls.iter()
+                .filter(is_remote)
+                .filter(|url| !url.address.secure || !tls.requests_client_certificates())
+                .map(|url| url.text.clone())
+                .collect()
+        };
+        let consoles =
+            if settings.console.allows_without_auth { &settings.console.urls[..] } else { &[] };
+        Self {
+            flags: String::new(),
+            certificates: [client, peer]
+                .iter()
+                .flat_map(|tls| [&tls.cert_file, &tls.client_cert_file, &tls.trusted_ca_file])
+                .flatten()
+                .cloned()
+                .collect(),
+            open_client_urls: open(
+                &[&settings.client_urls, &settings.http_urls, consoles].concat(),
+                client,
+            ),
+            open_peer_urls: open(&settings.peer_urls, peer),
+        }
+    }
+}
+
+pub(crate) struct Vitals {
+    server: Server,
+    requests: Arc<RequestMetrics>,
+    setup: Setup,
+    started: (Instant, i64),
+    series: Mutex<Series>,
+    /// The number of requests for snapshots, and the time at which it has last changed.
+    snapshots: Mutex<(u64, i64)>,
+}
+
+fn unix_millis() -> i64 {
+    let shift = failpoint::error("shiftClock").and_then(|millis| millis.parse().ok()).unwrap_or(0);
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .ok()
+        .and_then(|time| i64::try_from(time.as_millis()).ok())
+        .unwrap_or(0)
+        + shift
+}
+
+impl Vitals {
+    pub(crate) fn new(server: Server, requests: Arc<RequestMetrics>, setup: Setup) -> Self {
+        let series = Mutex::new(Series::new(Sample::default()));
+        let vitals = Self {
+            server,
+            requests,
+            setup,
+            started: (Instant::now(), unix_millis()),
+            series,
+            snapshots: Mutex::default(),
+        };
+        *vitals.series.lock() = Series::new(vitals.totals());
+        vitals
+    }
+
+    /// Takes samples until the member stops.
+    pub(crate) async fn record(self: Arc<Self>) {
+        loop {
+            log::name_members(
+                self.server.cluster().members().map(|member| (member.id, member.name.clone())),
+            );
+            let is_new = self.started.0.elapsed() < series::PERIOD;
+            if timeout(
+                if is_new { series::PERIOD / 10 } else { series::PERIOD },
+                self.server.stopping(),
+            )
+            .await
+            .is_ok()
+            {
+                return;
+            }
+            let mut series = self.series.lock();
+            series.push(self.totals());
+        }
+    }
+
+    fn totals(&self) -> Sample {
+        let (metrics, status, time) = (self.server.metrics(), self.server.status(), unix_millis());
+        let writes = apply::Op::ALL
+            .iter()
+            .filter(|op| **op != apply::Op::Range)
+            .map(|op| metrics.requests.of(*op));
+        let writes = writes.flat_map(|outcomes| [outcomes.good.read(), outcomes.bad.read()]);
+        let (writes, write_seconds) = writes
+            .fold((0.0, 0.0), |(count, sum), read| (count + read.count as f64, sum + read.sum));
+        let (syncs, calls, mut snapshots) =
+            (metrics.log.syncs.read(), self.requests.started_calls(), self.snapshots.lock());
+        if calls[Method::Snapshot.index()] > snapshots.0 {
+            *snapshots = (calls[Method::Snapshot.index()], time);
+        }
+        Sample {
+            time,
+            seconds: self.started.0.elapsed().as_secs_f64(),
+            requests: calls.iter().sum::<u64>() as f64,
+            writes,
+            write_seconds,
+            syncs: syncs.count as f64,
+            sync_seconds: syncs.sum,
+            // The first leader of a process is no news.
+            elections: metrics.leader_changes.get().saturating_sub(1) as f64,
+            repairs: self.server.repairs().status().repaired.values().sum::<u64>() as f64,
+            size_bytes: status.size_bytes as f64,
+            apply_lag: status.committed.saturating_sub(status.applied) as f64,
+            backup_lag_seconds: self.server.backup_status().unwrap_or_default().lag.as_secs_f64(),
+        }
+    }
+
+    pub(crate) fn series(&self, after: i64) -> SeriesResponse {
+        let series = self.series.lock();
+        let samples = series.samples.iter().filter(|sample| sample.time > after).copied().collect();
+        SeriesResponse {
+            start_time: self.started.1,
+            samples,
+            current: Some(series.current(self.totals())),
+        }
+    }
+
+    pub(crate) async fn facts(&self, request: FactsRequest) -> FactsResponse {
+        let (server, start) = (&self.server, self.totals());
+        let (paths, disk) = (self.setup.certificates.clone(), server.clone());
+        let files = tokio::task::spawn_blocking(move || {
+            let file = |path: &PathBuf| {
+                Some(CertificateFile {
+                    path: path.display().to_string(),
+                    expiry_time: net::expiry(path).ok()?.saturating_mul(1000),
+                })
+            };
+            (Vec::from_iter(paths.iter().filter_map(file)), disk.free_disk_bytes())
+        });
+        let (links, files, ()) = tokio::join!(
+            server.round_trips(OBSERVATION * 3 / 2),
+            timeout(OBSERVATION, files),
+            sleep(OBSERVATION)
+        );
+        let (certificates, free_bytes) = files.ok().and_then(Result::ok).unwrap_or_default();
+
+        let series = self.series.lock();
+        let (end, view, config, backup) =
+            (self.totals(), server.view(), server.config(), server.backup_status());
+        let (syncs, sync_seconds) =
+            self.latest_syncs(series::between(&start, end), series.recent(end, 5));
+        let (growth_bytes_per_second, growth_seconds) = series.growth(end);
+        let open_client_urls =
+            self.setup.open_client_urls.iter().filter(|_| !server.is_auth_enabled());
+        FactsResponse {
+            release: api::version::QUORATE_VERSION.to_owned(),
+            start_time: start.time,
+            end_time: end.time,
+            shared_settings: shared_settings(config),
+            links: links
+                .into_iter()
+                .map(|(member, time)| Link { member, round_trip_seconds: time.as_secs_f64() })
+                .collect(),
+            syncs,
+            sync_seconds,
+            elections: series.recent(end, 15).map(|sample| sample.elections).sum(),
+            quota_bytes: config.quota_bytes.unwrap_or(0) as f64,
+            free_disk_bytes: free_bytes.map_or(-1.0, |bytes| bytes as f64),
+            growth_bytes_per_second,
+            growth_seconds,
+            compacts_automatically: config.auto_compaction.is_some() || config.compact_near_quota,
+            seconds_since_compaction: end
+                .seconds
+                .min((end.time / 1000 - server.metrics().compactions.last.get()) as f64),
+            old_revisions: (view.revision()
+                - view.compact_revision().max(1)
+                - view.count(mvcc::KeyRange::ALL))
+            .max(0) as f64,
+            certificates,
+            open_urls: open_client_urls.chain(&self.setup.open_peer_urls).cloned().collect(),
+            repairs: server.repairs().status().repaired.values().sum(),
+            differs_from_peers: server.metrics().histories_differ.get() > 0,
+            has_continuous_backup: backup.is_some(),
+            backup_lag_seconds: end.backup_lag_seconds,
+            backup_error: backup.unwrap_or_default().last_error,
+            snapshot_time: self.snapshots.lock().1,
+            flags: if request.details { self.setup.flags.clone() } else { String::new() },
+            warnings: if request.details {
+                log::recent_warnings(request.key_names)
+            } else {
+                Vec::new()
+            },
+        }
+    }
+
+    /// Returns the number and the total time of the newest syncs that are enough to judge the disk.
+    fn latest_syncs(&self, observed: Sample, recent: impl Iterator<Item = Sample>) -> (f64, f64) {
+        let is_enough = |(count, seconds): (f64, f64)| {
+            count >= 5.0 || seconds >= OBSERVATION.as_secs_f64() / 2.0
+        };
+        match self.server.metrics().running_sync() {
+            Some(time) if time > OBSERVATION => (1.0, time.as_secs_f64()),
+            _ if is_enough((observed.syncs, observed.sync_seconds)) => {
+                (observed.syncs, observed.sync_seconds)
+            }
+            _ => recent.fold((0.0, 0.0), |sum, sample| {
+                if is_enough(sum) {
+                    sum
+                } else {
+                    (sum.0 + sample.syncs, sum.1 + sample.sync_seconds)
+                }
+            }),
+        }
+    }
+}
+
+fn shared_settings(config: &Config) -> Vec<String> {
+    let retention = match config.auto_compaction {
+        Some(AutoCompaction::Periodic(period)) => go::format_duration(period),
+        Some(AutoCompaction::Revision(count)) => count.to_string(),
+        None => "none".to_owned(),
+    };
+    vec![
+        format!("--auto-compaction-retention={retention}"),
+        format!("--backup-to={}", config.backup.as_ref().map_or("none", |backup| &backup.location)),
+        format!("--client-cert-auth={}", config.client_cert_auth),
+        format!("--election-timeout={}", config.election_timeout().as_millis()),
+        format!("--heartbeat-interval={}", config.heartbeat_interval.as_millis()),
+        format!("--max-learners={}", config.max_learners),
+        format!("--max-request-bytes={}", config.max_request_bytes),
+        format!("--max-txn-ops={}", config.max_txn_ops),
+        format!("--pre-vote={}", config.pre_vote),
+    ]
+}

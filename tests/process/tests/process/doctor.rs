@@ -1,0 +1,300 @@
+//! `quoratectl doctor` finds troubles of three members under load, and its remedies work.
+
+use crate::rejoin::client;
+use client::Compare;
+use quorate_process::{Cluster, MemberFault, Options, Program, Server, TIMEOUT, subject, users};
+use serde_json::Value;
+use std::os::unix::fs::FileExt as _;
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+use tempfile::TempDir;
+use testkit::certificates::{Authority, params};
+use tokio::task::{JoinSet, block_in_place};
+use tokio::time::sleep;
+
+struct Patient {
+    cluster: Cluster,
+    folder: TempDir,
+    load: JoinSet<()>,
+    /// The other tests make the machine slow, and restarts cause elections.
+    thresholds: String,
+}
+
+impl Patient {
+    async fn start(programs: &[Program], options: Options) -> Self {
+        let folder = tempfile::tempdir().expect("the directory can be created");
+        std::os::unix::fs::symlink(subject().path, folder.path().join("quoratectl"))
+            .expect("the link can be created");
+        let cluster = Cluster::start_with_proxies(programs, &options).await;
+        let mut patient =
+            Self { cluster, folder, load: JoinSet::new(), thresholds: "elections=99".into() };
+        patient.add_writer(Duration::from_millis(20), 100);
+        patient
+    }
+
+    async fn of_quorate(options: Options) -> Self {
+        Self::start(&vec![subject(); 3], Options { with_failpoints: true, ..options }).await
+    }
+
+    fn add_writer(&mut self, pause: Duration, bytes: usize) {
+        let client = client(&self.cluster.members);
+        self.load.spawn(async move {
+            loop {
+                drop(tokio::join!(client.put("load", vec![0; bytes]), sleep(pause)));
+            }
+        });
+    }
+
+    fn shell(&self, script: &str) -> (bool, String) {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", script])
+            .current_dir(&self.folder)
+            .env("PATH", format!("{}:/usr/bin:/bin", self.folder.path().display()));
+        let ended = block_in_place(|| shell.output()).expect("the shell starts");
+        (
+            ended.status.success(),
+            String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned(),
+        )
+    }
+
+    fn doctor(&self, flags: &str) -> (bool, String) {
+        self.shell(&format!(
+            "quoratectl doctor --endpoints {} --threshold {} {flags}",
+            self.cluster.members[0].client_address(),
+            self.thresholds
+        ))
+    }
+
+    /// Waits until this check has the first problem. An empty name stands for no problem.
+    fn expect(&self, check: &str, text: &str) -> Value {
+        let started = Instant::now();
+        loop {
+            let (run_started, (is_well, output)) = (Instant::now(), self.doctor("-w json"));
+            let first =
+                serde_json::from_str::<Value>(&output).expect(&output)["findings"][0].take();
+            assert_eq!(is_well, first["severity"] != "problem");
+            if is_well && check.is_empty() {
+                return first;
+            } else if !is_well && first["check"] == check && first.to_string().contains(text) {
+                testkit::figures::note(
+                    &format!("doctor-{check}"),
+                    format!(
+                        "found after {:.1?}, in a run of {:.1?}",
+                        started.elapsed(),
+                        run_started.elapsed()
+                    ),
+                );
+                return first;
+            }
+            assert!(started.elapsed() < TIMEOUT, "expected {check:?}: {output}");
+        }
+    }
+
+    fn apply_remedy(&self, check: &str, text: &str) {
+        let (has_worked, output) =
+            self.shell(self.expect(check, text)["command"].as_str().expect("there is a command"));
+        assert!(has_worked, "{output}");
+    }
+
+    fn restart(&mut self, index: usize, change: impl FnOnce(&mut Server)) {
+        let member = &mut self.cluster.members[index];
+        member.terminate();
+        block_in_place(|| member.wait_for_exit());
+        change(member);
+        block_in_place(|| member.restart());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_disk_a_slow_link_and_a_wrong_clock() {
+    let mut patient = Patient::of_quorate(Options::default().with_rare_elections()).await;
+    patient.cluster.transfer_leadership(1).await;
+    patient.cluster.set_fault(1, Some(MemberFault::Delayed(Duration::from_millis(150))));
+    patient.apply_remedy("slow-link", "between m1");
+    patient.cluster.clear_faults();
+    assert_ne!(patient.cluster.leader().await, 1);
+
+    let member = &patient.cluster.members[2];
+    if !member.has_failpoints() {
+        return testkit::installed::report_skipped("a build with fail points");
+    }
+    for (point, terms, check) in
+        [("diskSync", "sleep(120)", "slow-disk"), ("shiftClock", "return(\"-5000\")", "clock")]
+    {
+        member.set_failpoint(point, terms).unwrap();
+        patient.expect(check, "of m2");
+        member.clear_failpoint(point).unwrap();
+        patient.expect("", "");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_member_a_lost_quorum_and_differing_quotas() {
+    let mut patient = Patient::of_quorate(Options::without_sync()).await;
+    patient.cluster.members[2].pause();
+    patient.expect("member-down", "m2");
+    let (can_stop, reason) = patient.doctor("--before-stop m1");
+    assert!(!can_stop && reason.contains("m2"), "{reason}");
+    assert!((0..10).any(|_| patient.doctor("--before-stop m2").0));
+
+    patient.cluster.members[1].kill();
+    patient.expect("quorum", "m1");
+    assert!(
+        patient.doctor("--user root:unchecked").1.contains("no quorum"),
+        "a login needs the quorum"
+    );
+    assert!(patient.cluster.members[0].log().contains(r#"-name":"m1""#));
+
+    patient.cluster.members[2].resume();
+    patient.cluster.members[1].add_flag("--quota-backend-bytes=1GB");
+    block_in_place(|| patient.cluster.members[1].restart());
+    patient.expect("settings", "m1 has 1000000000");
+    patient.restart(1, |member| member.add_flag("--quota-backend-bytes=2GiB"));
+    patient.expect("", "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nearly_full_store_no_compaction_and_a_noisy_client() {
+    let mut patient =
+        Patient::of_quorate(Options::without_sync().flag("--quota-backend-bytes=40MB")).await;
+    let client = client(&patient.cluster.members);
+    while client.status().await.unwrap().db_size < 38_300_000 {
+        drop(client.put("large", vec![0; 200_000]).await);
+    }
+    patient.apply_remedy("quota", "running out");
+    patient.expect("", "");
+
+    patient.thresholds += ",old-revisions=100,compaction-seconds=6";
+    patient.apply_remedy("compaction", "old revisions");
+    patient.load.abort_all();
+    patient.expect("", "");
+
+    patient.thresholds = "elections=99,client-load=200".into();
+    (0..50).for_each(|_| patient.add_writer(Duration::from_millis(50), 1));
+    patient.apply_remedy("noisy-client", "127.0.0.1");
+    patient.expect("", "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_backup_an_expiring_certificate_and_a_damaged_record() {
+    let folder = tempfile::tempdir().unwrap();
+    let location = folder.path().join("backup");
+    std::fs::write(&location, "").unwrap();
+    let mut patient = Patient::of_quorate(
+        Options::without_sync().flag(&format!("--backup-to={}", location.display())),
+    )
+    .await;
+    patient.thresholds += ",backup-seconds=4";
+    patient.expect("backup", "directory");
+    std::fs::remove_file(&location).unwrap();
+    patient.expect("", "");
+
+    let issue = |days: u64| {
+        let mut params = params("m2", &["127.0.0.1"]);
+        params.not_after = (SystemTime::now() + Duration::from_secs(days * 86_400)).into();
+        Authority::new("ca")
+            .sign_with(params, &rcgen::PKCS_ECDSA_P256_SHA256)
+            .write(folder.path(), "m2")
+    };
+    let ((cert, key), address) = (issue(7), quorate_process::free_address());
+    let flags = [
+        format!("--cert-file={}", cert.display()),
+        format!("--key-file={}", key.display()),
+        format!("--listen-metrics-urls=https://{address}"),
+    ];
+    patient.restart(2, |member| flags.iter().for_each(|flag| member.add_flag(flag)));
+    patient.expect("certificate", "m2 expires in 7 days");
+    for plain in ["curl -s", "quoratectl get k --command-timeout=2s --endpoints"] {
+        let (_, output) = patient.shell(&format!("{plain} http://{address}"));
+        assert!(output.contains("try https"), "{output}");
+    }
+    issue(90);
+    patient.expect("", "");
+
+    let own = client(&patient.cluster.members[1..2]);
+    own.put("key", "the marked value").await.unwrap();
+    patient.restart(1, |member| member.add_flag("--repair=off"));
+    for file in std::fs::read_dir(patient.cluster.members[1].data_dir().join("member/store"))
+        .unwrap()
+        .flatten()
+    {
+        if let Some(offset) =
+            std::fs::read(file.path()).unwrap().windows(6).position(|bytes| bytes == b"marked")
+        {
+            std::fs::File::options()
+                .write(true)
+                .open(file.path())
+                .unwrap()
+                .write_all_at(b"x", offset as u64)
+                .unwrap();
+        }
+    }
+    patient.load.spawn(async move { drop(own.get("key").await) });
+    patient.expect("damage", "without --repair=off");
+    patient.restart(1, |member| member.add_flag("--repair=all"));
+    patient.expect("", "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_of_etcd_are_judged_by_their_metrics() {
+    let Some(etcd) = Program::current_etcd() else { return };
+    let mut patient =
+        Patient::start(&[etcd.clone(), etcd, subject()], Options::without_sync()).await;
+    patient.expect("", "");
+    patient.restart(1, |member| member.add_flag("--quota-backend-bytes=1000000000"));
+    patient.expect("settings", "m1 has 1000000000");
+    assert!(patient.doctor("").1.contains("different releases"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bundle_has_no_secrets() {
+    let flags = [
+        "--warning-apply-duration=1ns",
+        "--warning-unary-request-duration=1ns",
+        "--initial-cluster-token=MARKED",
+        "--bcrypt-cost=4",
+        "--enable-pprof",
+    ];
+    let mut patient = Patient::of_quorate(
+        flags
+            .into_iter()
+            .fold(Options::without_sync().env("AWS_SECRET_ACCESS_KEY", "MARKED"), Options::flag),
+    )
+    .await;
+    patient.load.abort_all();
+    let (member, client) = (&patient.cluster.members[0], client(&patient.cluster.members));
+    let put = client::Put::new("/NAMED/key", "MARKED");
+    client.txn().when(Compare::value("/NAMED/key").equal("MARKED")).or_else(put).await.unwrap();
+    client.get("/NAMED/").prefix().await.unwrap();
+    client.user_add("ann", "MARKED").await.unwrap();
+    let bundle = |flags: &str| {
+        assert!(patient.doctor(&format!("--bundle b.tgz {flags}")).1.contains("Bundle saved"));
+        let (_, content) = patient.shell("tar -tf b.tgz; tar -xOf b.tgz; rm b.tgz");
+        for expected in [
+            "findings.json",
+            "processor.pprof",
+            "--bcrypt-cost=4",
+            "took too long",
+            "etcd_server_has_leader",
+        ] {
+            assert!(content.contains(expected), "{expected}");
+        }
+        content
+    };
+    let plain = bundle("");
+    assert!(!plain.contains("MARKED") && !plain.contains("NAMED"));
+
+    let token = users::enable(member).await;
+    users::log_in(member, "ann", "MARKED-WRONG").await.unwrap_err();
+    patient.doctor("--auth-jwt-token MARKED.1");
+    assert!(patient.doctor("--user ann:MARKED").1.contains("need the user root"));
+    let named = bundle(&format!("--include-key-names --user root:{}", users::ROOT_PASSWORD));
+    assert!(named.contains("NAMED"));
+    for secret in ["MARKED", "$2", "root:", token.split('.').next().unwrap()] {
+        assert_eq!(
+            named.lines().find(|line| line.is_ascii() && line.len() > 20 && line.contains(secret)),
+            None
+        );
+    }
+}
