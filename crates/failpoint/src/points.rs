@@ -45,6 +45,7 @@ pub(crate) const NAMES: &[&str] = &[
     "defragdbFail",
     "diskGrow",
     "diskSync",
+    "shiftClock",
     "diskWrite",
     "raftAfterApplySnap",
     "raftAfterSave",

@@ -21,7 +21,7 @@ fn compact_command(found: &Observation) -> String {
 /// Returns the seconds until `bytes` more are used, and a text with them.
 fn forecast(facts: &FactsResponse, bytes: f64) -> (f64, String) {
     match bytes / facts.growth_bytes_per_second {
-        seconds @ 0.0..FORECAST_SECONDS => (
+        seconds @ 0.0..FORECAST_SECONDS if facts.growth_bytes_per_second > 0.0 => (
             seconds,
             format!(
                 "; full in {} at the growth of the last {}",
@@ -53,9 +53,15 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
         return;
     };
     let used = found.status.db_size as f64;
-    let (seconds, forecast) = forecast(facts, facts.quota_bytes - used);
+    let longest = cluster
+        .facts()
+        .map(|(_, _, facts)| facts)
+        .max_by(|one, other| one.growth_seconds.total_cmp(&other.growth_seconds))
+        .unwrap_or(facts);
+    let (seconds, forecast) = forecast(longest, (facts.quota_bytes - used).max(0.0));
     let has_forecast = seconds.is_finite()
-        && (facts.growth_seconds >= STEADY_GROWTH_SECONDS || percent >= ADVICE_PERCENT);
+        && facts.quota_bytes > 0.0
+        && (longest.growth_seconds >= STEADY_GROWTH_SECONDS || percent >= ADVICE_PERCENT);
     let is_problem = has_alarm
         || percent > checks.thresholds.quota_percent
         || (has_forecast && seconds < checks.thresholds.full_in_hours * 3600.0);
