@@ -1,5 +1,9 @@
 //! `history` and `revert`: earlier values of a key.
 
+mod kubernetes;
+mod printer;
+mod yaml;
+
 use super::key_note::LEASE_ENDED;
 use super::one_argument;
 use super::pages::PAGE_BYTES;
@@ -7,11 +11,13 @@ use super::times::{requested_time, revision_at, times_of};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::{Format, KeyHistory};
+use crate::screen::Size;
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use client::{Client, Compare, Delete, Error, EtcdError, Kv as _, Put};
 use go::parse_int;
+use printer::Printer;
 use std::time::Duration;
 use tokio::time::interval;
 
@@ -89,43 +95,65 @@ fn revision(event: &Event) -> i64 {
 
 pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let key = one_argument(call, "history requires one key")?.clone();
-    if call.switch("times") && !call.is_format(Format::Simple) {
-        return Err(Exit::bad_args("--times is only for `--write-out=simple`"));
+    call.read_format()?;
+    let is_simple = call.is_format(Format::Simple);
+    for flag in ["times", "diff", "decode", "show-secrets"] {
+        if call.switch(flag) && !is_simple {
+            return Err(Exit::bad_args(format!("--{flag} is only for `--write-out=simple`")));
+        }
     }
+    let limit = usize::try_from(call.number("limit"))
+        .map_err(|_| Exit::bad_args("--limit must not be negative"))?;
     let time = requested_time(call, false)?;
     let client = call.connect().await?;
     let last = revision_at(call, &client, time).await?.unwrap_or(i64::MAX);
+    let is_terminal = Size::of_terminal().is_some() && !call.variable("TERM").is_empty();
+    let mut printer = Printer::new(call, is_terminal);
     let mut printed = Ok(());
-    // The other formats are one message.
-    let print_page = async |events: &mut Vec<Event>| {
-        if call.is_format(Format::Simple) {
-            let page = WatchResponse { events: std::mem::take(events), ..WatchResponse::default() };
+    let shorten = async |events: &mut Vec<Event>| {
+        events.retain(|event| revision(event) <= last);
+        if limit > 0 {
+            // One more change is the base of the first difference.
+            events.drain(..events.len().saturating_sub(limit.saturating_add(1)));
+        } else if is_simple {
+            let page = std::mem::take(events);
             if printed.is_ok() {
-                printed = show_until(call, &client, page, last).await;
+                printed = print_page(call, &client, &mut printer, page).await;
             }
         }
     };
-    let (header, events) = key_history(&client, &key, print_page).await?;
+    let (header, mut events) = key_history(&client, &key, shorten).await?;
     printed?;
-    let response = WatchResponse { header: Some(header), events, ..WatchResponse::default() };
-    show_until(call, &client, response, last).await
+    events.retain(|event| revision(event) <= last);
+    let omitted = if limit > 0 { events.len().saturating_sub(limit) } else { 0 };
+    if let Some(base) = events.drain(..omitted).next_back() {
+        printer.skip(&base);
+    }
+    if is_simple {
+        return print_page(call, &client, &mut printer, events).await;
+    }
+    // The other formats are one message.
+    call.show(&KeyHistory(&WatchResponse {
+        header: Some(header),
+        events,
+        ..WatchResponse::default()
+    }))
 }
 
-async fn show_until(
+async fn print_page(
     call: &mut Call,
     client: &Client,
-    mut page: WatchResponse,
-    last: i64,
+    printer: &mut Printer,
+    events: Vec<Event>,
 ) -> Result<(), Exit> {
-    page.events.retain(|event| revision(event) <= last);
     if !call.switch("times") {
-        return call.show(&KeyHistory(&page));
+        return events.into_iter().try_for_each(|event| printer.print(call, "", event));
     }
-    let times = times_of(call, client, &Vec::from_iter(page.events.iter().map(revision))).await?;
-    times.into_iter().zip(page.events).try_for_each(|(time, event)| {
-        call.io.print(time + "  ")?;
-        call.show(&KeyHistory(&WatchResponse { events: vec![event], ..WatchResponse::default() }))
-    })
+    let times = times_of(call, client, &Vec::from_iter(events.iter().map(revision))).await?;
+    times
+        .into_iter()
+        .zip(events)
+        .try_for_each(|(time, event)| printer.print(call, &(time + "  "), event))
 }
 
 /// Restores the value that a key had at the given revision, or by default before its last change. Deletes the key if it

@@ -13,8 +13,15 @@ pub(super) static HISTORY: Command = Command::leaf(
     "<key>",
     "Prints all revisions of a key since the last compaction",
 )
-.examples(&["history greeting # each line contains a revision, PUT or DELETE, and the value"])
+.examples(&[
+    "history greeting # each line contains a revision, PUT or DELETE, and the value",
+    "history app/config --limit 3 --diff # shows the lines that the last three changes have changed",
+])
 .flags(&[
+    Flag::number("limit", "prints only this number of the latest changes; 0 for all"),
+    Flag::switch("diff", "prints the lines that differ from the previous value"),
+    Flag::switch("decode", "prints Kubernetes objects as YAML, as on a terminal and with --diff"),
+    Flag::switch("show-secrets", "decodes Kubernetes objects, and shows the values in secrets"),
     Flag::switch("times", "starts each line with the time of the change"),
     Flag::text("at", "omits the changes after this time, such as 14:05 or \"10m ago\""),
 ])

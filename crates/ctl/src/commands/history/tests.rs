@@ -1,8 +1,12 @@
 //! Tests of the commands `history` and `revert`. An empty server is at revision 1, so the first change has revision 2.
 
-use super::{HISTORY_PROGRESS_INTERVAL, changes_between};
-use crate::testing::{TestServer, connect, millis};
+use super::kubernetes::Decoder;
+use super::{HISTORY_PROGRESS_INTERVAL, Printer, changes_between};
+use crate::testing::{TestServer, call, connect, millis};
 use api::etcdserverpb::{TxnResponse, WatchResponse};
+use api::mvccpb::Event;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use client::EtcdError;
 use fake_server::{FakeServer, Outcome};
 use prost::Message as _;
@@ -167,4 +171,80 @@ async fn progress_requests_are_repeated() {
         .await
         .expect("the server responds");
     assert_eq!((events.len(), start.elapsed()), (2, HISTORY_PROGRESS_INTERVAL * 3));
+}
+
+#[test]
+fn a_limit_keeps_the_latest_changes_and_the_base_of_their_differences() {
+    let test_server = TestServer::start();
+    for value in ["first", "a\nb", "a\n\x1b"] {
+        test_server.server.put("k", value);
+    }
+    test_server.server.delete("k");
+    let history = |flags: &[&str]| test_server.succeed(&[&["history", "k"], flags].concat(), "");
+    assert_eq!(history(&["--limit=1"]), "5        DELETE\n");
+    assert_eq!(history(&["--limit=9"]), history(&[]));
+    let json = history(&["--limit=2", "-w=json"]);
+    assert_eq!((json.lines().count(), json.matches("mod_revision").count()), (1, 2));
+    let expected = r"4        PUT
+    @@ -1,2 +1,2 @@
+     a
+    -b
+    +\u{1b}
+5        DELETE
+    @@ -1,2 +0,0 @@
+    -a
+    -\u{1b}
+";
+    assert_eq!(history(&["--limit=2", "--diff"]), expected);
+    for (flag, error) in [("--limit=-1", "negative"), ("--diff", "only for")] {
+        let result = test_server.run(&["history", "k", flag, "-w=json"], "");
+        assert!(result.code != 0 && result.errors.contains(error), "{}", result.errors);
+    }
+}
+
+#[test]
+fn a_terminal_gets_one_header() {
+    for (time, title) in [("", ""), ("12:00  ", "TIME   ")] {
+        let (mut call, output) = call("history k");
+        let mut printer = Printer::new(&call, true);
+        for _ in 0..2 {
+            printer.print(&mut call, time, Event::default()).unwrap();
+        }
+        let line = format!("{time}0        PUT     \"\"\n");
+        assert_eq!(output.text(), format!("{title}REVISION CHANGE  VALUE\n{line}{line}"));
+    }
+}
+
+/// The console is tested with the same objects.
+#[test]
+fn objects_of_kubernetes_appear_as_in_kubectl() {
+    let objects = include_str!("../../../../../tests/console/tests/console/kubernetes.json");
+    for object in serde_json::from_str::<Vec<serde_json::Value>>(objects).unwrap() {
+        let value = BASE64_STANDARD.decode(object["value"].as_str().unwrap()).unwrap();
+        assert_eq!(Decoder::new(true).decode(&value).as_deref(), object["yaml"].as_str());
+        assert!(!Decoder::new(false).decode(&value).unwrap().contains("aHVudGVyMg=="));
+        for position in 0..value.len() {
+            let mut damaged = value.clone();
+            damaged[position] ^= 0x8a;
+            assert!(Decoder::new(false).decode(&damaged).is_none_or(|text| text.contains("kind:")));
+        }
+    }
+}
+
+#[test]
+fn decoded_secrets_are_hidden_and_a_pipe_gets_the_stored_value() {
+    let test_server = TestServer::start();
+    for password in ["b2xk", "bmV3"] {
+        let data = serde_json::json!({"name": "YW5u", "password": password});
+        test_server
+            .server
+            .put("k", &format!(r#"{{"apiVersion":"v1","kind":"Secret","data":{data}}}"#));
+    }
+    let history = |flag| test_server.succeed(&["history", "k", flag], "");
+    let diff = history("--diff");
+    let change = "   name: (hidden value 1)\n    -  password: (hidden value 2)\n    +  password: (hidden value 3)\n";
+    assert!(diff.contains(change), "{diff}");
+    assert!(!history("--decode").contains("bmV3"));
+    assert!(history("--show-secrets").contains("password: bmV3"));
+    assert!(history("--limit=1").starts_with(r#"3        PUT     "{\"apiVersion"#));
 }
