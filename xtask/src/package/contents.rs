@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Returns the packages that are built into the program for the system `target`: `quorate` first, then the others by
-/// name.
+/// name, then the console's libraries.
 pub fn included_packages(target: &str) -> Result<Vec<Value>> {
     // The dependency graph of `cargo metadata` has too many packages, because it unites the features of the workspace.
     let mut tree = shell::cargo(&["tree", "--locked", "--package=quorate", "--target", target]);
@@ -29,7 +29,22 @@ pub fn included_packages(target: &str) -> Result<Vec<Value>> {
             package.context("a package is missing in cargo's list")?,
         );
     }
-    Ok(found.into_values().cloned().collect())
+    Ok(found.into_values().cloned().chain(console_libraries()?).collect())
+}
+
+/// Returns the npm packages in the console. Their manifests name the version and the licence as cargo does.
+fn console_libraries() -> Result<Vec<Value>> {
+    let mut packages = BTreeMap::new();
+    for entry in fs::read_dir(crate::root().join("crates/console/vendor"))? {
+        let manifest = entry?.path().join("package.json");
+        if manifest.is_file() {
+            let mut package: Value = serde_json::from_slice(&fs::read(&manifest)?)?;
+            package["manifest_path"] = manifest.to_string_lossy().into();
+            package["purl_type"] = "npm".into();
+            packages.insert(manifest, package);
+        }
+    }
+    Ok(packages.into_values().collect())
 }
 
 /// Converts the licence in a manifest to an SPDX expression. Old crates write `MIT/Apache-2.0`.
@@ -52,12 +67,13 @@ pub fn libc_notice(version: &str) -> String {
 pub fn sbom(included_packages: &[Value], libc: Option<&str>) -> Value {
     let component = |package: &Value| {
         let (name, version) = (&package["name"], &package["version"]);
+        let purl_type = package["purl_type"].as_str().unwrap_or("cargo");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         json!({
             "type": "library",
             "name": name,
             "version": version,
-            "purl": format!("pkg:cargo/{}@{}", text(name), text(version)),
+            "purl": format!("pkg:{purl_type}/{}@{}", text(name), text(version)),
             "licenses": [{"expression": spdx(&text(&package["license"]))}],
         })
     };
@@ -134,6 +150,9 @@ mod tests {
             concat!("pkg:cargo/quorate-raft@", env!("CARGO_PKG_VERSION"))
         );
         assert_eq!(find("glibc").unwrap()["purl"], "pkg:generic/glibc@2.36");
+        assert!(find("uplot").unwrap()["purl"].as_str().unwrap().starts_with("pkg:npm/uplot@"));
+        let notices = super::licences(&super::console_libraries().unwrap()).unwrap();
+        assert_eq!(notices.matches("Permission is hereby granted").count(), 2);
         // Only tests, build scripts, macros, and features of other packages need these.
         for name in ["quorate-testkit", "cc", "syn", "hyper-timeout"] {
             assert_eq!(find(name), None);
