@@ -25,59 +25,74 @@ struct Encoded {
 }
 
 macro_rules! files {
-    ($($name:literal)*) => {
-        static FILES: LazyLock<Vec<File>> = LazyLock::new(|| vec![$(File {
+    ($($folder:literal: [$($name:literal)*])*) => {
+        static FILES: LazyLock<Vec<File>> = LazyLock::new(|| vec![$($(File {
             name: $name,
-            text: include_bytes!(concat!("../static/", $name)),
+            text: include_bytes!(concat!($folder, $name)),
             encoded: OnceLock::new(),
-        },)*]);
+        },)*)*]);
     };
 }
 
 files! {
-    "index.html"
-    "access.js"
-    "api.js"
-    "base.css"
-    "bytes.js"
-    "changes.js"
-    "cluster.js"
-    "command.js"
-    "create.js"
-    "dialog.js"
-    "diff.js"
-    "dom.js"
-    "edit.js"
-    "explore.js"
-    "folder.js"
-    "format.js"
-    "history.js"
-    "icon.svg"
-    "json.js"
-    "key.js"
-    "keys.js"
-    "kubernetes-fields.js"
-    "kubernetes.js"
-    "lease.js"
-    "leases.js"
-    "left-out.js"
-    "login.js"
-    "main.js"
-    "members.js"
-    "overview.js"
-    "protobuf.js"
-    "remove.js"
-    "restore.js"
-    "route.js"
-    "search.js"
-    "session.js"
-    "timer.js"
-    "tree.js"
-    "treemap.js"
-    "usage.js"
-    "value.js"
-    "views.css"
-    "virtual.js"
+    "../static/": [
+        "index.html"
+        "access.js"
+        "api.js"
+        "base.css"
+        "bytes.js"
+        "changes.js"
+        "charts.js"
+        "cluster.js"
+        "command.js"
+        "create.js"
+        "dialog.js"
+        "diff.js"
+        "dom.js"
+        "edit.js"
+        "explore.js"
+        "folder.js"
+        "format.js"
+        "history.js"
+        "icon.svg"
+        "json.js"
+        "key.js"
+        "keys.js"
+        "kubernetes-fields.js"
+        "kubernetes.js"
+        "lease.js"
+        "leases.js"
+        "left-out.js"
+        "login.js"
+        "main.js"
+        "members.js"
+        "overview.js"
+        "protobuf.js"
+        "remove.js"
+        "restore.js"
+        "rights.js"
+        "route.js"
+        "search.js"
+        "separator.js"
+        "session.js"
+        "summary.js"
+        "syntax.js"
+        "table.js"
+        "timer.js"
+        "times.js"
+        "transfer.js"
+        "tree.js"
+        "treemap.js"
+        "usage.js"
+        "value.js"
+        "views.css"
+        "virtual.js"
+    ]
+    "../": [
+        "vendor/js-yaml/js-yaml.esm.min.mjs"
+        "vendor/uplot/uPlot.iife.min.js"
+        "vendor/uplot/uPlot.min.css"
+    ]
 }
 
 /// Header fields of all responses. The policy permits only the console's own files, so that a key or value could not
@@ -149,7 +164,7 @@ fn with_headers(mut response: Response<Bytes>, name: &str) -> Response<Bytes> {
     let content_type = match name.rsplit_once('.') {
         Some((_, "html")) => "text/html; charset=utf-8",
         Some((_, "css")) => "text/css; charset=utf-8",
-        Some((_, "js")) => "text/javascript; charset=utf-8",
+        Some((_, "js" | "mjs")) => "text/javascript; charset=utf-8",
         Some((_, "svg")) => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
@@ -250,7 +265,7 @@ mod tests {
     #[test]
     fn the_files_are_small() {
         let bytes: usize = FILES.iter().map(|file| file.text.len()).sum();
-        assert!(bytes <= 300_000, "{bytes} bytes");
+        assert!(bytes <= 500_000, "{bytes} bytes");
     }
 
     /// A file that is missing in the table would only be served by a debug build with `QUORATE_CONSOLE_FILES` set.
@@ -267,6 +282,7 @@ mod tests {
         let mut names: Vec<String> = names.collect();
         names.sort();
         let mut table: Vec<&str> = FILES.iter().map(|file| file.name).collect();
+        table.retain(|name| !name.starts_with("vendor/"));
         table.sort_unstable();
         assert_eq!(names, table);
     }

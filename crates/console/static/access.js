@@ -1,10 +1,13 @@
 // Users, roles, and who can read or write a key.
 
-import { el, fill, tableHead } from "./dom.js";
+import { el, fill } from "./dom.js";
 import { problem } from "./dialog.js";
-import { EMPTY, compare, equal, fromBase64, nameText, parseName, prefixEnd } from "./bytes.js";
+import { EMPTY, compare, equal, nameText, parseName, prefixEnd } from "./bytes.js";
 import { call, isAborted } from "./api.js";
 import { name } from "./format.js";
+import { tableHead } from "./table.js";
+import { isAdmin, loadRights, ownRoles, readRole } from "./rights.js";
+import { user as ownName } from "./session.js";
 import * as route from "./route.js";
 
 export const title = "Access";
@@ -18,8 +21,8 @@ export function open(main) {
   const answer = el("div", { "aria-live": "polite" });
   let access = null;
   key.addEventListener("input", () => route.go(route.change({ key: parseName(key.value) }), true));
-  fill(main, el("div", { class: "page" }, el("h1", null, "Access"),
-    el("section", { class: "card" }, el("h2", null, "Who can read or write this key?"), key, answer), body));
+  fill(main, el("div", { class: "page" }, el("h1", null, isAdmin() ? "Access" : "Your rights"),
+    el("section", { class: "card" }, el("h2", null, isAdmin() ? "Who can read or write this key?" : "Can you read or write this key?"), key, answer), body));
 
   async function load() {
     try {
@@ -44,7 +47,7 @@ export function open(main) {
       const users = permitted(access, wanted, kind);
       return el("div", null, el("dt", null, label), el("dd", null,
         !access.isEnabled ? "everybody, because authentication is disabled" : users.length
-          ? users.map(({ user, role }) => el("span", { class: "tag" }, user, el("span", { class: "note" }, ` by ${role}`))) : "nobody"));
+          ? users.map(({ user, role }) => el("span", { class: "tag" }, user, el("span", { class: "note" }, ` by ${role}`))) : isAdmin() ? "nobody" : "no"));
     })));
   }
 
@@ -52,23 +55,20 @@ export function open(main) {
   return { update, close: () => stop.abort(), shortcuts: { r: load } };
 }
 
-/** Returns the users with their roles, and the roles with their permissions. */
+/** Returns the users with their roles, and the roles with their permissions. Only root sees those of others. */
 async function readAccess(options) {
+  await loadRights();
+  if (!isAdmin()) return { isEnabled: true, users: [{ name: ownName(), roles: ownRoles().map((role) => role.name) }], roles: ownRoles() };
   const [status, users, roles] = await Promise.all(
     ["auth/status", "auth/user/list", "auth/role/list"].map((path) => call(path, {}, options)));
   const [userRoles, rolePermissions] = await Promise.all([
     Promise.all((users.users ?? []).map((user) => call("auth/user/get", { name: user }, options))),
-    Promise.all((roles.roles ?? []).map((role) => call("auth/role/get", { role }, options))),
+    Promise.all((roles.roles ?? []).map((role) => readRole(role, options))),
   ]);
   return {
     isEnabled: Boolean(status.enabled),
     users: (users.users ?? []).map((user, i) => ({ name: user, roles: userRoles[i].roles ?? [] })),
-    roles: (roles.roles ?? []).map((role, i) => ({
-      name: role,
-      permissions: (rolePermissions[i].perm ?? []).map(({ permType, key, range_end: end }) => ({
-        kind: permType ?? "READ", key: fromBase64(key), end: fromBase64(end),
-      })),
-    })),
+    roles: rolePermissions,
   };
 }
 
@@ -109,6 +109,6 @@ function tables({ users, roles }) {
       el("th", { scope: "row" }, role.name),
       el("td", { class: "mono" }, role.name === "root" ? "everything"
         : role.permissions.map((permission) => el("div", null, permissionText(permission)))))),
-    "There are no roles. Create one with: etcdctl role add NAME"),
+    isAdmin() ? "There are no roles. Create one with: etcdctl role add NAME" : "You have no role. Ask an administrator for one."),
   ];
 }

@@ -8,6 +8,8 @@ import { count, name, number, size } from "./format.js";
 import { keyValue } from "./explore.js";
 import { preview } from "./value.js";
 import { VirtualList } from "./virtual.js";
+import { readablePrefix } from "./rights.js";
+import { revisionTime } from "./times.js";
 import * as route from "./route.js";
 
 export const title = "Changes";
@@ -55,7 +57,7 @@ export function open(main, state) {
     render: (index) => {
       const change = shown[index];
       return el("div", { role: "option", "aria-selected": String(index === list.active), class: `row ${change.isDeleted ? "removed" : "added"}` },
-        el("span", { class: "number" }, number(change.revision)),
+        el("span", { class: "number" }, number(change.revision)), revisionTime(change.revision),
         el("span", { class: "kind" }, change.isDeleted ? "delete" : change.version === 1 ? "create" : "put"),
         el("span", { class: "name" }, el("span", null, name(change.key))),
         el("span", { class: "preview" }, change.preview),
@@ -152,7 +154,7 @@ export function open(main, state) {
   }
 
   function update(next) {
-    range = next.parameters.get("prefix") ?? EMPTY;
+    range = next.parameters.get("prefix")?.length ? next.parameters.get("prefix") : readablePrefix();
     filter = route.text(next, "kind");
     if (document.activeElement !== prefix) prefix.value = nameText(range);
     if (document.activeElement !== text) text.value = route.text(next, "q");

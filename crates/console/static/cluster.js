@@ -1,8 +1,8 @@
 // The members on one screen, with the actions for them.
 
-import { button, el, fill, keepFocus, stackRow, tableHead } from "./dom.js";
+import { button, el, fill, keepFocus, stackRow } from "./dom.js";
 import { dialog, notify, problem } from "./dialog.js";
-import { alarms } from "./overview.js";
+import { alarms } from "./summary.js";
 import { call, isAborted, stream } from "./api.js";
 import { commandLine } from "./command.js";
 import { download } from "./value.js";
@@ -10,6 +10,8 @@ import { fromBase64 } from "./bytes.js";
 import { damage, health, readCluster } from "./members.js";
 import { hexId, lagText, number, size } from "./format.js";
 import { repeat } from "./timer.js";
+import { tableHead } from "./table.js";
+import { isAdmin } from "./rights.js";
 
 export const title = "Cluster";
 
@@ -29,7 +31,7 @@ export function open(main) {
   const summary = el("p", { class: "summary" });
   const snapshot = button("Download snapshot", () => downloadSnapshot(snapshot));
   fill(main, el("div", { class: "page" },
-    el("div", { class: "bar" }, el("h1", null, "Cluster"), el("span", { class: "grow" }), snapshot, button("Refresh", () => refresh())),
+    el("div", { class: "bar" }, el("h1", null, "Cluster"), el("span", { class: "grow" }), isAdmin() && snapshot, button("Refresh", () => refresh())),
     errors, failure, warnings, table, summary));
   let drawn = "";
   let warned = "";
@@ -51,7 +53,7 @@ export function open(main) {
     // Screen readers announce an alarm each time when it is drawn.
     if (JSON.stringify(cluster.alarms) !== warned) {
       const full = cluster.alarms.filter(({ alarm }) => alarm === "NOSPACE");
-      fill(warnings, alarms(cluster), full.length > 0 && button("Disarm the alarm", () => act(disarm(full), "Disarmed the alarm")));
+      fill(warnings, alarms(cluster), full.length > 0 && isAdmin() && button("Disarm the alarm", () => act(disarm(full), "Disarmed the alarm")));
     }
     warned = JSON.stringify(cluster.alarms);
     keepFocus(table, () => fill(table, el("table", { class: "members stack" },
@@ -71,11 +73,11 @@ export function open(main) {
         el("td", { colspan: 4, class: "note" }, `${member.error.message} ${member.error.remedy}`), address(member), el("td"));
     }
     return stackRow(COLUMNS, nameCell(member), state,
-      el("td", null, status.version), el("td", null, database(status)),
-      el("td", null, lagText(member.lag), el("div", { class: "note" }, `applied index ${number(status.applied)}`)),
+      el("td", null, status.version), el("td", { "data-sort": status.bytes }, database(status)),
+      el("td", { "data-sort": member.lag }, lagText(member.lag), el("div", { class: "note" }, `applied index ${number(status.applied)}`)),
       el("td", { class: "number" }, number(status.term)), address(member),
       el("td", { class: "tools" },
-        member.isLearner ? button("Promote", () => promote(member), { "data-action": `promote ${member.id}` })
+        !isAdmin() ? null : member.isLearner ? button("Promote", () => promote(member), { "data-action": `promote ${member.id}` })
           : !member.isLeader && members.length > 1 && button("Make leader", () => moveLeader(member, leader), { "data-action": `lead ${member.id}` })));
   }
 

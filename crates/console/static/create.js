@@ -5,7 +5,7 @@ import { copyButton, dialog, problem } from "./dialog.js";
 import { EMPTY, nameText, parseName } from "./bytes.js";
 import { call } from "./api.js";
 import { putCommand, putWithLeaseCommand } from "./command.js";
-import { codec, jsonQuestion, notifyWritten, putIfUnchanged } from "./edit.js";
+import { codec, notifyWritten, putIfUnchanged, syntaxQuestion } from "./edit.js";
 import * as route from "./route.js";
 
 /**
@@ -33,13 +33,13 @@ export function createKey(start, source = EMPTY, hasLease = false) {
     ],
     actions: [copyButton("Copy command", command), button("Create", null, { type: "submit", class: "primary" })],
     onsubmit: async () => {
-      const question = !errors.querySelector("[type=checkbox]") && jsonQuestion(value, source);
-      if (question) {
-        errors.replaceChildren(question);
-        return;
-      }
       try {
         const key = parseName(name.value);
+        const question = !errors.querySelector("[type=checkbox]") && await syntaxQuestion(value, key, source);
+        if (question) {
+          errors.replaceChildren(question);
+          return;
+        }
         const lease = ttl.value ? (await call("lease/grant", { TTL: ttl.value })).ID : "";
         let revision;
         try {

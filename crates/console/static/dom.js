@@ -36,12 +36,6 @@ export function keepFocus(element, draw) {
   if (action) element.querySelector(`[data-action="${CSS.escape(action)}"]`)?.focus({ preventScroll: true });
 }
 
-/** Returns the head of a table. `numbers` are the labels of the columns with numbers, which are aligned at the right. */
-export function tableHead(labels, numbers = []) {
-  return el("thead", null, el("tr", null, labels.map((label) =>
-    el("th", { scope: "col", class: numbers.includes(label) && "number" }, label))));
-}
-
 /** Returns a row of a table with the class `stack`. In narrow windows, each cell is a line that starts with its label. */
 export function stackRow(labels, ...cells) {
   let column = 0;

@@ -13,6 +13,7 @@ import { number } from "./format.js";
 import { painted } from "./timer.js";
 import { undoChange } from "./restore.js";
 import { leaseEndedNote, readLease } from "./lease.js";
+import { syntaxError } from "./syntax.js";
 import * as json from "./json.js";
 
 /**
@@ -83,16 +84,21 @@ export function codec(value) {
 }
 
 /**
- * Returns a question if a text area does not contain valid JSON, but the value `before` is JSON. The user can only submit the
- * form after agreeing. The cursor moves to the error.
+ * Returns a question if a text area contains invalid JSON or YAML. The user can only submit the form after agreeing. The
+ * cursor moves to the error.
+ * @param {HTMLTextAreaElement} input
+ * @param {Uint8Array} key
+ * @param {Uint8Array} before
  */
-export function jsonQuestion(input, before) {
-  const position = json.parse(toText(before) ?? "") ? json.errorPosition(input.value) : -1;
-  if (position < 0) return null;
+export async function syntaxQuestion(input, key, before) {
+  const error = await syntaxError(input.value, nameText(key), toText(before) ?? "");
+  if (!error) return null;
+  const { language, position, reason } = error;
   input.setSelectionRange(position, position);
   const lines = input.value.slice(0, position).split("\n");
   return el("div", { class: "problem", role: "alert" },
-    el("strong", null, "This is not valid JSON: "), `see line ${number(lines.length)}, column ${number(lines.at(-1).length + 1)}.`,
+    el("strong", null, `This is not valid ${language}: `), reason && `${reason}; `,
+    `see line ${number(lines.length)}, column ${number(lines.at(-1).length + 1)}.`,
     el("div", null, el("label", { class: "check" }, el("input", { type: "checkbox", required: true }), "Save it anyway")));
 }
 
@@ -130,9 +136,10 @@ export function editKey(kv) {
     input.focus();
   }
 
-  function review() {
-    let value;
+  async function review() {
+    let value, question;
     try {
+      question = await syntaxQuestion(input, kv.key, base.value);
       value = read();
     } catch (error) {
       errors.replaceChildren(problem(error));
@@ -144,7 +151,7 @@ export function editKey(kv) {
     }
     step = "review";
     errors.replaceChildren();
-    box.show([jsonQuestion(input, base.value), diffView(...comparison(base.value, value)), commandLine(putCommand(kv.key, value, base.lease ? "--ignore-lease" : "")), errors], [
+    box.show([question, diffView(...comparison(base.value, value)), commandLine(putCommand(kv.key, value, base.lease ? "--ignore-lease" : "")), errors], [
       button("Back", () => edit(() => input.value)), button("Save", null, { type: "submit", class: "primary", autofocus: true }),
     ]);
     box.element.querySelector("[type=submit]").focus();

@@ -1,7 +1,9 @@
 // Lists, searches, histories and undo (`explore.proto`).
 
-import { EMPTY, fromBase64, toBase64 } from "./bytes.js";
+import { EMPTY, concat, equal, fromBase64, toBase64 } from "./bytes.js";
 import { call, stream } from "./api.js";
+import { pause } from "./timer.js";
+import { separator } from "./separator.js";
 
 /** Converts an entry of a response. Revisions are exact as numbers up to 2^53. */
 function entry(message) {
@@ -19,9 +21,68 @@ function entry(message) {
 
 /** Returns the keys and folders directly below a prefix, after the name `after`. */
 export async function list({ prefix, after = EMPTY, limit = 500, revision = 0, deleted = false }, options) {
+  if (separator() !== 0x2f) return listBySearch({ prefix, after, limit, revision, deleted }, options);
   const request = { prefix: toBase64(prefix), after: toBase64(after), limit, revision, deleted };
   const reply = await call("explore/list", request, options);
   return { entries: (reply.entries ?? []).map(entry), more: Boolean(reply.more) };
+}
+
+/** Searches for one page of a list. */
+const SEARCHES_MAX = 10;
+/** After the name of a folder, these bytes skip its keys. */
+const FOLDER_END = new Uint8Array(64).fill(0xff);
+
+/**
+ * Like `list`, for a separator that members do not know. Skips the rest of a folder at the end of each search, so a
+ * folder with `isPartial` can have more keys than were counted.
+ * @param {{prefix: Uint8Array, after: Uint8Array, limit: number, revision: number, deleted: boolean}} request
+ * @param {import("./api.js").Options} [options]
+ */
+async function listBySearch({ prefix, after, limit, revision, deleted }, options) {
+  const entries = [];
+  let more = true;
+  for (let i = 0; more && i < SEARCHES_MAX && entries.length < limit; i += 1) {
+    const last = entries.at(-1)?.key ?? after;
+    const start = last.includes(separator(), prefix.length) ? concat(last, FOLDER_END) : last;
+    more = false;
+    for await (const part of search({ prefix, text: "", after: start, revision, deleted }, options)) {
+      more ||= part.more;
+      for (const found of part.entries) {
+        const key = found.key.subarray(0, found.key.indexOf(separator(), prefix.length) + 1);
+        if (!key.length) {
+          entries.push(found);
+          continue;
+        }
+        if (!equal(key, entries.at(-1)?.key ?? EMPTY)) entries.push({ key, isFolder: true, keys: 0, isDeleted: true });
+        entries.at(-1).keys += Number(!found.isDeleted);
+        entries.at(-1).isDeleted &&= found.isDeleted;
+      }
+    }
+    if (more) entries.at(-1).isPartial = true;
+  }
+  return { entries, more };
+}
+
+/** Time between two reads of the store's revision. */
+const FOLLOW_MS = 3000;
+
+/**
+ * Calls `refresh` when the store may have changed, until `signal` is aborted. Calls it again if it fails or returns false.
+ * A watch would transfer every value, and occupy one of the browser's six connections for each tab.
+ * @param {(options: import("./api.js").Options) => Promise<boolean | void>} refresh
+ * @param {AbortSignal} signal
+ */
+export async function follow(refresh, signal) {
+  const options = { signal, isBackground: true };
+  for (let shown; !signal.aborted;) {
+    try {
+      await pause(FOLLOW_MS, signal);
+      const { revision } = (await call("past/times", {}, options)).header;
+      if (revision !== shown && await refresh(options) !== false) shown = revision;
+    } catch {
+      // The header of the page shows whether the members respond.
+    }
+  }
 }
 
 /** Searches for keys by a part of their names. Yields parts of the result: `{entries, searched, more}`. */

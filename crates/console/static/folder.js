@@ -1,18 +1,22 @@
 // The panel of a folder: all keys with a prefix.
 
-import { button, el, fill, tableHead } from "./dom.js";
+import { button, el, fill, keepFocus } from "./dom.js";
 import { problem } from "./dialog.js";
-import { equal, prefixRange, toBase64, toText } from "./bytes.js";
+import { equal, prefixEnd, prefixRange, toBase64, toText } from "./bytes.js";
 import { breadcrumb } from "./key.js";
 import { call, isAborted } from "./api.js";
 import { commandLine, prefixCommand } from "./command.js";
 import { count, hexId, name, nameBelow, number } from "./format.js";
 import { createKey } from "./create.js";
-import { keyValue } from "./explore.js";
+import { follow, keyValue } from "./explore.js";
 import { CLIENTS_NOTE, leaseClients, leaseLink, readLease } from "./lease.js";
 import { removePrefix } from "./remove.js";
 import { restoreFolder, restorePrefix } from "./restore.js";
 import { preview } from "./value.js";
+import { numberCell, tableHead } from "./table.js";
+import { exportFolder } from "./transfer.js";
+import { may, mayOpen } from "./rights.js";
+import { revisionTime } from "./times.js";
 import * as route from "./route.js";
 
 /** Keys that are shown with their values. */
@@ -28,49 +32,84 @@ export async function folderPanel(pane, prefix, { signal, revision }) {
   fill(pane, el("article", null,
     el("a", { class: "back", href: route.change({ key: "", prefix: "" }) }, "← Keys"),
     el("div", { class: "head" }, breadcrumb(prefix), tools), body));
-  let reply;
-  try {
-    reply = await call("kv/range", { ...prefixRange(prefix), limit: SHOWN, keys_only: true, revision }, { signal });
-  } catch (error) {
-    if (!isAborted(error)) fill(body, problem(error));
+  if (!may("READ", prefix, prefixEnd(prefix))) {
+    fill(body, el("p", { class: "empty" }, "Your roles do not cover this whole folder. The tree has the keys that you may read."));
     return;
   }
-  const total = Number(reply.count ?? 0);
-  const keys = (reply.kvs ?? []).map(keyValue);
-  const now = Number(reply.header.revision);
-  fill(tools, revision ? button("Restore these keys", () => restorePrefix(prefix, revision)) : [
-    button("New key", () => createKey(prefix)),
-    button("Restore …", () => restoreFolder(prefix, now)),
-    total > 0 && button("Delete all", () => removePrefix(prefix).catch((error) => fill(body, problem(error))), { class: "danger" }),
-  ]);
-  const values = new Map();
-  const row = ({ key, revision: modified }) => {
-    const value = el("td", { class: "preview" }, "…");
-    values.set(String(key), value);
-    return el("tr", null,
-      el("td", { class: "mono" }, el("a", { href: route.change({ key, prefix: "" }) }, nameBelow(key, prefix))),
-      value, el("td", { class: "number" }, number(modified)));
-  };
-  fill(body,
-    el("p", { class: "summary" }, el("strong", null, count(total, "key")), !revision && [
-      " · ", el("a", { href: route.link("changes", { prefix }) }, "Watch changes"),
-      " · ", el("a", { href: route.link("usage", { tab: "storage", prefix }) }, "Show sizes")]),
-    // Leases have no history.
-    !revision && await lockQueue(keys, prefix, signal),
-    keys.length > 0 && el("div", { class: "scroll" }, el("table", null,
-      tableHead(["Key", "Value", "Revision"], ["Revision"]),
-      el("tbody", null, keys.map(row)))),
-    total > keys.length && el("p", { class: "note" }, `The first ${keys.length} keys. The tree and the search have all of them.`),
-    commandLine(prefixCommand("get", prefix, revision ? `--rev=${revision}` : "")));
-  try {
-    for (let i = 0; i < keys.length; i += VALUES) {
-      const range = { ...prefixRange(prefix), key: toBase64(keys[i].key), limit: VALUES, revision: revision || now };
-      const { kvs } = await call("kv/range", range, { signal });
-      for (const { key, value } of kvs.map(keyValue)) fill(values.get(String(key)), value.length ? preview(value) : "(empty)");
+  const failed = (error) => !isAborted(error) && body.prepend(problem(error));
+  const deleteAll = button("Delete all", () => removePrefix(prefix).catch(failed), { class: "danger" });
+  const [total, queue, rows] = [el("strong"), el("div"), el("tbody")];
+  const table = el("div", { class: "scroll" }, el("table", null, tableHead(["Key", "Value", "Modified", "Revision"], ["Modified", "Revision"]), rows));
+  const note = el("p", { class: "note" }, `The first ${SHOWN} keys. The tree and the search have all of them.`);
+  /** The listed rows by `rowId`. Only new ones need a request for their value. */
+  let listed = new Map();
+  let clocks = new AbortController();
+  let now = 0;
+
+  /** @param {import("./api.js").Options} options */
+  async function refresh(options) {
+    const reply = await call("kv/range", { ...prefixRange(prefix), limit: SHOWN, keys_only: true, revision }, options);
+    const keys = (reply.kvs ?? []).map(keyValue);
+    if (!now) drawFrame();
+    now = Number(reply.header.revision);
+    fill(total, count(reply.count, "key"));
+    [deleteAll.hidden, table.hidden, note.hidden] = [!keys.length, !keys.length, !reply.more];
+    if (keys.length !== listed.size || keys.some((kv) => !listed.has(rowId(kv)))) {
+      listed = new Map(keys.map((kv) => [rowId(kv), listed.get(rowId(kv)) ?? keyRow(kv, prefix)]));
+      keepFocus(rows, () => fill(rows, Array.from(listed.values(), ({ element }) => element)));
+      clocks.abort();
+      clocks = new AbortController();
+      // Leases have no history.
+      if (!revision) fill(queue, await lockQueue(keys, prefix, AbortSignal.any([signal, clocks.signal])));
     }
-  } catch (error) {
-    if (!isAborted(error)) body.append(problem(error));
+    for (const row of listed.values()) {
+      if (row.hasValue) continue;
+      const { kvs } = await call("kv/range", { ...prefixRange(prefix), key: toBase64(row.key), limit: VALUES, revision: revision || now }, options);
+      for (const kv of kvs.map(keyValue)) listed.get(rowId(kv))?.showValue(kv.value);
+    }
   }
+
+  function drawFrame() {
+    fill(tools, button("Export", () => exportFolder(prefix, revision).catch(failed)),
+      may("WRITE", prefix, prefixEnd(prefix)) && (revision ? button("Restore these keys", () => restorePrefix(prefix, revision))
+        : [button("New key", () => createKey(prefix)), button("Restore …", () => restoreFolder(prefix, now)), deleteAll]));
+    fill(body,
+      el("p", { class: "summary" }, total, !revision && [
+        " · ", el("a", { href: route.link("changes", { prefix }) }, "Watch changes"),
+        mayOpen("usage") && [" · ", el("a", { href: route.link("usage", { tab: "storage", prefix }) }, "Show sizes")]]),
+      queue, table, note, commandLine(prefixCommand("get", prefix, revision ? `--rev=${revision}` : "")));
+  }
+
+  await refresh({ signal }).catch((error) => {
+    if (!now) fill(body);
+    failed(error);
+  });
+  if (!revision) follow(refresh, signal);
+}
+
+/** @param {{key: Uint8Array, revision: number}} kv */
+function rowId({ key, revision }) {
+  return `${key} ${revision}`;
+}
+
+/**
+ * @param {{key: Uint8Array, revision: number}} kv
+ * @param {Uint8Array} prefix
+ */
+function keyRow({ key, revision }, prefix) {
+  const cell = el("td", { class: "preview" }, "…");
+  return {
+    key,
+    hasValue: false,
+    element: el("tr", null,
+      el("td", { class: "mono" }, el("a", { href: route.change({ key, prefix: "" }), "data-action": toBase64(key) }, nameBelow(key, prefix))),
+      cell, el("td", { class: "number", "data-sort": revision }, revisionTime(revision)), numberCell(revision)),
+    /** @param {Uint8Array} value */
+    showValue(value) {
+      this.hasValue = true;
+      fill(cell, value.length ? preview(value) : "(empty)");
+    },
+  };
 }
 
 /**

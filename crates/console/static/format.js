@@ -4,6 +4,7 @@ import { el } from "./dom.js";
 import { nameParts } from "./bytes.js";
 
 const integers = new Intl.NumberFormat("en");
+const days = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
 
 /** Returns a whole number with separators. */
 export function number(value) {
@@ -61,6 +62,16 @@ export function duration(seconds) {
 export function moment(millis) {
   const date = new Date(millis);
   return el("time", { datetime: date.toISOString() }, date.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" }));
+}
+
+/**
+ * Returns an element with a local time for a list. It has a date unless that is today.
+ * @param {number} millis
+ */
+export function shortTime(millis) {
+  const date = new Date(millis);
+  const day = date.toDateString() === new Date().toDateString() ? "" : `${days.format(date)}, `;
+  return el("time", { datetime: date.toISOString(), title: date.toString() }, day, date.toTimeString().slice(0, 8));
 }
 
 /** Returns an id as etcdctl prints it. */

@@ -3,12 +3,13 @@
 import { button, el, fill } from "./dom.js";
 import { problem } from "./dialog.js";
 import { EMPTY } from "./bytes.js";
-import { moment, number, size } from "./format.js";
+import { moment, number, shortTime, size } from "./format.js";
 import { restoreRange } from "./restore.js";
 import { diffView } from "./diff.js";
 import { comparison, displayText, longText } from "./value.js";
 import { isAborted } from "./api.js";
 import { prepare } from "./kubernetes.js";
+import { may } from "./rights.js";
 import * as explore from "./explore.js";
 
 /**
@@ -52,7 +53,7 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
     ], () => {
       show(index);
       onselect(index && revision.revision);
-    }));
+    }), revision.time > 0 && el("span", { class: "time" }, shortTime(revision.time)));
   }
 
   function show(index) {
@@ -72,7 +73,7 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
     const canRestore = !isLatest || (!revision.isDeleted && (older || revision.version === 1));
     fill(detail,
       el("div", { class: "bar" },
-        el("h2", null, `Revision ${number(revision.revision)}`), el("span", { class: "grow" }), canRestore && restore),
+        el("h2", null, `Revision ${number(revision.revision)}`), el("span", { class: "grow" }), canRestore && may("WRITE", key) && restore),
       revision.time ? el("p", null, moment(revision.time)) : null,
       revision.isDeleted ? el("p", null, "The key was deleted. Its last value:") : null,
       older && !older.isDeleted && !revision.isDeleted ? diffView(...comparison(older.value, revision.value)) : longText(text(revision.isDeleted ? older : revision)));

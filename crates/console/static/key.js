@@ -14,7 +14,10 @@ import { leaseClients, leaseLink, readLease } from "./lease.js";
 import { number, name, size } from "./format.js";
 import { pause } from "./timer.js";
 import { removeKey } from "./remove.js";
-import { valueView } from "./value.js";
+import { fileName, valueView } from "./value.js";
+import { may, mayChangeAny } from "./rights.js";
+import { revisionTime } from "./times.js";
+import { separator } from "./separator.js";
 import * as explore from "./explore.js";
 import * as route from "./route.js";
 
@@ -26,7 +29,7 @@ export function breadcrumb(key) {
   const parts = [];
   let start = 0;
   for (let i = 0; i < key.length - 1; i += 1) {
-    if (key[i] !== 0x2f) continue;
+    if (key[i] !== separator()) continue;
     const folder = key.slice(0, i + 1);
     parts.push(el("a", { href: route.change({ key: "", prefix: folder, tab: "" }) }, name(key.slice(start, i + 1))));
     start = i + 1;
@@ -66,19 +69,20 @@ export async function keyPanel(pane, key, { signal, revision, refresh }) {
   const { kv } = found;
   const isEarlierRevision = revision > 0;
   const kubectl = kv && editCommand(kv.value);
-  const restore = (target) => button("Restore this key", () => restoreRange({ key, rangeEnd: EMPTY, revision: target }));
+  const mayWrite = may("WRITE", key);
+  const restore = (target) => mayWrite && button("Restore this key", () => restoreRange({ key, rangeEnd: EMPTY, revision: target }));
   fill(tools,
     copyButton("Copy name", () => nameText(key)),
-    !isEarlierRevision && kv && !kubectl && button("Edit", () => editKey(kv), { "aria-keyshortcuts": "e", class: "edit" }),
-    !isEarlierRevision && kv && !kubectl && isEditable(kv.value) && button("Duplicate", () => createKey(key, kv.value, Boolean(kv.lease))),
-    !isEarlierRevision && kv && button("Delete", () => removeKey(kv), { class: "danger delete", "aria-keyshortcuts": "d" }),
+    !isEarlierRevision && kv && !kubectl && mayWrite && button("Edit", () => editKey(kv), { "aria-keyshortcuts": "e", class: "edit" }),
+    !isEarlierRevision && kv && !kubectl && isEditable(kv.value) && mayChangeAny() && button("Duplicate", () => createKey(key, kv.value, Boolean(kv.lease))),
+    !isEarlierRevision && kv && mayWrite && button("Delete", () => removeKey(kv), { class: "danger delete", "aria-keyshortcuts": "d" }),
     isEarlierRevision && kv && restore(revision),
     last && restore(last.until));
   if (kv) {
     const lease = el("dd");
     fill(facts, [
-      ["Size", size(kv.bytes)], ["Modified", `revision ${number(kv.revision)}`],
-      ["Created", `revision ${number(kv.created)}`], ["Version", number(kv.version)],
+      ["Size", size(kv.bytes)], ["Modified", [`revision ${number(kv.revision)} `, revisionTime(kv.revision)]],
+      ["Created", [`revision ${number(kv.created)} `, revisionTime(kv.created)]], ["Version", number(kv.version)],
     ].map(([term, text]) => el("div", null, el("dt", null, term), el("dd", null, text))),
     kv.lease && el("div", null, el("dt", null, "Lease"), lease));
     if (kv.lease) {
@@ -147,9 +151,3 @@ async function waitForChange(key, revision, signal) {
   }
   return null;
 }
-
-/** Returns a name for the downloaded value. */
-function fileName(key) {
-  return nameText(key).split("/").filter(Boolean).at(-1)?.replace(/[^\w.-]/g, "_") ?? "value";
-}
-

@@ -7,9 +7,12 @@ import { createKey } from "./create.js";
 import { folderPanel } from "./folder.js";
 import { keyPanel } from "./key.js";
 import { number } from "./format.js";
-import { overview } from "./overview.js";
+import { summaryPanel } from "./summary.js";
 import { SearchResults } from "./search.js";
 import { Tree } from "./tree.js";
+import { importKeys } from "./transfer.js";
+import { mayChangeAny } from "./rights.js";
+import { separator, separatorMenu } from "./separator.js";
 import * as route from "./route.js";
 
 export const title = "Keys";
@@ -36,12 +39,13 @@ export function open(main, state) {
   const scope = el("div", { class: "scope", hidden: true }, el("label", { for: prefix.id }, "Below"), prefix, thisFolder);
   const deleted = el("input", { type: "checkbox" });
   const newKey = button("New key", () => createKey(folder()), { title: "New key (n)" });
+  const importFile = button("Import", importKeys);
   const side = el("section", { class: "side-pane", "aria-label": "Keys" },
     el("h1", { class: "offscreen" }, title),
-    el("div", { class: "search" }, text, newKey),
+    el("div", { class: "search" }, text, newKey, importFile),
     scope, errors, tree.element, results.element,
     el("div", { class: "foot" },
-      el("label", { class: "check" }, deleted, "Deleted keys"),
+      el("label", { class: "check" }, deleted, "Deleted keys"), separatorMenu(refresh),
       el("span", { class: "grow" }), button("Refresh", refresh, { class: "quiet", title: "Refresh (r)" })));
   fill(main, el("div", { class: "panes" }, side, detail));
 
@@ -60,7 +64,7 @@ export function open(main, state) {
   function folder() {
     const { parameters } = route.read();
     const key = parameters.get("key");
-    return parameters.get("prefix") ?? key?.subarray(0, key.lastIndexOf(0x2f) + 1) ?? EMPTY;
+    return parameters.get("prefix") ?? key?.subarray(0, key.lastIndexOf(separator()) + 1) ?? EMPTY;
   }
 
   function showError(error) {
@@ -104,7 +108,8 @@ export function open(main, state) {
     scope.hidden = !isSearch;
     const isTreeBack = tree.element.hidden && !isSearch;
     const hadFocus = results.element.contains(document.activeElement);
-    newKey.hidden = revision > 0;
+    newKey.hidden = revision > 0 || !mayChangeAny();
+    importFile.hidden = newKey.hidden;
     tree.element.hidden = isSearch;
     results.element.hidden = !isSearch;
     if (isSearch) results.search({ text: query, prefix: below, ...options(next) });
@@ -127,7 +132,7 @@ export function open(main, state) {
       const context = { signal: stop.signal, revision, refresh };
       if (key) keyPanel(detail, key, context);
       else if (prefixKey) folderPanel(detail, prefixKey, context);
-      else overview(detail, context);
+      else summaryPanel(detail, context);
     } else {
       // The links keep the search, which may have changed since they were created.
       const search = { q: next.parameters.get("q"), in: next.parameters.get("in"), deleted: next.parameters.get("deleted") };

@@ -9,6 +9,7 @@ import { folderLength, fromBase64, nameText, prefixRange, toText } from "./bytes
 import { keysChanged, keyValue } from "./explore.js";
 import { callMembers } from "./members.js";
 import { pause } from "./timer.js";
+import { mayOpen } from "./rights.js";
 import * as route from "./route.js";
 
 /** Returns a lease: `{id, ttl, granted, keys}`, or `null` if it has expired. Without `withKeys`, it has no keys. */
@@ -121,7 +122,7 @@ function clientsText(id, results) {
 /** Returns a link to a lease, with its remaining time. */
 export function leaseLink(id, lease, { signal }) {
   const time = lease ? timeLeft(lease, (left) => `${duration(left)} left`, { signal }) : "expired";
-  return [el("a", { href: route.link("leases", { id: hexId(id) }) }, hexId(id)), ", ", time];
+  return [mayOpen("leases") ? el("a", { href: route.link("leases", { id: hexId(id) }) }, hexId(id)) : hexId(id), ", ", time];
 }
 
 /** Revokes a lease after showing the keys that this deletes. */

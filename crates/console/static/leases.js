@@ -1,6 +1,6 @@
 // All leases with their remaining time and their keys.
 
-import { button, el, fill, keepFocus, stackRow, tableHead } from "./dom.js";
+import { button, el, fill, keepFocus, stackRow } from "./dom.js";
 import { problem } from "./dialog.js";
 import { call, isAborted } from "./api.js";
 import { folderLength, nameText } from "./bytes.js";
@@ -8,6 +8,8 @@ import { count, duration, hexId, name, number } from "./format.js";
 import { CLIENTS_NOTE, leaseClients, lockOwners, readLease, revokeLease, timeLeft } from "./lease.js";
 import { pause } from "./timer.js";
 import { preview } from "./value.js";
+import { tableHead } from "./table.js";
+import { may } from "./rights.js";
 import * as route from "./route.js";
 
 export const title = "Leases";
@@ -115,13 +117,13 @@ export function open(main, state) {
     const { keys } = lease;
     return stackRow(COLUMNS,
       el("th", { scope: "row", class: "mono" }, hexId(lease.id)),
-      el("td", null, timeLeft(lease, (left) => `${duration(left)} of ${duration(lease.granted)}`, clock)),
+      el("td", { "data-sort": lease.ttl }, timeLeft(lease, (left) => `${duration(left)} of ${duration(lease.granted)}`, clock)),
       el("td", { class: "mono" }, keys.slice(0, KEYS_MAX).map((key) => el("div", null,
         el("a", { href: route.link("keys", { key }) }, name(key)), lockState(lease, key, owners))),
         keys.length > KEYS_MAX && el("span", { class: "note" }, `and ${count(keys.length - KEYS_MAX, "other key")}`),
         !keys.length && el("span", { class: "note" }, "none")),
       el("td", null, clients),
-      el("td", { class: "tools" }, button("Revoke", () => revoke(lease.id), { class: "danger", "data-action": `revoke ${lease.id}` })));
+      el("td", { class: "tools" }, keys.every((key) => may("WRITE", key)) && button("Revoke", () => revoke(lease.id), { class: "danger", "data-action": `revoke ${lease.id}` })));
   }
 
   /** Reads the keys of the lease again, because the question before a revocation depends on their number. */

@@ -4,6 +4,7 @@ import { button, el, field } from "./dom.js";
 import { dialog } from "./dialog.js";
 import { ApiError, call } from "./api.js";
 import { setSession, user } from "./session.js";
+import { loadRights } from "./rights.js";
 
 /**
  * Opens the dialog. Fails if the user closes it.
@@ -27,6 +28,7 @@ export function askForPassword() {
         try {
           const reply = await call("auth/authenticate", { name: name.value, password: password.value });
           setSession({ name: name.value, token: reply.token }, keep.checked);
+          await loadRights();
           box.close();
           resolve();
         } catch (error) {

@@ -8,15 +8,17 @@ import { logIn, logOut, setLoginDialog, user } from "./session.js";
 import { askForPassword } from "./login.js";
 import { nameText } from "./bytes.js";
 import { repeat } from "./timer.js";
+import { loadRights, mayOpen } from "./rights.js";
 import * as access from "./access.js";
 import * as changes from "./changes.js";
 import * as cluster from "./cluster.js";
 import * as keys from "./keys.js";
 import * as leases from "./leases.js";
+import * as overview from "./overview.js";
 import * as route from "./route.js";
 import * as usage from "./usage.js";
 
-const VIEWS = { keys, changes, cluster, leases, access, usage };
+const VIEWS = { overview, keys, changes, cluster, leases, access, usage };
 
 const main = document.getElementById("main");
 const links = Object.entries(VIEWS).map(([view, { title }]) => [view, el("a", { href: route.link(view) }, title)]);
@@ -30,6 +32,11 @@ let current = null;
 function show() {
   const state = route.read();
   if (!Object.hasOwn(VIEWS, state.view)) state.view = "keys";
+  if (!mayOpen(state.view)) {
+    history.replaceState(null, "", route.link(mayOpen("keys") ? "keys" : "access"));
+    show();
+    return;
+  }
   const revision = route.revision();
   revisionInput.value = revision || "";
   banner.hidden = !revision;
@@ -39,6 +46,7 @@ function show() {
   lastStates[state.view] = route.link(state.view, Object.fromEntries(state.parameters));
   for (const [view, link] of links) {
     const isCurrent = view === state.view;
+    link.hidden = !mayOpen(view);
     // The link of the current view resets it.
     link.href = (!isCurrent && lastStates[view]) || route.link(view);
     if (isCurrent) link.setAttribute("aria-current", "page");
@@ -59,7 +67,7 @@ function reopen() {
 }
 
 const SHORTCUTS = [
-  ["/", "Search"], ["1 – 6", "Keys, Changes, Cluster, Leases, Access, Usage"], ["t", "Go to the list"],
+  ["/", "Search"], ["0 – 6", "Overview, Keys, Changes, Cluster, Leases, Access, Usage"], ["t", "Go to the list"],
   ["↑ ↓ ← →", "Move in a list; open and close folders"], ["Enter", "Open the key or folder"], ["n", "New key"],
   ["e", "Edit the value"], ["d", "Delete the key"], ["h", "History of the key"], ["@", "Choose a revision"],
   ["r", "Refresh"], ["p", "Pause the changes"], ["Esc", "Close a dialog or message; clear a search; leave a field"], ["?", "This list"],
@@ -84,7 +92,7 @@ const ACTIONS = {
       route.go(route.link("keys"));
       show();
     }
-    /** @type {HTMLInputElement} */ (document.getElementById("search")).select();
+    /** @type {HTMLInputElement} */ (document.getElementById("search"))?.select();
   },
   "?": help,
   Escape: () => document.getElementById("toasts").replaceChildren(),
@@ -111,9 +119,9 @@ addEventListener("keydown", (event) => {
     return;
   }
   const number = Number(event.key);
-  const action = number >= 1 && number <= links.length && event.key !== " "
-    ? () => route.go(links[number - 1][1].getAttribute("href"))
-    : current.shortcuts?.[event.key] ?? ACTIONS[event.key];
+  const action = number < links.length && event.key !== " "
+    ? () => route.go(links[number][1].getAttribute("href"))
+    : current?.shortcuts?.[event.key] ?? ACTIONS[event.key];
   if (!action) return;
   event.preventDefault();
   action();
@@ -183,8 +191,10 @@ addEventListener("session", () => {
 });
 addEventListener("cluster", (/** @type {CustomEvent} */ event) => showHealth(event.detail));
 addEventListener("unavailable", readHealth);
-addEventListener("hashchange", show);
 setLoginDialog(askForPassword);
 showUser();
+await loadRights();
+addEventListener("rights", reopen);
+addEventListener("hashchange", show);
 show();
 repeat(readHealth, HEALTH_MS);

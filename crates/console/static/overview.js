@@ -1,85 +1,110 @@
-// What the page shows before the user has chosen a key: the state of the cluster, and where to start.
+// The first page: the findings of the doctor, the members, and graphs of the last hours. The member runs the checks.
 
 import { el, fill, keepFocus } from "./dom.js";
 import { problem } from "./dialog.js";
-import { ALARMS, health, readCluster } from "./members.js";
-import { ALL_KEYS, toBase64 } from "./bytes.js";
 import { call, isAborted } from "./api.js";
-import { lagText, number, size } from "./format.js";
+import { Charts } from "./charts.js";
+import { commandLine } from "./command.js";
+import { memberCards } from "./summary.js";
+import { readCluster } from "./members.js";
 import { repeat } from "./timer.js";
 import * as route from "./route.js";
 
-/** Time between two reads of the state. */
-const REFRESH_MS = 5000;
+export const title = "Overview";
 
-/** Shows the current state. With a `revision`, the number of keys is that of this revision. */
-export async function overview(pane, { signal, revision }) {
-  const state = el("div", null, el("p", { class: "empty" }, "Loading …"));
-  const warnings = el("div");
-  fill(pane, el("article", { class: "overview" }, el("h1", null, "Cluster"), warnings, state, tips()));
-  let warned = "[]";
-  const refresh = async (isBackground) => {
+/** Pauses between two examinations, which take seconds, and between two reads of the members. */
+const [REPORT_MS, MEMBERS_MS] = [15_000, 5000];
+/** Time for a response. */
+const [REPORT_TIMEOUT_MS, SERIES_TIMEOUT_MS] = [15_000, 5000];
+/** The periods of the graphs, by minutes. Members keep the longest one. */
+const PERIODS = { 15: "Last 15 minutes", 60: "Last hour", 360: "Last 6 hours" };
+const MINUTES_MAX = 360;
+
+/** @param {HTMLElement} main */
+export function open(main) {
+  const stop = new AbortController();
+  const { signal } = stop;
+  const findings = el("div", { class: "findings" }, el("p", { class: "verdict" }, "Examining the cluster …"));
+  const cards = el("div", null, "Loading …");
+  const missing = el("p", { class: "note" });
+  const period = el("select", { "aria-label": "Period", onchange: () => route.go(route.link("overview", { minutes: period.value })) },
+    Object.entries(PERIODS).map(([value, label]) => el("option", { value }, label)));
+  const charts = new Charts();
+  fill(main, el("div", { class: "page" }, el("h1", { class: "offscreen" }, title), findings, cards,
+    el("div", { class: "bar" }, period, missing), charts.element));
+  /** @type {import("./charts.js").Series[]} */
+  let series = [];
+  let [reported, failed, isExamining] = ["", "", false];
+
+  async function examine(isBackground = false) {
+    if (isExamining) return;
+    isExamining = true;
     try {
-      const [cluster, keys] = await read(revision, { signal, isBackground });
-      keepFocus(state, () => fill(state, facts(cluster, keys, revision), members(cluster)));
-      // Screen readers announce an alarm each time when it is drawn.
-      const raised = JSON.stringify(cluster.alarms);
-      if (raised !== warned) fill(warnings, alarms(cluster));
-      warned = raised;
+      const report = await call("doctor/report", {}, { signal, isBackground, timeout: REPORT_TIMEOUT_MS });
+      // The focus and the selected text stay if nothing has changed.
+      if (JSON.stringify(report) !== reported) {
+        fill(findings, el("p", { class: `verdict state ${report.well ? "good" : "bad"}` }, report.summary), report.findings.map(findingCard));
+      }
+      reported = JSON.stringify(report);
     } catch (error) {
-      if (!isAborted(error)) fill(state, problem(error));
+      reported = "";
+      if (!isAborted(error)) fill(findings, problem(error, () => examine()));
     }
-  };
-  await repeat(refresh, REFRESH_MS, signal);
+    isExamining = false;
+  }
+
+  /**
+   * Adds the new samples of a member. The page keeps earlier ones when the member stops or restarts.
+   * @param {import("./members.js").Member} member
+   */
+  async function readSeries({ id, name, isOwn, error }) {
+    const known = series.find((one) => one.id === id) ?? { id, samples: [], starts: new Set() };
+    const options = { signal, isBackground: true, timeout: SERIES_TIMEOUT_MS, member: isOwn ? undefined : id };
+    const reply = !error && await call("doctor/series", { after: known.samples.at(-1)?.time }, options).catch(() => null);
+    if (!reply) return { ...known, name, isMissing: true };
+    const all = known.samples.concat(reply.samples ?? []);
+    const samples = all.filter(({ time }) => all.at(-1).time - time < MINUTES_MAX * 60_000);
+    return { id, name, samples, starts: known.starts.add(Number(reply.start_time)), isMissing: false };
+  }
+
+  /** @param {boolean} isBackground */
+  async function readMembers(isBackground) {
+    try {
+      const cluster = await readCluster({ signal, isBackground });
+      keepFocus(cards, () => fill(cards, memberCards(cluster)));
+      // The verdict must not contradict the cards until the next regular examination.
+      const unreachable = cluster.members.filter(({ error }) => error).map(({ id }) => id).join();
+      if (unreachable !== failed && !isExamining) {
+        failed = unreachable;
+        examine(true);
+      }
+      series = await Promise.all(cluster.members.map(readSeries));
+      signal.throwIfAborted();
+      const names = series.filter(({ isMissing }) => isMissing).map(({ name }) => name).join(", ");
+      fill(missing, names && `No new samples from ${names}. Only running members of Quorate have samples.`);
+      update();
+    } catch (error) {
+      if (!isAborted(error)) fill(cards, problem(error));
+    }
+  }
+
+  function update() {
+    period.value = route.text(route.read(), "minutes");
+    period.value ||= MINUTES_MAX;
+    charts.show(series, period.value * 60_000);
+  }
+
+  update();
+  repeat(examine, REPORT_MS, signal);
+  repeat(readMembers, MEMBERS_MS, signal);
+  signal.addEventListener("abort", () => charts.close());
+  return { update, close: () => stop.abort(), shortcuts: { r: examine } };
 }
 
-/** Returns the cluster, and the response with the number of keys. */
-function read(revision, options) {
-  const all = { key: toBase64(ALL_KEYS), range_end: toBase64(ALL_KEYS), count_only: true, revision };
-  return Promise.all([
-    readCluster(options),
-    // A user without access to all keys still sees the members.
-    call("kv/range", all, options).catch(() => null),
-  ]);
-}
-
-function facts({ members: all, alarms: raised }, keys, revision) {
-  const healthy = all.filter((member) => health(member)[1] === "good").length;
-  const own = all.find((member) => member.isOwn)?.status;
-  const state = raised.length || healthy < all.length ? "warn" : "good";
-  return el("dl", { class: "facts large" }, [
-    ["Members", el("span", { class: `state ${state}` }, `${healthy} of ${all.length} healthy`)],
-    keys && [revision ? `Keys at revision ${number(revision)}` : "Keys", number(keys.count)],
-    own && [revision ? "Revision now" : "Revision", number(own.revision)],
-    own && [revision ? "Database now" : "Database", size(own.bytes)],
-  ].filter(Boolean).map(([term, text]) => el("div", null, el("dt", null, term), el("dd", null, text))));
-}
-
-/** Returns a warning for each alarm. */
-export function alarms({ alarms: raised, members: all }) {
-  return raised.map(({ alarm, memberID }) => el("div", { class: "problem", role: "alert" },
-    el("strong", null, `Alarm ${alarm} on ${all.find((member) => member.id === memberID)?.name ?? "a member"}. `),
-    ALARMS[alarm] ?? ""));
-}
-
-function members({ members: all }) {
-  return el("div", { class: "cards" }, all.map((member) => {
-    const [word, kind] = health(member);
-    return el("a", { class: "card", href: route.link("cluster"), "data-action": `show ${member.id}` },
-      el("strong", null, member.name), el("span", { class: `state ${kind}` }, word),
-      el("span", { class: "note" }, member.status
-        ? `${size(member.status.bytes)}, ${lagText(member.lag)}`
-        : member.error.message));
-  }));
-}
-
-function tips() {
-  const keys = (...names) => names.map((one) => el("kbd", null, one));
-  return el("section", null, el("h2", null, "Start here"), el("ul", { class: "tips" },
-    el("li", null, keys("/"), " searches all names, also for a part in the middle."),
-    el("li", null, "Choose a key to see its value and all earlier ones. To restore a key, select “Deleted keys” below the tree."),
-    el("li", null, "Leases shows ", el("a", { href: route.link("leases") }, "which client holds a lock"), ", and which ones wait."),
-    el("li", null, "Usage shows ", el("a", { href: route.link("usage") }, "which clients and prefixes cause the most load"), ", and ",
-      el("a", { href: route.link("usage", { tab: "storage" }) }, "the largest prefixes"), "."),
-    el("li", null, keys("?"), " lists all shortcuts.")));
+/** @param {{severity: string, text: string, evidence: string, remedy: string, command: string | null}} finding */
+function findingCard({ severity, text, evidence, remedy, command }) {
+  const [label, kind] = severity === "problem" ? ["Problem: ", "bad"] : ["Advice: ", "warn"];
+  return el("section", { class: "card finding" },
+    el("h2", null, el("span", { class: kind }, label), text),
+    el("p", { class: "note" }, evidence), el("p", null, remedy), command && commandLine(command));
 }

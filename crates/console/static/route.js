@@ -11,7 +11,7 @@ export function read(hash = location.hash) {
     const [name, value = ""] = part.split(/=(.*)/s);
     return [name, fromLink(value)];
   });
-  return { view: view || "keys", parameters: new Map(parameters) };
+  return { view: view || (query ? "keys" : "overview"), parameters: new Map(parameters) };
 }
 
 /** Returns a parameter as text, or an empty text. */

@@ -1,4 +1,4 @@
-// The tree of keys. A folder is the part of a key up to a slash; keys without one are at the top level. Folders load their
+// The tree of keys. A folder is the part of a key up to a separator; keys without one are at the top level. Folders load their
 // entries in pages. "Show more" loads the next page, and scrolling does not: otherwise, the user could not reach the
 // entries after a large folder.
 
@@ -8,6 +8,7 @@ import * as explore from "./explore.js";
 import { entrySize, nameBelow, number } from "./format.js";
 import { isAborted } from "./api.js";
 import { VirtualList } from "./virtual.js";
+import { separator } from "./separator.js";
 
 export class Tree {
   /** `onopen(entry)` is called when the user chooses a key or a folder. The folders with the names `open` are open at first. */
@@ -28,6 +29,8 @@ export class Tree {
     this.rows = [];
     this.options = { revision: 0, deleted: false };
     this.selected = EMPTY;
+    /** The number of pages that are being loaded. */
+    this.requests = 0;
     this.stop = new AbortController();
   }
 
@@ -52,9 +55,35 @@ export class Tree {
       }
       this.replaceRows(rows);
       this.reveal(this.selected);
+      if (!options.revision) explore.follow(() => this.refresh(signal), signal);
     } catch (error) {
       if (!isAborted(error)) this.onerror(error);
     }
+  }
+
+  /**
+   * Updates the rows without scrolling. Folders of which further pages are loaded keep their entries. Returns false if the
+   * update must be repeated.
+   * @param {AbortSignal} signal
+   */
+  async refresh(signal) {
+    if (!this.element.checkVisibility()) return false;
+    const [old, open] = [this.rows, this.openFolders()];
+    const rows = [];
+    const add = async (prefix, depth) => {
+      const known = old.filter((row) => equal(row.prefix, prefix));
+      for (const row of known.some(({ isFurther }) => isFurther) ? known : await this.page(prefix, EMPTY, depth, signal, true)) {
+        const isOpen = row.entry?.isFolder && open.some((key) => equal(key, row.entry.key));
+        rows.push({ ...row, isOpen });
+        if (isOpen) await add(row.entry.key, depth + 1);
+      }
+    };
+    await add(EMPTY, 0);
+    // The user has opened or closed a folder concurrently.
+    if (this.rows !== old || this.requests) return false;
+    const text = (all) => all.map(({ entry }) => entry && `${entry.key} ${detailText(entry)}`).join("\n");
+    if (text(rows) !== text(old)) this.replaceRows(rows);
+    return true;
   }
 
   /** Returns the names of the open folders. */
@@ -72,8 +101,10 @@ export class Tree {
   }
 
   /** Returns the rows of the next page of a folder. */
-  async page(prefix, after, depth, signal) {
-    const { entries, more } = await explore.list({ prefix, after, ...this.options }, { signal });
+  async page(prefix, after, depth, signal, isBackground = false) {
+    this.requests += 1;
+    const { entries, more } = await explore.list({ prefix, after, ...this.options }, { signal, isBackground })
+      .finally(() => { this.requests -= 1; });
     const rows = entries.map((entry) => ({ entry, depth, prefix }));
     if (more) rows.push({ next: entries.at(-1).key, depth, prefix });
     return rows;
@@ -97,14 +128,13 @@ export class Tree {
     const classes = ["row", entry.isFolder ? "folder" : "leaf"];
     if (isSelected) classes.push("selected");
     if (entry.isDeleted) classes.push("deleted");
-    const detail = entry.isFolder ? number(entry.keys) : entry.isDeleted ? "deleted" : entrySize(entry.bytes);
     const element = el("div", {
       role: "treeitem", class: classes.join(" "), "aria-level": depth + 1, "aria-selected": String(isSelected),
       "aria-expanded": entry.isFolder ? String(Boolean(row.isOpen)) : null,
     },
     el("span", { class: "arrow", "aria-hidden": "true" }),
     el("span", { class: "name" }, nameBelow(entry.key, prefix)),
-    el("span", { class: "detail" }, detail));
+    el("span", { class: "detail" }, detailText(entry)));
     element.style.setProperty("--depth", Math.min(depth, 20));
     return element;
   }
@@ -116,6 +146,7 @@ export class Tree {
     this.list.update();
     try {
       const rows = await this.page(row.prefix, after, row.depth, this.stop.signal);
+      for (const loaded of rows) loaded.isFurther = true;
       const last = rows.at(-1);
       const end = row.until ? rows.findIndex(({ entry }) => entry && compare(entry.key, row.until) >= 0) : -1;
       if (end >= 0) rows.length = end;
@@ -200,8 +231,8 @@ export class Tree {
       const row = this.rows[index];
       const { entry, isOpen } = row;
       if (!entry) {
-        const slash = key.indexOf(0x2f, row.prefix.length);
-        const name = slash < 0 ? key : key.subarray(0, slash + 1);
+        const end = key.indexOf(separator(), row.prefix.length);
+        const name = end < 0 ? key : key.subarray(0, end + 1);
         if (searched === row.prefix || !startsWith(key, row.prefix) || (row.until && compare(name, row.until) >= 0)) continue;
         searched = row.prefix;
         // A page that starts with similar names.
@@ -219,6 +250,12 @@ export class Tree {
     }
     this.list.update();
   }
+}
+
+/** @param {{isFolder: boolean, isDeleted: boolean, isPartial?: boolean, keys: number, bytes: number}} entry */
+function detailText({ isFolder, isDeleted, isPartial, keys, bytes }) {
+  if (isFolder) return `${number(keys)}${isPartial ? "+" : ""}`;
+  return isDeleted ? "deleted" : entrySize(bytes);
 }
 
 /** Returns the row of a folder if there is no other folder. */

@@ -1,6 +1,6 @@
 // Which prefixes, clients and users cause the load of the members, and what the store contains.
 
-import { button, el, fill, keepFocus, stackRow, tableHead } from "./dom.js";
+import { button, el, fill, keepFocus, stackRow } from "./dom.js";
 import { problem } from "./dialog.js";
 import { EMPTY, folderLength, fromBase64, nameText, startsWith, toBase64 } from "./bytes.js";
 import { call, isAborted } from "./api.js";
@@ -8,6 +8,7 @@ import { duration, hexId, name, nameBelow, number, size } from "./format.js";
 import { callMembers } from "./members.js";
 import { pause } from "./timer.js";
 import { treemap } from "./treemap.js";
+import { numberCell, tableHead } from "./table.js";
 import * as route from "./route.js";
 
 export const title = "Usage";
@@ -131,7 +132,7 @@ function activityRow(columns, row, group, seconds) {
   const [first, second] = group === "PREFIX" ? [byPrefix || el("span", { class: "note" }, "no prefix"), other]
     : [(group === "CLIENT" ? row.client : row.user) || "unknown", byPrefix];
   return stackRow(columns, el("th", { scope: "row", class: "mono" }, first), el("td", { class: "mono" }, second),
-    ...COLUMNS.map(([, field]) => el("td", { class: "number" }, amount(row, field, seconds))));
+    ...COLUMNS.map(([, field]) => el("td", { class: "number", "data-sort": row[field] ?? 0 }, amount(row, field, seconds))));
 }
 
 /**
@@ -156,7 +157,7 @@ async function limits(body, _state, signal) {
     fill(status, "Clients that have reached a limit within the last minute.", missing.length > 0 && ` No figures from ${missing.join(", ")}.`);
     const found = results.flatMap((result) => (result.reply?.rows ?? []).slice(0, ROWS_MAX).map((row) => stackRow(columns,
       el("th", { scope: "row", class: "mono" }, row.client), el("td", null, row.limit), el("td", null, result.name),
-      ...counts.map((label) => el("td", { class: "number" }, number(Number(row[label.toLowerCase()] ?? 0)))))));
+      ...counts.map((label) => numberCell(row[label.toLowerCase()] ?? 0)))));
     fill(rows, found.length ? found : el("tr", null, el("td", { colspan: columns.length, class: "empty" }, "No request was delayed or rejected.")));
     await pause(PERIOD_MS, signal);
   }
@@ -217,5 +218,5 @@ async function storage(body, state, signal) {
       tableHead(columns, SIZES),
       el("tbody", null, items.map((item) => stackRow(columns,
         el("th", { scope: "row", class: "mono" }, el("a", { href: link(item) }, nameBelow(item.key, prefix))),
-        ...[number(item.keys), size(item.bytes), size(item.old), item.isFolder ? number(item.writes) : ""].map((text) => el("td", { class: "number" }, text)))))))));
+        numberCell(item.keys), numberCell(item.bytes, size), numberCell(item.old, size), numberCell(item.writes, item.isFolder ? number : () => ""))))))));
 }

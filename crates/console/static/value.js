@@ -2,10 +2,11 @@
 
 import { button, el, fill } from "./dom.js";
 import { copyButton } from "./dialog.js";
-import { hex2, toText } from "./bytes.js";
+import { hex2, nameText, toText } from "./bytes.js";
 import { size } from "./format.js";
 import * as json from "./json.js";
 import { isSecret, objectText, summary } from "./kubernetes.js";
+import { coloured, looksLikeYaml } from "./syntax.js";
 
 /**
  * The formats in the order of preference, with a function that returns the text, or `null` if it does not fit.
@@ -104,6 +105,23 @@ export function longText(text, attributes) {
   return el("pre", { class: "value", tabindex: 0, oncopy: copySelection, ...attributes }, blocks.length > 1 ? blocks : text);
 }
 
+/** The longest text with line numbers and colours. More elements would block the page. */
+const [NUMBERED_CHARACTERS_MAX, NUMBERED_LINES_MAX] = [100_000, 3000];
+
+/**
+ * Like `longText`, with line numbers, and with colours for JSON and YAML.
+ * @param {string} text
+ * @param {string} format
+ */
+function numberedText(text, format) {
+  const element = longText(text, { "aria-label": `Value as ${format}` });
+  const lines = format !== "Hex" && text.length <= NUMBERED_CHARACTERS_MAX && text.split(/(?<=\n)/);
+  if (!lines || lines.length > NUMBERED_LINES_MAX) return element;
+  const hasColours = format !== "Text" || looksLikeYaml(text);
+  element.classList.add("numbered");
+  return fill(element, lines.map((line) => el("span", { class: "line" }, hasColours ? coloured(line) : line)));
+}
+
 /** Copies the selected text of an element. The browser would add line breaks between the blocks of a long line. */
 function copySelection(event) {
   const range = getSelection().getRangeAt(0);
@@ -139,7 +157,7 @@ export function valueView(bytes, fileName) {
   const show = (format, isChoice) => {
     if (isChoice) preferred.set(kind, format);
     buttons.forEach((control, i) => control.setAttribute("aria-pressed", String(names[i] === format)));
-    fill(content, longText(text(format), { "aria-label": `Value as ${format}` }));
+    fill(content, numberedText(text(format), format));
   };
   const reveal = hasSecrets && button("Show secret values", () => {
     texts.set("Kubernetes", objectText(bytes, { showSecrets: true }));
@@ -162,4 +180,9 @@ export function download(parts, fileName) {
   const url = URL.createObjectURL(new Blob(parts));
   el("a", { href: url, download: fileName }).click();
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
+}
+
+/** Returns a name for the download of a key or folder. */
+export function fileName(key) {
+  return nameText(key).split("/").filter(Boolean).at(-1)?.replace(/[^\w.-]/g, "_") ?? "value";
 }

@@ -9,6 +9,8 @@ fn the_keyboard_is_enough() {
     console.put("/app/config/name", "old");
     let browser = Browser::start();
     browser.open(&console.url);
+    browser.see("Requests per second");
+    browser.type_text("1");
     browser.see("config/");
     // The tree: "/", "app/", "config/", "name".
     browser.type_text("t");
@@ -38,8 +40,9 @@ fn the_keyboard_is_enough() {
 }
 
 /// Views with their states that have rules of their own.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 15] = [
     "",
+    "#keys",
     "#keys?key=/app/config",
     "#keys?key=/app/config&tab=history",
     "#keys?prefix=/app/",
@@ -83,7 +86,7 @@ fn an_automatic_checker_finds_no_error() {
     let mut found = Vec::new();
     // Colours depend less on the page.
     for (width, dark, pages) in
-        [(1280, false, PAGES.len()), (1280, true, 4), (400, false, PAGES.len())]
+        [(1280, false, PAGES.len()), (1280, true, 5), (400, false, PAGES.len())]
     {
         browser.resize(width, 800);
         browser.prefer_dark(dark);
@@ -100,7 +103,7 @@ fn an_automatic_checker_finds_no_error() {
                 json!(page)
             ));
             browser.wait(
-                "document.querySelector('h1') && !/Loading|Measuring/.test(document.body.innerText)",
+                "document.querySelector('h1') && !/Loading|Examining|Measuring/.test(document.body.innerText)",
             );
             let errors = browser.run_async(
                 "const { violations } = await axe.run();

@@ -17,7 +17,7 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     // The text of a button is on the same line as the name of its member, and "Term" is above its numbers.
     let is_aligned = browser.run(
         "const text = (node) => { const range = document.createRange(); range.selectNodeContents(node); return range.getClientRects()[0]; };
-         const row = document.querySelector('.members button').closest('tr');
+         const row = document.querySelector('.members tbody button').closest('tr');
          const [head, term] = [document.querySelectorAll('.members thead th')[5], row.cells[5]].map(text);
          return Math.abs(text(row.cells[0]).bottom - text(row.querySelector('button')).bottom) < 2 && Math.abs(head.right - term.right) < 2;",
     );

@@ -13,7 +13,7 @@ fn open() -> (Server, Browser) {
     let flag = format!("--listen-console-urls={url}");
     let server = Server::start(&subject(), Options::without_sync().flag(&flag));
     let browser = Browser::start();
-    browser.open(&url);
+    browser.open(&format!("{url}/#keys"));
     browser.see("1 of 1 healthy");
     (server, browser)
 }

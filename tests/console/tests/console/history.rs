@@ -10,7 +10,7 @@ fn a_deleted_key_is_restored_from_its_history() {
     let revision = console.put("/config/limits", "{\"cpu\": 2}");
     console.delete("/config/limits");
     console.put("/config/other", "");
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     browser.click("Deleted keys");
     browser.click("config/");
     browser.click("limits");

@@ -11,7 +11,7 @@ fn a_key_is_found_by_a_part_of_its_name_and_changed() {
         console.put(format!("/services/{service}/timeout"), "30s");
         console.put(format!("/services/{service}/hosts"), "a\nb\nc\nd\ne");
     }
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     browser.see("3 of 3 healthy");
     browser.type_text("/pay host");
     browser.see("1 found in 8 keys");
@@ -180,7 +180,7 @@ fn a_slow_response_does_not_change_the_page() {
     for key in ["/one/a", "/two/b", "/key"] {
         console.put(key, format!("value of {key}"));
     }
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     browser.see("two/");
     let _ = browser.run(
         "const send = window.fetch;
@@ -231,7 +231,7 @@ fn keys_are_created_and_deleted_with_their_folder() {
         console.put(format!("/jobs/{index}"), "waits");
     }
     console.put("greeting", "hello");
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     // Keys without a slash are at the top level.
     browser.click("greeting");
     browser.see("hello");
@@ -299,7 +299,7 @@ fn keys_are_browsed_and_searched_by_prefix() {
     for key in ["/eu/paris/host", "/eu/rome/host", "/us/reno/host"] {
         console.put(key, format!("value of {key}"));
     }
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     browser.click("eu/");
     browser.see("2 keys");
     console.kill(Role::Leader);
@@ -362,4 +362,37 @@ fn actions_are_copied_as_commands() {
     browser.click("Delete");
     browser.see("has a value of 10 B");
     assert_eq!(copy(), "[del][/app/it's]");
+}
+
+#[test]
+fn yaml_has_colours_and_is_checked_before_it_is_saved() {
+    let (mut console, browser) = Story::start();
+    let value = "# Limits\nsize: 3\nname: \"<b>\"\n";
+    console.put("/config", value);
+    browser.open(&format!("{}/#keys?key=/config", console.url));
+    assert_eq!(browser.wait("document.querySelector('.numbered')?.innerText"), value);
+    let classes = "return [...document.querySelectorAll('.numbered *')].map((one) => one.className).join(' ')";
+    assert_eq!(browser.run(classes), "line comment line property literal line property string");
+    console.kill(Role::Follower);
+    browser.click("Edit");
+    browser.fill("Value", "size: 3\n name: a");
+    browser.click("Review changes");
+    browser.see("This is not valid YAML");
+    browser.see("see line 2");
+    browser.click("Save");
+    browser.click("Back");
+    assert_eq!(console.get("/config").as_deref(), Some(value));
+    browser.fill("Value", "size: !Ref other\n---\nsize: 4");
+    browser.click("Review changes");
+    browser.click("Save");
+    browser.see("Saved /config");
+
+    browser.click("New key");
+    browser.fill("Name", "/new.yaml");
+    browser.fill("Value", "a: 1\na: 2");
+    browser.click("Create");
+    browser.see("This is not valid YAML");
+    browser.click("Save it anyway");
+    browser.click("Create");
+    browser.see("Created /new.yaml");
 }

@@ -68,3 +68,51 @@ fn users_log_in_and_can_do_what_their_roles_permit() {
     browser.see_no("ann by ann");
     assert_eq!(browser.run("return document.cookie"), "");
 }
+
+#[test]
+fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
+    let (mut console, browser) = Story::start();
+    console.add_user("ann");
+    console.add_user("guest");
+    for (kind, prefix) in [("READ", "/team/"), ("WRITE", "/team/ann/")] {
+        console.put(format!("{prefix}a"), "1");
+        let range = json!({"permType": kind, "key": base64(prefix), "range_end": base64(prefix_end(prefix))});
+        console.call(0, "auth/role/grant", &json!({"name": "ann", "perm": range}));
+    }
+    console.enable_auth();
+    let log_in = |user| {
+        browser.fill("User", user);
+        browser.fill("Password", "pw");
+        browser.key(Key::Enter);
+    };
+    let see_all = |selector: &str, texts: &str| {
+        browser.wait(&format!(
+            "[...document.querySelectorAll('{selector}')].filter((one) => one.checkVisibility()).map((one) => one.innerText).join() === '{texts}'"
+        ));
+    };
+    browser.open(&console.url);
+    log_in("ann");
+    browser.see("team/");
+    see_all("#views a", "Keys,Changes,Cluster,Access");
+    console.kill(Role::Follower);
+    for (page, text, buttons) in [
+        ("keys?key=/team/a", "Download", "Copy name,Duplicate"),
+        ("keys?key=/team/ann/a", "Download", "Copy name,Edit,Duplicate,Delete"),
+        ("keys?prefix=/team/", "2 keys", "Export"),
+        ("keys?prefix=/", "do not cover this whole folder", ""),
+        ("changes?recent=100000", "/team/ann/a", ""),
+        ("cluster", "Follower", ""),
+        ("access", "write /team/ann/", ""),
+    ] {
+        browser.open(&format!("{}/#{page}", console.url));
+        browser.see(text);
+        see_all("main .tools button", buttons);
+        browser.see_no("Download snapshot");
+        browser.see_no("permission denied");
+    }
+    browser.click("Log out");
+    browser.see("This cluster has authentication enabled");
+    log_in("guest");
+    browser.see("Your rights");
+    see_all("#views a", "Cluster,Access");
+}

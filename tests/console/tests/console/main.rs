@@ -7,6 +7,7 @@
 mod accessibility;
 mod busy;
 mod cluster;
+mod folders;
 mod formats;
 mod history;
 mod keys;
@@ -15,5 +16,6 @@ mod layout;
 mod leases;
 mod login;
 mod names;
+mod overview;
 mod proxy;
 mod usage;

@@ -20,7 +20,7 @@ fn markup_and_hidden_characters_are_shown_as_text() {
         console.put([b"/", name].concat(), name);
     }
     let browser = Browser::start();
-    browser.open(&console.url);
+    browser.open(&format!("{}/#keys", console.url));
     for (name, shown) in names {
         browser.click(shown);
         browser
