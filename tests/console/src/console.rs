@@ -75,12 +75,21 @@ impl Console {
     /// If a member does not become ready.
     #[must_use]
     pub fn start_cluster() -> Console {
+        Console::start_cluster_with(&[])
+    }
+
+    /// Starts three members with further flags.
+    #[must_use]
+    pub fn start_cluster_with(flags: &[&str]) -> Console {
         let url = free_url();
         let mut members = Vec::from([0, 1, 2].map(prepare_member));
         members[0].add_flag(&format!("--listen-console-urls={url}"));
         let all = peer_urls(&members);
         for member in &mut members {
             member.add_flag(&format!("--initial-cluster={all}"));
+            for flag in flags {
+                member.add_flag(flag);
+            }
             member.spawn();
         }
         members.iter().for_each(Server::wait_ready);

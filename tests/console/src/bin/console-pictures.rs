@@ -1,19 +1,22 @@
 //! Takes the pictures of the console in `docs/console.md`: `cargo run -p quorate-console-tests --bin console-pictures`.
+//! A folder as the argument also receives the overview in a wide and a narrow window, light and dark.
 
 use quorate_console_tests::{Browser, Console, base64};
 use serde_json::json;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// Files with their height and the state that they show.
 const PICTURES: [(&str, u32, &str); 4] = [
     ("keys", 600, "#keys?key=/shop/config/checkout"),
-    ("history", 480, "#keys?key=/shop/config/checkout&tab=history"),
+    ("history", 510, "#keys?key=/shop/config/checkout&tab=history"),
     ("cluster", 360, "#cluster"),
     ("storage", 620, "#usage?tab=storage&prefix=/shop/"),
 ];
 
 fn main() {
-    let console = Console::start_cluster();
+    let mut console =
+        Console::start_cluster_with(&["--unsafe-no-fsync=false", "--auto-compaction-retention=1h"]);
     fill(&console);
     let browser = Browser::start();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/console");
@@ -23,10 +26,37 @@ fn main() {
         browser.open(&format!("{}/{state}", console.url));
         browser.wait(
             "document.querySelector('#health a') && !/Loading|Measuring/.test(document.body.innerText)
+             && !document.querySelector('.time:empty')
              && (!document.querySelector('.tree') || document.querySelector('.tree .selected'))",
         );
         browser.picture(&folder.join(format!("{name}.png")));
         println!("{name}.png");
+    }
+
+    browser.resize(1100, 850);
+    browser.open(&format!("{}/#overview", console.url));
+    write_for(&console, Duration::from_secs(30));
+    console.cluster.members[2].kill();
+    write_for(&console, Duration::from_secs(20));
+    browser.see("m2 does not respond");
+    browser.picture(&folder.join("overview.png"));
+    let Some(variants) = std::env::args_os().nth(1) else { return };
+    for (shape, width, height) in [("wide", 1400, 900), ("narrow", 400, 2000)] {
+        for colours in ["light", "dark"] {
+            browser.resize(width, height);
+            browser.prefer_dark(colours == "dark");
+            browser.wait("!document.getAnimations().length && document.querySelector('.uplot').clientWidth === document.querySelector('.marks').offsetWidth");
+            browser.picture(&Path::new(&variants).join(format!("overview-{shape}-{colours}.png")));
+        }
+    }
+}
+
+/// Writes to the first two members, so that the graphs have samples.
+fn write_for(console: &Console, time: Duration) {
+    let start = Instant::now();
+    for order in (0..usize::MAX).take_while(|_| start.elapsed() < time) {
+        let put = json!({"key": base64(format!("/shop/orders/{order:04}")), "value": base64([b'x'; 900])});
+        console.call(order % 3 % 2, "kv/put", &put);
     }
 }
 
