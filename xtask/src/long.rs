@@ -207,6 +207,12 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "failover",
+        property: "the time without a write after each fault of a leader, next to etcd; short pauses cause no election",
+        duration: "12 min",
+        steps: &["cargo test -p quorate-process --test failover -- --test-threads=1 --nocapture"],
+    },
+    Long {
         name: "kill",
         property: "a server with a million keys is killed 300 times under load: no acknowledged write \
                  is lost",

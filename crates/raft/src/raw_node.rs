@@ -11,6 +11,8 @@
 //! after the thread has finished the message: the append thread has made its contents durable, or the apply thread has
 //! applied its entries.
 
+mod elections;
+
 use crate::confchange::ChangeError;
 use crate::config::{Config, ConfigError};
 use crate::log::{EntryId, encoded_size};

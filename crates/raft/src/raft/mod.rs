@@ -65,7 +65,7 @@ pub(crate) struct Raft<S> {
     /// Read requests that arrived before this leader committed an entry in its term.
     pending_reads: Vec<Message>,
     /// Ticks since the election timer was reset; for a leader, since its last quorum check.
-    election_elapsed: u32,
+    pub(crate) election_elapsed: u32,
     heartbeat_elapsed: u32,
     /// In ticks, in `[election_tick, 2 * election_tick)`. Chosen at random whenever the node becomes follower,
     /// candidate or leader.

@@ -24,6 +24,7 @@ mod io;
 mod late_sync;
 mod leader_removal;
 mod log_compaction;
+mod lost_leader;
 mod lost_proposals;
 mod message_filters;
 #[cfg(any(test, feature = "stages"))]
@@ -41,8 +42,8 @@ pub(crate) use self::removal_sync::must_sync;
 use self::ack_coalescing::AckCoalescing;
 use self::commit_coalescing::CommitCoalescing;
 use self::disk_stall::{DiskStall, transfer_target};
-use self::fast_election::FastElection;
 use self::late_sync::LateSync;
+use self::lost_leader::FastElection;
 use self::lost_proposals::LostProposals;
 use self::message_filters::{take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
@@ -298,7 +299,9 @@ impl Driver {
                 self.ack_coalescing
                     .message_received(&message, self.raw.basic_status().hard_state.commit());
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
-                self.step_raft(*message);
+                if self.order_election(&message) {
+                    self.step_raft(*message);
+                }
             }
             Input::Appended(message) => self.handle_appended(*message, out),
             Input::Applied(applied) => self.handle_applied(applied, out),
@@ -319,12 +322,7 @@ impl Driver {
 
     fn tick(&mut self, out: &mut Outbox) {
         self.ticks += 1;
-        self.raw.tick();
-        // Raft ignores this unless the member leads.
-        for inactive in self.peer_activity.take_inactive(self.ticks) {
-            self.raw.report_unreachable(inactive);
-        }
-        self.campaign_in_turn();
+        self.tick_raft(out);
         self.fail_lost_proposals(out);
         self.check_disk_stall();
         self.flush_commit();
@@ -434,27 +432,6 @@ impl Driver {
         out.lost_up_to = out.lost_up_to.max(lost);
     }
 
-    /// Handles the report that the peer port of a member is closed. If that member led, an early election follows.
-    fn peer_exited(&mut self, id: u64) {
-        if self.fast_election.peer_exited(id, &self.raw.basic_status(), self.ticks) {
-            tracing::info!(
-                leader = format_args!("{id:x}"),
-                "the leader's peer port is closed; electing a new leader"
-            );
-            self.raw.forget_leader();
-            self.campaign_in_turn();
-        }
-    }
-
-    /// Campaigns if the leader has exited and it is this member's turn to replace it (`fast_election.rs`).
-    fn campaign_in_turn(&mut self) {
-        let raw = &self.raw;
-        if self.fast_election.poll_campaign_turn(self.id, self.ticks, || raw.status()) {
-            // A member that cannot campaign waits for the usual election.
-            let _ = self.raw.campaign();
-        }
-    }
-
     /// Starts an election at once if this member is the only voter, because no other leader can exist.
     fn campaign_if_single_voter(&mut self) {
         let status = self.raw.status();
@@ -516,7 +493,7 @@ impl Driver {
             self.lost_proposals.leader_elected(
                 term,
                 self.ticks,
-                self.fast_election.leader_has_exited(),
+                self.fast_election.leader_found(term),
             );
         }
     }

@@ -6,8 +6,7 @@
 //!
 //! If no message arrives, the thread wakes up one period late, and runs the delayed tick and the next one. Later ticks
 //! are on time, so an election starts as early as without the delay. Ticks are also on time while the member has no
-//! leader: after a leader's process has exited, the members do not wait for raft's random timeouts, but campaign in
-//! turn, one tick apart (`driver/fast_election.rs`).
+//! leader: it then repeats its pre-votes once a tick (`driver/fast_election.rs`).
 
 use std::time::Duration;
 use tokio::time::Instant;

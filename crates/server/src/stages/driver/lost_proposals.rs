@@ -5,7 +5,7 @@
 //! have received results. The remaining clients then receive an error: the outcome of their requests is unknown. etcd
 //! returns the same error after a timeout of seven seconds.
 //!
-//! If the previous leader was deposed and has not exited, it may still forward these proposals to the next leader. In
+//! If the previous leader was deposed while it worked, it may still forward these proposals to the next leader. In
 //! that case, this member waits a few ticks before it fails the proposals.
 
 limits::limit! {
@@ -41,12 +41,12 @@ impl LostProposals {
         self.last_accepted = self.last_accepted.max(id);
     }
 
-    /// Records that `term` has a leader. `now` is the current tick. `has_exited` is true if the process of the previous
-    /// leader has exited. If the term is the same as in the last call, the leader has not changed, and no proposal is
+    /// Records that `term` has a leader. `now` is the current tick. `was_lost` is true if a fast election has replaced
+    /// the previous leader. If the term is the same as in the last call, the leader has not changed, and no proposal is
     /// lost.
-    pub(super) fn leader_elected(&mut self, term: u64, now: u64, has_exited: bool) {
+    pub(super) fn leader_elected(&mut self, term: u64, now: u64, was_lost: bool) {
         if std::mem::replace(&mut self.term, term) != term && self.last_accepted > 0 {
-            let due = now + if has_exited { 0 } else { FORWARDING_TICKS.get() };
+            let due = now + if was_lost { 0 } else { FORWARDING_TICKS.get() };
             self.unresolved = Some(Unresolved { up_to: self.last_accepted, term, due });
         }
     }

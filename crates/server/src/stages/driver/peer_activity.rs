@@ -26,6 +26,10 @@ impl PeerActivity {
         self.last_message.insert(from, now);
     }
 
+    pub(super) fn is_active(&self, id: u64) -> bool {
+        self.last_message.contains_key(&id)
+    }
+
     /// Returns the members that have been silent for too long. Each is returned once, until it sends another message.
     pub(super) fn take_inactive(&mut self, now: u64) -> impl Iterator<Item = u64> {
         let timeout_ticks = self.timeout_ticks;

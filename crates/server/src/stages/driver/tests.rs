@@ -8,6 +8,7 @@
 //! members, it is a `MsgApp`. `[0; 0]` is an empty list of integers; unlike `is_empty`, a comparison prints the values.
 
 mod changes;
+mod elections;
 mod limits;
 mod reads;
 mod removals;
@@ -531,7 +532,7 @@ fn follower_of_third() -> Driver {
     storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(1) });
     let config = raft::Config { applied: 1, pre_vote: true, check_quorum: true, ..config() };
     let mut driver = Driver::new(1, RawNode::new(config, storage).unwrap(), 1, &Config::default());
-    step(&mut driver, from_third());
+    settle(&mut driver, from_third());
     assert_eq!(driver.raft_state().lead, 3);
     driver
 }
@@ -556,10 +557,7 @@ fn a_leader_that_exits_is_replaced_at_once() {
         "member 2 does not lead"
     );
     assert!(requests_pre_votes(&step(&mut driver, Input::PeerExited(3))));
-    // The remaining voters campaign in turn, one tick apart: member 1 has just had its first turn, member 2 follows,
-    // and then member 1 again. After two turns of each, the usual election timeout applies.
-    let campaigns = [(); 6].map(|()| requests_pre_votes(&step(&mut driver, Input::Tick)));
-    assert_eq!(campaigns, [false, true, false, false, false, false]);
+    assert!(requests_pre_votes(&step(&mut driver, Input::Tick)));
 }
 
 /// The transport reports an exit if a peer's port refuses connections. The first report starts a pre-vote, but a

@@ -15,8 +15,11 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use vfs::MemFs;
 
-/// Stops the driver when it campaigns.
-struct StopAtCampaign(Option<oneshot::Sender<()>>);
+/// Stops the driver when it campaigns for the second time.
+struct StopAtCampaign {
+    stop: Option<oneshot::Sender<()>>,
+    has_campaigned: bool,
+}
 
 impl OutputHandler for StopAtCampaign {
     fn now(&self) -> Duration {
@@ -25,8 +28,10 @@ impl OutputHandler for StopAtCampaign {
 
     fn handle(&mut self, out: &mut Outbox, _: RaftState) {
         let mut sent = std::mem::take(&mut out.to_peers).into_iter();
-        if sent.any(|message| message.r#type() == MessageType::MsgPreVote) {
-            self.0 = None;
+        if sent.any(|message| message.r#type() == MessageType::MsgPreVote)
+            && std::mem::replace(&mut self.has_campaigned, true)
+        {
+            self.stop = None;
         }
     }
 }
@@ -49,13 +54,16 @@ fn third_member() -> Driver {
 }
 
 /// A follower normally delays a tick until the next message arrives (`tick_timer.rs`). After the leader, member 1,
-/// has exited, member 2 campaigns at once, and member 3 at its next tick. If member 3 still delayed that tick, the
+/// has exited, member 3 campaigns at once, and again at its next tick. If it still delayed that tick, the
 /// cluster could be without a leader for longer.
 #[tokio::test(start_paused = true)]
 async fn the_ticks_of_a_follower_are_punctual_after_its_leader_has_exited() {
     let (started, period) = (Instant::now(), Duration::from_millis(100));
     let (senders, mut channels, _receivers, task_channels) = channels::create();
-    let driver_loop = DriverLoop::new(third_member(), StopAtCampaign(Some(task_channels.stop)));
+    let driver_loop = DriverLoop::new(
+        third_member(),
+        StopAtCampaign { stop: Some(task_channels.stop), has_campaigned: false },
+    );
     let stages =
         Stages { log: Arc::new(Mutex::new(Stalled)), apply: Arc::new(Mutex::new(Stalled)) };
     let inputs = async {
