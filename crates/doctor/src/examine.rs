@@ -231,6 +231,7 @@ pub async fn examine(access: &Access, request: FactsRequest) -> client::Result<C
             match info.client_urls.first().map(|url| (url, &observed[url])) {
                 None => "it has never started".to_owned(),
                 Some((url, Ok(_))) => format!("{url} leads to another member"),
+                Some((url, Err(reason))) if reason.starts_with(url) => reason.clone(),
                 Some((url, Err(reason))) => format!("{url}: {reason}"),
             }
         });

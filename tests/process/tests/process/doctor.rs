@@ -72,7 +72,7 @@ impl Patient {
         loop {
             let (run_started, (is_well, output)) = (Instant::now(), self.doctor("-w json"));
             let first =
-                serde_json::from_str::<Value>(&output).expect(&output)["findings"][0].take();
+                serde_json::from_str::<Value>(&output).expect(&output)["findings"][0].clone();
             assert_eq!(is_well, first["severity"] != "problem");
             if is_well && check.is_empty() {
                 return first;
