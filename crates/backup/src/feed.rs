@@ -227,6 +227,6 @@ impl Feed {
         let mut state = self.lock();
         (state.failures, state.last_error) = (state.failures + 1, error.to_string());
         drop(state);
-        tracing::warn!(%error, "failed to write the backup");
+        tracing::warn!(error = go::error_text(error), "failed to write the backup");
     }
 }

@@ -18,8 +18,10 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use vfs::Fs;
 
-/// Threads that download, check and decompress objects.
-const READERS: usize = 3;
+/// Threads that download, check and decompress objects. Small objects need more of them, to hide the target's latency.
+const READERS_MIN: u64 = 3;
+const READERS_MAX: u64 = 16;
+const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 pub struct Request<'a> {
     pub target: &'a dyn Target,
@@ -167,12 +169,14 @@ impl Reader<'_, '_> {
     /// Visits the blocks of objects in order, while other threads read the next ones.
     fn read(&mut self, objects: &[Name], visit: &mut Visit<'_>) -> Result<()> {
         let Request { target, keys, .. } = *self.request;
+        let largest = objects.iter().map(|object| self.catalog.bytes([*object])).fold(1, u64::max);
+        let count = (READ_AHEAD_BYTES / largest).clamp(READERS_MIN, READERS_MAX) as usize;
         std::thread::scope(|scope| {
-            let readers = Vec::from_iter((0..READERS.min(objects.len())).map(|reader| {
+            let readers = Vec::from_iter((0..count.min(objects.len())).map(|reader| {
                 let (sender, receiver) = mpsc::sync_channel(0);
                 scope.spawn(move || {
                     let read = || {
-                        for object in objects.iter().skip(reader).step_by(READERS) {
+                        for object in objects.iter().skip(reader).step_by(count) {
                             for block in block::download(target, *object)? {
                                 let mut block = block?;
                                 if sender.send(Ok((block.take_items(keys)?, block))).is_err() {
@@ -188,7 +192,7 @@ impl Reader<'_, '_> {
                 receiver
             }));
             for (number, object) in objects.iter().enumerate() {
-                for read in &readers[number % READERS] {
+                for read in &readers[number % count] {
                     let (items, block) = read?;
                     if visit(number, &block, items)?.is_break() {
                         return Ok(());

@@ -1,7 +1,7 @@
 //! [`Server`], the handle of a running member: all requests to the member are methods of this type. `start.rs` creates
 //! it.
 
-use crate::backup::continuous::BackupThread;
+use crate::backup::thread::BackupThread;
 use crate::leases::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;

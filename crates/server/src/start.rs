@@ -4,7 +4,8 @@
 //! [`Server::stop`] stops the threads and tasks of the member.
 
 use crate::assemble::{Parts, assemble};
-use crate::backup::continuous::{BackupThread, open_target};
+use crate::backup::continuous::open_target;
+use crate::backup::thread::BackupThread;
 use crate::boot::auto_join::{self, EmptyMember};
 use crate::boot::bootstrap::{Booted, check_for_log, has_log};
 use crate::boot::dirs::Dirs;

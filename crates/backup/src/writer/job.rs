@@ -1,6 +1,6 @@
 //! Long work that must not delay the parts: the upload of a base, and the merging of small parts.
 
-use super::run::Base;
+use super::base::Base;
 use super::{Context, FAILURE_PAUSE, Step, retention};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Header};
 use crate::catalog::{Part, pieces};

@@ -3,6 +3,7 @@
 //! A member first *claims* the backup, and then requests the reports of its peers. So of two members that claim it at
 //! the same time, at least one sees the other. After any failure, a writer starts again from the target's content.
 
+mod base;
 mod job;
 mod retention;
 mod run;
@@ -12,8 +13,9 @@ pub use job::Job;
 use crate::block::{self, Header, Mark};
 use crate::name::{Root, Run};
 use crate::{Catalog, Error, Feed, POLL_PERIOD, Result, Target, Timeline, millis};
+use base::Base;
 use job::Jobs;
-use run::{Base, OpenRun};
+use run::OpenRun;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! periods before, and always its last state.
 
 use super::Context;
-use super::run::BASES_PER_RETENTION;
+use super::base::BASES_PER_RETENTION;
 use crate::catalog::pieces;
 use crate::name::{Kind, Name};
 use crate::target::UNFINISHED_SUFFIX;

@@ -1,18 +1,15 @@
 //! Uploads the parts of one run, and decides when a base is due.
 
+use super::base::{BASES_PER_RETENTION, Base};
 use super::job::{Jobs, Task};
 use super::{CLOCK_DIFFERENCE_MAX_MILLIS, Context, Step};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Checksum, Header, Mark};
-use crate::catalog::pieces;
 use crate::feed::Note;
 use crate::name::{Kind, Name, Run};
-use crate::{Catalog, Error, POLL_PERIOD, Position, Result, Timeline};
+use crate::{Error, POLL_PERIOD, Position, Result};
 use apply::Image;
 use std::time::Duration;
 use wal::Tail;
-
-/// The number of bases in one period of retention.
-pub(super) const BASES_PER_RETENTION: i64 = 7;
 
 /// The log counts as damaged if it does not have an applied entry after this time.
 const LOG_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -20,26 +17,6 @@ const LOG_DELAY_MAX: Duration = Duration::from_secs(10);
 limits::limit! {
     /// Bytes of parts that a backup must have after its last base, before their size makes a new base due.
     const BACKUP_REPLAY_BYTES: u64 = 512 << 20, random_min 4 << 10;
-}
-
-/// The base from which the newest state would be restored.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Base {
-    end: Position,
-    bytes: u64,
-    later_bytes: u64,
-}
-
-impl Base {
-    pub(super) fn of(catalog: &Catalog, timeline: &Timeline) -> Option<Self> {
-        let base = timeline.current_base()?;
-        let later = timeline.parts.iter().map(|part| part.name).filter(|part| part.end > base.end);
-        Some(Self {
-            end: base.end,
-            bytes: catalog.bytes(pieces(base)),
-            later_bytes: catalog.bytes(later),
-        })
-    }
 }
 
 pub(super) struct OpenRun {

@@ -1,5 +1,6 @@
 //! Runs the writer of the continuous backup (`crates/backup`) on a thread, and connects it to the peers.
 
+use super::thread::BackupThread;
 use crate::background::{self, Priority};
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
@@ -10,9 +11,9 @@ use backup::{Feed, POLL_PERIOD, Report, Step, Target, Writer};
 use peer::PeerRequest;
 use prost::Message as _;
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -20,9 +21,6 @@ const REPORT_BYTES_MAX: usize = 4 << 10;
 
 /// The time between two steps while the writer waits for the member.
 const RESPONSE_PAUSE: Duration = Duration::from_millis(50);
-
-/// The time for which a stopping member waits for its last upload.
-const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of log files that a member keeps for a backup that lags, if the disk has `FREE_BYTES_MIN`.
 const LOG_FILES_MAX: usize = 16;
@@ -35,11 +33,6 @@ pub(crate) fn open_target(config: &Config) -> Result<Option<Arc<dyn Target>>, Fa
         field: "backup-to",
         reason: format!("--backup-to: {error}"),
     })
-}
-
-pub(crate) struct BackupThread {
-    stop: SyncSender<()>,
-    stopped: oneshot::Receiver<()>,
 }
 
 impl BackupThread {
@@ -67,12 +60,6 @@ impl BackupThread {
             writer.finish();
         });
         Some(Self { stop, stopped })
-    }
-
-    pub(crate) async fn stop(self) {
-        drop(self.stop);
-        // The next writer uploads the remaining entries.
-        let _ = timeout(STOP_TIMEOUT, self.stopped).await;
     }
 }
 

@@ -3,3 +3,4 @@
 
 pub(crate) mod continuous;
 pub(crate) mod image;
+pub(crate) mod thread;

@@ -2,7 +2,8 @@
 
 use super::{Backup, wait_until_saved};
 use crate::rejoin::client;
-use quorate_process::{Cluster, Options, Program, Server, subject, users};
+use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, subject, users};
+use std::time::Instant;
 use tokio::task::block_in_place;
 
 async fn value(members: &[Server], key: &str) -> Option<String> {
@@ -173,4 +174,40 @@ async fn a_released_backup_is_restored() {
         assert_eq!(client(&members).user_list().await.unwrap().users, ["reader"]);
         assert_eq!(client(&members).leases().await.unwrap().leases.len(), 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_states_expire_and_the_newest_needs_the_private_key() {
+    let backup = Backup::in_folder();
+    let public = backup.folder.path().join("backup.pub");
+    std::fs::write(&public, backup.run("quorate", &["backup", "keygen", "backup.key"]).unwrap())
+        .unwrap();
+    let options = backup
+        .options()
+        .flag("--backup-retention=2s")
+        .flag(&format!("--backup-public-key-file={}", public.display()));
+    let cluster = block_in_place(|| Cluster::start(&[subject()], &options));
+    let (key, deadline) = ("--private-key-file=backup.key", Instant::now() + TIMEOUT);
+    let put = async |value: &'static str| {
+        client(&cluster.members).put("k", value).await.unwrap();
+        wait_until_saved(&cluster.members).await;
+    };
+    // Bases outlive the retention, so some of these revisions can remain.
+    let has_all = || {
+        ["3", "4", "5"]
+            .iter()
+            .all(|revision| backup.restore(&[key, "--dry-run", "--to-revision", revision]).is_ok())
+    };
+    put("first").await;
+    for _ in 0..4 {
+        client(&cluster.members).put("k", "old").await.unwrap();
+    }
+    put("new").await;
+    while has_all() {
+        assert!(Instant::now() < deadline, "{}", backup.verify());
+        put("new").await;
+    }
+    block_in_place(|| drop(cluster));
+    assert!(backup.restore(&["--dry-run"]).unwrap_err().contains("--private-key-file"));
+    assert_eq!(value(&backup.start_restored(&[key]).unwrap(), "k").await.unwrap(), "new");
 }
