@@ -31,7 +31,9 @@ mod wire;
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use pieces::{Gap, Piece, read_pieces};
-pub use read::{exists, purge, read_all, read_from, valid_snapshot_entries, verify};
+pub use read::{
+    exists, purge, read_all, read_from, valid_snapshot_entries, valid_snapshot_entries_from, verify,
+};
 #[doc(hidden)]
 pub use remains::{Remains, is_from_restore, replace, set_aside};
 pub use repair::{Repair, repair};

@@ -81,7 +81,19 @@ pub fn verify(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<HardState> {
 /// # Errors
 /// `Error::NoSegment`, `Error::MissingSegment`, `Error::Corrupt` and `Error::Disk`.
 pub fn valid_snapshot_entries(fs: &dyn Fs, dir: &Path) -> Result<Vec<Snapshot>> {
-    let segments = open_for_read(fs, dir, segment::all(fs, dir)?)?;
+    committed_snapshots(fs, dir, segment::all(fs, dir)?)
+}
+
+/// Like [`valid_snapshot_entries`], but reads only the segments that a start from the snapshot at `index` needs.
+///
+/// # Errors
+/// As for [`valid_snapshot_entries`].
+pub fn valid_snapshot_entries_from(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Vec<Snapshot>> {
+    committed_snapshots(fs, dir, segment::from_index(fs, dir, index)?)
+}
+
+fn committed_snapshots(fs: &dyn Fs, dir: &Path, names: Vec<Name>) -> Result<Vec<Snapshot>> {
+    let segments = open_for_read(fs, dir, names)?;
     let mut scan = scan(dir, &segments)?;
     let mut snapshots = Vec::new();
     let mut commit = 0;

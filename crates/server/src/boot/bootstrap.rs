@@ -334,10 +334,25 @@ struct LogStart {
     restored_at: u64,
 }
 
+/// Reads the log files before the newest snapshot only if the member cannot start from it.
+fn snapshot_records(disk: &Disk, index_max: u64) -> wal::Result<Vec<raftpb::wal::Snapshot>> {
+    let (fs, dir) = (&*disk.dirs.fs, &disk.dirs.wal);
+    if let Ok(newest) = disk.snapshotter.load()
+        && newest.index() <= index_max
+        && let Ok(records) = wal::valid_snapshot_entries_from(fs, dir, newest.index())
+        && records
+            .iter()
+            .any(|record| (record.index(), record.term()) == (newest.index(), newest.term()))
+    {
+        return Ok(records);
+    }
+    wal::valid_snapshot_entries(fs, dir)
+}
+
 /// Loads the newest intact snapshot up to the index `index_max`.
 fn load_snapshot(disk: &Disk, index_max: u64) -> Result<LogStart, Fatal> {
     let wal_dir = &disk.dirs.wal;
-    let mut records = wal::valid_snapshot_entries(&*disk.dirs.fs, wal_dir)?;
+    let mut records = snapshot_records(disk, index_max)?;
     let restored_at = records
         .iter()
         .find(|record| wal::is_from_restore(record))

@@ -196,6 +196,21 @@ fn entries_of_an_earlier_term_can_replace_uncommitted_ones() {
 }
 
 #[test]
+fn segments_before_a_snapshot_are_not_read() {
+    let (fs, dir) = (mem(), Path::new(DIR));
+    let mut wal = create(&fs);
+    for index in 1..=100 {
+        wal.save(&state(1, 1, index), &[entry(1, index, &[7; 200])]).unwrap();
+    }
+    wal.save_snapshot(&snapshot(90, 1)).unwrap();
+    drop(wal);
+    let first = dir.join("0000000000000000-0000000000000000.wal");
+    fs.open(&first, OpenMode::Write).unwrap().write_at(&[9; 16], 100).unwrap();
+    wal::valid_snapshot_entries(&*fs, dir).unwrap_err();
+    assert_eq!(wal::valid_snapshot_entries_from(&*fs, dir, 90).unwrap(), [snapshot(90, 1)]);
+}
+
+#[test]
 fn a_missing_log_differs_from_an_unreadable_directory() {
     let (fs, dir) = (mem(), Path::new(DIR));
     assert!(!wal::exists(&*fs, dir).unwrap());
