@@ -52,7 +52,15 @@ fn the_chart_is_valid() {
     }
     let restore = ["restore.file=a.db", "replicaCount=1", "firstPod=2", "tls.existingSecret=x"];
     let restore = [&restore[..], &ALL].concat();
-    for values in [&[][..], &ALL, &restore] {
+    let continuous = [
+        "continuousBackup.to=s3://bucket/a",
+        "continuousBackup.credentialsSecret=s3",
+        "continuousBackup.publicKeySecret=public",
+        "restore.point=1-2",
+        "restore.privateKeySecret=private",
+        "replicaCount=1",
+    ];
+    for values in [&[][..], &ALL, &restore, &continuous] {
         // These releases do not know the objects of cert-manager and of the Prometheus Operator.
         let is_core = |object: &&Value| {
             let version = object["apiVersion"].as_str().expect("each object has a version");
