@@ -1201,6 +1201,19 @@ spec:
       for: 10m
       labels:
         severity: critical
+    - alert: quorateSlowSyncs
+      annotations:
+        description: A sync of the log at {{ $labels.instance }} in {{ $labels.job }}
+          takes {{ $value | humanizeDuration }} on average, and writes wait for it.
+          "quoratectl doctor" shows the remedy.
+        summary: The disk is slow all the time.
+      expr: |
+        rate(etcd_disk_wal_fsync_duration_seconds_sum{namespace="default",job="quorate-peers"}[5m])
+          / rate(etcd_disk_wal_fsync_duration_seconds_count{namespace="default",job="quorate-peers"}[5m])
+          > 0.05
+      for: 10m
+      labels:
+        severity: warning
     - alert: etcdHighCommitDurations
       annotations:
         description: One in a hundred commits of the store at {{ $labels.instance }}
@@ -1302,6 +1315,16 @@ spec:
       for: 30m
       labels:
         severity: critical
+    - alert: quorateBackupLags
+      annotations:
+        description: According to {{ $labels.instance }}, the backup of {{ $labels.job
+          }} lacks the last {{ $value | humanizeDuration }}. The members log the reason
+          in the line "failed to write the backup".
+        summary: Changes do not reach the continuous backup.
+      expr: quorate_backup_lag_seconds{namespace="default",job="quorate-peers"} > 120
+      for: 3m
+      labels:
+        severity: warning
     - alert: quorateRepairWaits
       annotations:
         description: '{{ $labels.instance }} in {{ $labels.job }} cannot repair its
