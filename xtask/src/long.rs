@@ -207,10 +207,24 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "kubernetes-benchmark",
+        property: "the costs of 2,000 pods on 100 nodes, next to etcd",
+        duration: "15 min",
+        steps: &[
+            "cargo build --release -p quorate",
+            "QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-kubernetes --test long benchmark:: -- --nocapture",
+        ],
+    },
+    Long {
         name: "failover",
         property: "the time without a write after each fault of a leader, next to etcd; short pauses cause no election",
         duration: "12 min",
-        steps: &["cargo test -p quorate-process --test failover -- --test-threads=1 --nocapture"],
+        steps: &[
+            "cargo build --release -p quorate",
+            "QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-process --test failover -- --test-threads=1 --nocapture",
+        ],
     },
     Long {
         name: "kill",

@@ -35,6 +35,10 @@ impl Api {
         Self { url: format!("https://{address}"), dialer, connection: Arc::default() }
     }
 
+    pub(crate) fn with_own_connection(&self) -> Self {
+        Self { connection: Arc::default(), ..self.clone() }
+    }
+
     /// Returns an object, or a string if the response is not JSON.
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.send("GET", path, &Value::Null).await

@@ -38,6 +38,16 @@ impl ControlPlane {
         member_flags: &[&str],
         api_server_flags: &[&str],
     ) -> Option<Self> {
+        Self::start_with(program, member_flags, api_server_flags, &[]).await
+    }
+
+    /// Like [`Self::start`], with flags for the controller manager and the scheduler.
+    pub async fn start_with(
+        program: &Program,
+        member_flags: &[&str],
+        api_server_flags: &[&str],
+        controller_flags: &[&str],
+    ) -> Option<Self> {
         let version =
             std::env::var("QUORATE_KUBERNETES").unwrap_or_else(|_| NEWEST_VERSION.to_owned());
         let mut programs =
@@ -53,19 +63,25 @@ impl ControlPlane {
             (Store::new(Arc::clone(&kubeadm), program, member_flags), Api::new(&kubeadm, address));
         let mut plane = Self { components: Vec::new(), store, api, version, programs, kubeadm };
         plane.store.start().await;
+        plane.start_api_server(api_server_flags).await;
 
-        let servers = format!("--etcd-servers={}", plane.store.endpoints().join(","));
-        // The endpoints of a service cannot have a loopback address.
-        let flags = [&servers, "--bind-address=127.0.0.1", "--endpoint-reconciler-type=none"];
-        plane.start_component("kube-apiserver", &[&flags, api_server_flags].concat());
-        plane.wait_for("/readyz").await;
-
+        let controller_flags = [&CONTROLLER_FLAGS, controller_flags].concat();
         // The stand-in for the kubelet sends no heartbeats.
         let flags = ["--node-monitor-grace-period=24h", "--flex-volume-plugin-dir=plugins"];
-        plane.start_component("kube-controller-manager", &[&flags[..], &CONTROLLER_FLAGS].concat());
-        plane.start_component("kube-scheduler", &CONTROLLER_FLAGS);
+        plane.start_component("kube-controller-manager", &[&flags[..], &controller_flags].concat());
+        plane.start_component("kube-scheduler", &controller_flags);
         plane.wait_for("/api/v1/namespaces/default/serviceaccounts/default").await;
         Some(plane)
+    }
+
+    /// Kills the API server if it runs, and starts a new one.
+    pub async fn start_api_server(&mut self, flags: &[&str]) {
+        self.components.retain(|(name, _)| *name != "kube-apiserver");
+        let servers = format!("--etcd-servers={}", self.store.endpoints().join(","));
+        // The endpoints of a service cannot have a loopback address.
+        let own_flags = [&servers, "--bind-address=127.0.0.1", "--endpoint-reconciler-type=none"];
+        self.start_component("kube-apiserver", &[&own_flags, flags].concat());
+        self.wait_for("/readyz").await;
     }
 
     fn start_component(&mut self, name: &'static str, flags: &[&str]) {

@@ -13,6 +13,10 @@ use std::time::Duration;
 pub(crate) struct Daemon(Child);
 
 impl Daemon {
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+
     pub fn start(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().create(true).append(true).open(log).expect("the log opens");
         command.stdin(Stdio::null()).stdout(open()).stderr(open());

@@ -14,13 +14,18 @@ fn template(image: &str) -> Value {
 
 /// Creates the deployment, and waits for its pods.
 pub async fn deploy(api: &Api) {
+    create(api, PODS).await;
+    wait_for_pods(api, "first").await;
+}
+
+/// Creates the deployment.
+pub async fn create(api: &Api, pods: usize) {
     let deployment = json!({"metadata": {"name": "web"}, "spec": {
-        "replicas": PODS,
+        "replicas": pods,
         "selector": {"matchLabels": {"app": "web"}},
         "template": template("first"),
     }});
     api.send("POST", DEPLOYMENTS, &deployment).await.expect("the deployment is valid");
-    wait_for_pods(api, "first").await;
 }
 
 /// Starts a rolling update.
@@ -37,6 +42,18 @@ pub async fn wait_for_pods(api: &Api, image: &str) {
     wait_until(&format!("all pods run the {image} image"), async || {
         let pods = api.list(&format!("{NAMESPACE}/pods")).await.unwrap_or_default();
         pods.len() == PODS && pods.iter().all(is_current)
+    })
+    .await;
+}
+
+/// Waits until the controller reports all pods as updated and available. This is cheaper than a list of many pods.
+pub async fn wait_for_status(api: &Api) {
+    wait_until("the deployment is complete", async || {
+        api.get(&format!("{DEPLOYMENTS}/web")).await.is_ok_and(|web| {
+            let is_complete = |count: &&str| web["status"][count] == web["spec"]["replicas"];
+            web["status"]["observedGeneration"] == web["metadata"]["generation"]
+                && ["replicas", "updatedReplicas", "availableReplicas"].iter().all(is_complete)
+        })
     })
     .await;
 }

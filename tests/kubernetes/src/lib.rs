@@ -13,6 +13,7 @@ mod daemon;
 pub mod deployment;
 mod kubeadm;
 mod kubelet;
+pub mod simulated_node;
 mod store;
 mod writers;
 

@@ -50,6 +50,11 @@ impl Store {
         self.members.each_ref().map(|member| &*member.client_url)
     }
 
+    /// Returns the process ids of the running members.
+    pub fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.members.iter().flat_map(|member| &member.process).map(Daemon::id)
+    }
+
     /// Returns the flags that the server and a restore have in common.
     fn identity_flags(&self, number: usize) -> Vec<String> {
         let cluster = Self::MEMBERS.map(|peer| format!("m{peer}={}", self.members[peer].peer_url));

@@ -1,5 +1,6 @@
 //! The tests of `cargo xtask long kubernetes` and `cargo xtask long helm`. Each starts its own control plane.
 
+mod benchmark;
 mod continuous_backup;
 mod full_store;
 mod helm;
