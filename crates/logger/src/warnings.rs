@@ -45,7 +45,9 @@ pub(super) fn complete_and_keep(line: &mut Line<'_>) {
         let is_new = line.fields.iter().all(|(other, _)| *other != field);
         Some((field, NAMES.lock().get(value.as_str().filter(|_| is_new)?)?.clone().into()))
     };
-    line.fields.extend(Vec::from_iter(line.fields.iter().filter_map(name)));
+    line.fields.extend(Vec::from_iter(
+        line.fields.iter().filter(|(field, _)| !field.ends_with("-ids")).filter_map(name),
+    ));
 
     let head = [
         ("timestamp", &*chrono::Utc::now().to_rfc3339()),

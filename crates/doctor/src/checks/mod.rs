@@ -100,7 +100,7 @@ impl Cluster {
         };
         if !self.members.is_empty() {
             summary += &format!(
-                " {running} of {} voting members run, and {tolerated_failures} more may fail.",
+                " {running} of {} voting members run. Further failures tolerated: {tolerated_failures}.",
                 self.voters().count()
             );
         }

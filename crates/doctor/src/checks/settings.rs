@@ -93,6 +93,9 @@ pub(super) fn clocks(checks: &mut Checks<'_>) {
     }
 }
 
+const RESTART: &str =
+    "Restart a member only after `quoratectl doctor --before-stop <name>` agrees.";
+
 /// Lists the members' values, if they differ.
 fn differing(values: Vec<(String, String)>) -> Option<String> {
     values
@@ -111,10 +114,12 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
         checks
             .problem(
                 "settings",
-                "The members have different quotas, and the smallest one stops all writes.",
+                "The members have different quotas, and all writes will stop at the smallest one.",
             )
             .evidence(evidence)
-            .remedy("Give all members the same --quota-backend-bytes, and restart one at a time.");
+            .remedy(format!(
+                "Give all members the largest of these values as --quota-backend-bytes. {RESTART}"
+            ));
     }
     let mut settings = BTreeMap::<_, Vec<_>>::new();
     for (member, _, facts) in cluster.facts() {
@@ -130,7 +135,7 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
         checks
             .advice("settings", format!("The members differ in {flag}."))
             .evidence(evidence)
-            .remedy("Give all members the same value, and restart one at a time.");
+            .remedy(format!("Give all members the same value. {RESTART}"));
     }
     let releases = cluster.facts().map(|(member, found, facts)| match &*facts.release {
         "" => (member.name(), format!("etcd {}", found.status.version)),

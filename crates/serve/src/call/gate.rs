@@ -222,8 +222,9 @@ impl OpenCall {
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);
         if let Request::Other(message) = request {
-            // `UsageActivity` is slow on purpose: it measures the load for a period that the client chooses.
-            self.timer = (method.is_unary() && method != Method::UsageActivity).then(Instant::now);
+            // These are slow on purpose: they measure the load for a period, or wait for silent peers.
+            let waits = matches!(method, Method::UsageActivity | Method::DoctorFacts);
+            self.timer = (method.is_unary() && !waits).then(Instant::now);
             if let Some(requester) = requester {
                 self.audit = requester.call(method, message)?;
             }

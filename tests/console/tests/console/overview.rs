@@ -6,7 +6,7 @@ use quorate_console_tests::{Browser, Console, Role, Story};
 fn the_overview_follows_a_failure_and_the_recovery() {
     let (mut console, browser) = Story::start();
     browser.open(&console.url);
-    browser.see("3 of 3 voting members run, and 1 more may fail");
+    browser.see("3 of 3 voting members run. Further failures tolerated: 1");
     browser.see("Start of m2");
     // The graphs of requests, latency, size and lag have coloured lines. These members do not sync.
     browser.wait(

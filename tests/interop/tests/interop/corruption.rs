@@ -63,7 +63,7 @@ fn log_fields(server: &Server) -> LogFields {
 }
 
 /// Runs a scenario with Quorate and etcd. Both programs must log `lines`. All lines that both log must have the same
-/// fields.
+/// fields, except that Quorate adds the name to the id of a member.
 async fn compare_logs(scenario: impl AsyncFn(&Program) -> LogFields, lines: &[(&str, &str)]) {
     let tested = scenario(&subject()).await;
     let reference = match Program::current_etcd() {
@@ -78,7 +78,15 @@ async fn compare_logs(scenario: impl AsyncFn(&Program) -> LogFields, lines: &[(&
         );
     }
     for (line, fields) in &tested {
-        assert_eq!(fields, reference.get(line).unwrap_or(fields), "{line:?}");
+        let expected = reference.get(line).unwrap_or(fields);
+        let names = Vec::from_iter(
+            expected
+                .iter()
+                .filter_map(|field| Some(format!("{}-name", field.strip_suffix("-id")?))),
+        );
+        let mut fields = fields.clone();
+        fields.retain(|field| expected.contains(field) || !names.contains(field));
+        assert_eq!(&fields, expected, "{line:?}");
     }
 }
 
