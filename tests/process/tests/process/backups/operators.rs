@@ -184,7 +184,7 @@ async fn old_states_expire_and_the_newest_needs_the_private_key() {
         .unwrap();
     let options = backup
         .options()
-        .flag("--backup-retention=2s")
+        .flag("--backup-retention=5s")
         .flag(&format!("--backup-public-key-file={}", public.display()));
     let cluster = block_in_place(|| Cluster::start(&[subject()], &options));
     let (key, deadline) = ("--private-key-file=backup.key", Instant::now() + TIMEOUT);
