@@ -45,7 +45,6 @@ pub(crate) const NAMES: &[&str] = &[
     "defragdbFail",
     "diskGrow",
     "diskSync",
-    "shiftClock",
     "diskWrite",
     "raftAfterApplySnap",
     "raftAfterSave",
@@ -56,6 +55,7 @@ pub(crate) const NAMES: &[&str] = &[
     "raftBeforeLeaderSend",
     "raftBeforeSave",
     "raftBeforeSaveSnap",
+    "shiftClock",
     "wallClock",
 ];
 
