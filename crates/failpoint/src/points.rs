@@ -55,7 +55,6 @@ pub(crate) const NAMES: &[&str] = &[
     "raftBeforeLeaderSend",
     "raftBeforeSave",
     "raftBeforeSaveSnap",
-    "shiftClock",
     "wallClock",
 ];
 

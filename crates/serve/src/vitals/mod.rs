@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
 
 const OBSERVATION: Duration = Duration::from_secs(1);
@@ -70,13 +70,11 @@ pub(crate) struct Vitals {
 }
 
 fn unix_millis() -> i64 {
-    let shift = failpoint::error("shiftClock").and_then(|millis| millis.parse().ok()).unwrap_or(0);
-    SystemTime::now()
+    failpoint::now()
         .duration_since(UNIX_EPOCH)
         .ok()
         .and_then(|time| i64::try_from(time.as_millis()).ok())
         .unwrap_or(0)
-        + shift
 }
 
 impl Vitals {

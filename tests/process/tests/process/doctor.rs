@@ -120,7 +120,7 @@ async fn a_slow_disk_a_slow_link_and_a_wrong_clock() {
         return testkit::installed::report_skipped("a build with fail points");
     }
     for (point, terms, check) in
-        [("diskSync", "sleep(120)", "slow-disk"), ("shiftClock", "return(\"-5000\")", "clock")]
+        [("diskSync", "sleep(120)", "slow-disk"), ("wallClock", "return(\"-5000\")", "clock")]
     {
         member.set_failpoint(point, terms).unwrap();
         patient.expect(check, "of m2");
