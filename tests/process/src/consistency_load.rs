@@ -71,6 +71,24 @@ impl ConsistencyLoad {
         (load, clients)
     }
 
+    /// Sends a put every 5 ms, to the members in turn, without waiting for earlier ones. Without this, the timeouts of the
+    /// other clients round [`Self::longest_write_gap`] up to seconds.
+    pub async fn probe(self: Arc<Self>, channels: Vec<Channel>) {
+        for turn in (0..channels.len()).cycle() {
+            if self.must_stop() {
+                return;
+            }
+            let (load, mut client) = (Arc::clone(&self), KvClient::new(channels[turn].clone()));
+            tokio::spawn(async move {
+                let put = pb::PutRequest { key: "probe".into(), ..pb::PutRequest::default() };
+                if let Ok(Ok(_)) = timeout(CLIENT_TIMEOUT, client.put(put)).await {
+                    load.end_write_gap();
+                }
+            });
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
     /// Stops the clients.
     ///
     /// # Panics

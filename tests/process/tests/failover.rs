@@ -3,6 +3,7 @@
 use quorate_process::{
     Cluster, ConsistencyLoad, MemberFault, Options, Program, subject, wait_for_status,
 };
+use std::sync::Arc;
 use std::time::Duration;
 use testkit::{Rng, figures};
 use tokio::task::block_in_place;
@@ -22,7 +23,8 @@ fn processor_times() -> (f64, f64) {
 async fn measure(program: Program, is_leader: bool, fault: Option<MemberFault>) -> String {
     let mut cluster =
         Cluster::start_with_proxies(&vec![program.clone(); 3], &Options::default()).await;
-    let ((load, clients), mut gaps) = (ConsistencyLoad::start(&cluster.channels()), Vec::new());
+    let ((load, mut clients), mut gaps) = (ConsistencyLoad::start(&cluster.channels()), Vec::new());
+    clients.spawn(Arc::clone(&load).probe(cluster.channels()));
     for _ in 0..ROUNDS {
         cluster.equal_hashes().await;
         load.wait_for_progress().await;
