@@ -200,7 +200,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "backup",
         property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
-        duration: "8 min",
+        duration: "20 min",
         steps: &[
             "QUORATE_BACKUP_FAULTS=50 cargo xtask test -p quorate-process --test process backups::faults",
             "cargo xtask test -p quorate-kubernetes --test long continuous_backup::",
@@ -209,7 +209,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "kubernetes-benchmark",
         property: "the costs of 2,000 pods on 100 nodes, next to etcd",
-        duration: "15 min",
+        duration: "5 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
@@ -219,7 +219,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "failover",
         property: "the time without a write after each fault of a leader, next to etcd; short pauses cause no election",
-        duration: "12 min",
+        duration: "10 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
