@@ -10,6 +10,8 @@
 //! - A database with items in an unknown bucket, or with an invalid revision, is rejected. An import fills a new store,
 //!   so the member's current state then remains unchanged.
 
+pub mod stream;
+
 use backend::{
     Bucket, Buckets, Flusher, Liveness as _, Opened, Pin, PinScan, Revision, RevisionKey, Store,
     Tail,
@@ -195,11 +197,16 @@ fn copy_database<R: ReadAt>(
             }
         }
     }
+    commit_import(into, index, term);
+    Ok(())
+}
+
+/// Makes the last commit of an import.
+fn commit_import(into: &mut Store, index: u64, term: u64) {
     mark_permissions_checked(into);
     // A restored backup contains the lease checkpoints of its original cluster, which could shorten leases in this one.
     lease::remove_foreign_checkpoints(into, term);
     into.commit(index, term);
-    Ok(())
 }
 
 /// Returns the index of the last entry that a database includes, or 0 if the database does not record an index.

@@ -45,9 +45,9 @@ pub use deferred::PLACEHOLDER;
 #[doc(hidden)]
 pub use entry::decode as decode_request;
 pub use entry::{EntryError, check_entry, check_new_name, encode_request, is_quick, request_id};
-#[doc(hidden)]
-pub use image::import_item;
 pub use image::{Image, ImageError, database_index, import, import_at_start};
+#[doc(hidden)]
+pub use image::{import_item, stream};
 pub use imported_members::import_members;
 pub use machine::{
     AppliedRequest, ApplyError, ConfChangeResult, LeaseEvent, RestoreError, RestoredMachine,

@@ -309,6 +309,13 @@ impl Database {
         Ok(Database { path, content })
     }
 
+    /// Opens a store that a member has received, but not installed.
+    pub(crate) fn open_received_store(dir: &Path) -> Result<Database, FileError> {
+        let store = StoppedMember::open_received(Arc::new(vfs::OsFs), dir);
+        let store = Box::new(store.map_err(|error| read_error(&error))?);
+        Ok(Database { path: dir.to_owned(), content: Content::StoppedMember(store) })
+    }
+
     /// Converts an error from reading this database. If the database is damaged, the error contains a remedy.
     pub(crate) fn error_exit(&self, error: &bolt::Error) -> Exit {
         with_remedy(&self.path, self.error_without_remedy(error))

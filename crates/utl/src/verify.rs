@@ -67,9 +67,11 @@ fn summarize(status: &status::Status) -> String {
     format!("revision {}, {} keys, {bytes}", status.revision, status.keys)
 }
 
-/// Returns the path at which a member saves the database that a leader sends with `snapshot`. `dir` contains the log.
+/// Returns the path at which a member saves the store or database of a leader's `snapshot`. `dir` contains the log.
 fn received_path(dir: &Path, snapshot: &Snapshot) -> PathBuf {
-    dir.with_file_name("snap").join(format!("{:016x}.snap.db", snapshot.index()))
+    let name = format!("{:016x}", snapshot.index());
+    let store = dir.with_file_name("store.received").join(&name);
+    if store.exists() { store } else { dir.with_file_name("snap").join(name + ".snap.db") }
 }
 
 /// Returns the received database that the next start imports, if there is one. `dir` contains the log, and `index` is
@@ -84,10 +86,11 @@ fn pending_database(dir: &Path, index: Option<u64>) -> Option<PathBuf> {
 /// Reads a database that a leader has sent. Returns a summary.
 fn check_received(call: &Call, file: &Path) -> Result<String, FileError> {
     // The user has not chosen this file, so content that is no database is damage, and not a wrong argument.
-    if let Ok(Some(why)) = not_a_database(file) {
-        return Err(damage(&why));
-    }
-    let mut database = Database::open_without_remedy(call, file)?;
+    let mut database = match not_a_database(file) {
+        _ if file.is_dir() => Database::open_received_store(file)?,
+        Ok(Some(why)) => return Err(damage(&why)),
+        _ => Database::open_without_remedy(call, file)?,
+    };
     status::read(&mut database).map(|status| summarize(&status))
 }
 

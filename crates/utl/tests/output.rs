@@ -526,6 +526,24 @@ fn verify_checks_a_received_database_only_if_the_next_start_imports_it() {
 }
 
 #[test]
+fn verify_checks_a_received_store() {
+    let folder = tempfile::tempdir().unwrap();
+    write(folder.path());
+    let member = folder.path().join("received/member");
+    fs::remove_file(member.join("snap/0000000000000006.snap.db")).unwrap();
+    let store = member.join("store.received/0000000000000006");
+    fs::create_dir_all(&store).unwrap();
+    vfs::Fs::rename(&OsFs, &folder.path().join("quorate/member/store"), &store).unwrap();
+    let output = run(folder.path(), "verify received");
+    assert!(output.contains("received database: ") && !output.contains("damaged"), "{output}");
+    for file in fs::read_dir(store).unwrap() {
+        fs::write(file.unwrap().path(), [7; 9000]).unwrap();
+    }
+    let output = run(folder.path(), "verify received");
+    assert!(output.contains("Error: damaged: received database"), "{output}");
+}
+
+#[test]
 fn a_store_in_use_is_not_reported_as_damaged() {
     let folder = tempfile::tempdir().unwrap();
     let _store = write_store(&folder.path().join("quorate"));

@@ -19,19 +19,21 @@ mod input;
 mod peer_streams;
 mod rules;
 mod snap_files;
+mod store_streams;
 mod wal_files;
 
 /// A fuzz target. It panics if it detects a fault.
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 13] = [
+pub const TARGETS: [(&str, Target); 14] = [
     ("backup", backups::run),
     ("wal", wal_files::run),
     ("snap", snap_files::run),
     ("peer-message", peer_streams::message),
     ("peer-msgappv2", peer_streams::msgappv2),
     ("peer-greeting", greetings::run),
+    ("peer-store", store_streams::run),
     ("backend", backend_files::run),
     ("bolt", bolt_files::run),
     ("certificates", certificates::run),

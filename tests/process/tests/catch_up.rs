@@ -169,6 +169,8 @@ async fn a_lagging_follower_receives_the_store_after_interrupted_transfers() {
     assert!(total > 0, "the follower needed no snapshot");
     // etcd may need another transfer.
     assert!(program.name != "quorate" || total <= TRANSFERS_MAX, "{total} complete transfers");
+    let was_streamed = cluster.members[lagging].log().contains("store.received");
+    assert!(program.name != "quorate" || was_streamed, "the leader has sent a database of etcd");
     let revision = cluster.equal_hashes().await;
     let peaks = [leader, lagging].map(|index| cluster.members[index].memory_peak_mib());
     figures::note(

@@ -1,5 +1,5 @@
-//! Sends an image of the store, a database file of etcd: to clients as a backup, and to followers that lag too far
-//! behind as a snapshot.
+//! Sends an image of the store: to clients as a backup, and to members that are damaged or lag too far behind. Members
+//! that accept a store stream get one, and all others get a database file of etcd.
 //!
 //! The image is sent while it is written, and is never stored in a file. A thread creates its pages as fast as the
 //! receiver accepts them. During this time, the store is pinned, so that the image has the state of one moment. Other
@@ -13,6 +13,7 @@ use crate::{Error, Server, background};
 use apply::Image;
 use bolt::PageBytes;
 use bytes::{Bytes, BytesMut};
+use futures_util::Stream;
 use peer::Transport;
 use raft::SnapshotStatus;
 use raftpb::{Message, Snapshot, SnapshotMetadata};
@@ -26,6 +27,8 @@ limits::limit! {
     /// Bytes in each part of a backup or snapshot that is sent, as in etcd. Smaller parts cost more time for each byte:
     /// with parts of single bytes, a new member would need minutes to receive a small database.
     const IMAGE_PART_BYTES: usize = 32 << 10, random_min 1 << 10;
+    /// Bytes in each part of a store stream. Each part wakes several threads.
+    const STREAM_PART_BYTES: usize = 256 << 10, random_min 1 << 10;
     /// Maximum number of parts of a backup or snapshot that wait to be sent; then its writer waits.
     const IMAGE_PARTS_MAX: usize = 32, random_min 1;
     /// Time after which a backup fails if its client reads nothing. Until then, the backup keeps a thread and the disk
@@ -33,12 +36,20 @@ limits::limit! {
     const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(600), random_min Duration::from_secs(60);
 }
 
+/// The form in which a member gets an image.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Format {
+    Database,
+    StoreStream,
+}
+
 /// An image of the store that a thread writes while its receiver reads the parts.
 #[derive(Debug)]
 pub struct ImageStream {
     /// The size of the whole image in bytes.
     pub bytes: u64,
-    /// The number of bytes that [`ImageStream::next`] has yet to return; 0 after an error.
+    /// The number of bytes that [`ImageStream::next`] has yet to return; 0 after an error, and for a store stream, whose
+    /// content marks its end.
     remaining_bytes: u64,
     parts: mpsc::Receiver<io::Result<Bytes>>,
 }
@@ -98,11 +109,7 @@ impl ImageStream {
             }
             let mut out = PartWriter::new(part_bytes, parts_sender);
             let written = bolt::write_measured(&mut image, &layout, &mut out);
-            let last = written.map(|()| out.buffer.split().freeze()).map_err(io::Error::other);
-            if !matches!(&last, Ok(last) if last.is_empty()) {
-                // The receiver may be dropped.
-                let _ = out.sender.blocking_send(last);
-            }
+            out.finish(written.map_err(io::Error::other));
             metrics.images.record(open_image.since.elapsed());
         };
         background::start("image", write);
@@ -110,6 +117,24 @@ impl ImageStream {
             .await
             .map_err(|_| io::Error::other("the thread that writes the image has exited"))??;
         Ok(Self { bytes, remaining_bytes: bytes, parts })
+    }
+
+    /// Starts the thread that writes the image as a store stream. Its size is an estimate.
+    fn store_stream(mut image: Image, shared: &Shared) -> Self {
+        let (bytes, metrics) = (shared.usage().in_use_bytes(), Arc::clone(&shared.metrics));
+        let (sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
+        let mut out = PartWriter::new(STREAM_PART_BYTES.get(), sender);
+        background::start("image", move || {
+            let open_image = OpenImage::new(&metrics);
+            let written = apply::stream::write(&mut image, bytes, &mut out);
+            out.finish(written);
+            metrics.images.record(open_image.since.elapsed());
+        });
+        Self { bytes, remaining_bytes: 0, parts }
+    }
+
+    pub(crate) fn into_body(mut self) -> impl Stream<Item = io::Result<Bytes>> {
+        futures_util::stream::poll_fn(move |cx| self.parts.poll_recv(cx))
     }
 }
 
@@ -142,6 +167,14 @@ struct PartWriter {
 impl PartWriter {
     fn new(part_bytes: usize, sender: mpsc::Sender<io::Result<Bytes>>) -> Self {
         Self { buffer: BytesMut::with_capacity(part_bytes), part_bytes, sender }
+    }
+
+    /// Sends the last part, or the error.
+    fn finish(&mut self, written: io::Result<()>) {
+        if written.is_err() || !self.buffer.is_empty() {
+            // The receiver may be dropped.
+            let _ = self.sender.blocking_send(written.map(|()| self.buffer.split().freeze()));
+        }
     }
 }
 
@@ -201,13 +234,17 @@ impl Server {
 
 /// Sends the current state of the store to a follower. This state replaces the snapshot that raft has put in `message`,
 /// which can be older. Raft receives a report of the result (etcd `server.go: createMergedSnapshotMessage`).
-pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message: Message) {
+pub(crate) async fn send(
+    shared: Arc<Shared>,
+    transport: Transport,
+    mut message: Message,
+    format: Format,
+) {
     let to = message.to();
-    match request_image(&shared).await {
-        Ok((state, mut image)) => {
+    match request_image(&shared, format).await {
+        Ok((state, image)) => {
             replace_snapshot(&mut message, state);
-            let body = futures_util::stream::poll_fn(move |cx| image.parts.poll_recv(cx));
-            transport.send_snapshot(message, Box::pin(body));
+            transport.send_snapshot(message, Box::pin(image.into_body()));
         }
         Err(error) => {
             tracing::warn!(to = peer::identity::format_id(to), error, "cannot send a snapshot");
@@ -220,11 +257,9 @@ pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message:
 }
 
 /// Returns the current state for a member that repairs its store.
-pub(crate) async fn image_for_repair(
-    shared: &Shared,
-) -> Result<(SnapshotState, ImageStream), String> {
-    let (state, image) = request_image(shared).await?;
-    Ok((state, image.with_stall_timeout(BACKUP_STALL_TIMEOUT.get())))
+pub(crate) async fn image_for_repair(shared: &Shared) -> Result<ImageStream, String> {
+    let (_, image) = request_image(shared, Format::StoreStream).await?;
+    Ok(image.with_stall_timeout(BACKUP_STALL_TIMEOUT.get()))
 }
 
 /// Replaces the snapshot in a message with this state.
@@ -237,13 +272,19 @@ pub(crate) fn replace_snapshot(message: &mut Message, state: SnapshotState) {
     message.snapshot = Some(Snapshot { data: Some(state.data), metadata: Some(metadata) });
 }
 
-async fn request_image(shared: &Shared) -> Result<(SnapshotState, ImageStream), String> {
+async fn request_image(
+    shared: &Shared,
+    format: Format,
+) -> Result<(SnapshotState, ImageStream), String> {
     let (reply, image) = oneshot::channel();
     // `send` ignores the limit of the queue, so clients cannot keep a follower from catching up. If the stage has exited,
     // the request is dropped with its sender.
     drop(shared.apply.send(ApplyRequest::Image { reply }));
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
-    let stream = ImageStream::of(image, Arc::clone(&shared.metrics)).await;
+    let stream = match format {
+        Format::Database => ImageStream::of(image, Arc::clone(&shared.metrics)).await,
+        Format::StoreStream => Ok(ImageStream::store_stream(image, shared)),
+    };
     let image = stream.map_err(|error| go::error_text(&error))?;
     Ok((state, image))
 }
@@ -311,7 +352,9 @@ mod tests {
         assert!(!single.member.has_work(Stage::Driver));
         let transport = network::transport(&Handle::current(), &shared, Dialer::plain());
         let message = Message { to: Some(2), ..Message::default() };
-        tokio::join!(send(shared, transport, message), async { single.run(Stage::ApplyRequests) });
+        tokio::join!(send(shared, transport, message, Format::Database), async {
+            single.run(Stage::ApplyRequests)
+        });
         assert!(single.member.has_work(Stage::Driver));
     }
 
@@ -320,8 +363,9 @@ mod tests {
         let _limit = APPLY_REQUESTS_MAX.set(0);
         let mut single = SingleMember::start(Config::default());
         let shared = Arc::clone(single.member.shared());
-        let (image, _) =
-            tokio::join!(request_image(&shared), async { single.run(Stage::ApplyRequests) });
+        let (image, _) = tokio::join!(request_image(&shared, Format::Database), async {
+            single.run(Stage::ApplyRequests)
+        });
         assert_eq!(image.map(|(state, _)| state.index), Ok(shared.applied_index()));
     }
 
@@ -353,15 +397,27 @@ mod tests {
         let mut single = SingleMember::start_with_unreadable_store();
         let server = single.handle(&running);
         // The stage handles the requests after all three were sent.
-        let (backup, snapshot, hash, _) =
-            tokio::join!(server.image(), request_image(&server.shared), server.hash(), async {
-                single.run(Stage::ApplyRequests)
-            });
+        let (backup, snapshot, hash, _) = tokio::join!(
+            server.image(),
+            request_image(&server.shared, Format::Database),
+            server.hash(),
+            async { single.run(Stage::ApplyRequests) }
+        );
         let errors = [backup.err().map(|error| error.to_string()), snapshot.err()];
         for error in errors.into_iter().chain([hash.err().map(|error| error.to_string())]) {
             assert!(error.as_ref().is_some_and(|text| text.contains("/data/")), "{error:?}");
         }
         running.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_store_stream_ends_with_an_error_if_the_store_is_unreadable() {
+        let _limit = STREAM_PART_BYTES.set(10);
+        let single = SingleMember::start_with_unreadable_store();
+        let image = single.member.with_machine(|machine| machine.image());
+        let body = ImageStream::store_stream(image, single.member.shared()).into_body();
+        let parts: Vec<_> = futures_util::StreamExt::collect(body).await;
+        assert!(matches!(parts[..], [Ok(_), .., Err(_)]), "{parts:?}");
     }
 
     /// Without the error, the client would keep an incomplete backup.

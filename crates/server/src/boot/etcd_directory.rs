@@ -141,7 +141,7 @@ pub(crate) fn import(
         return Err(Fatal::Lost { path: database.path.clone(), reason: reason.to_owned() });
     }
     drop(new);
-    install::replace_store(dirs)?;
+    install::replace_store(dirs, &dirs.new_store)?;
     let opened = install::open_store(dirs)?;
     let revision = opened.store.last_revision().main;
     info!(path = %database.path.display(), revision, "imported the database of etcd");

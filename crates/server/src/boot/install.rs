@@ -15,20 +15,25 @@
 //!
 //! After a crash between step 2 and the last rename, the next start finds the database, and a store that lags behind
 //! the log's snapshot. The member then repeats step 3 ([`complete_replacement`]).
+//!
+//! A leader that runs Quorate sends a store stream instead. Step 1 then fills a store ([`received_stores`]), which takes
+//! the place of both the database and `store.new`.
 
 use crate::Fatal;
 use crate::boot::dirs::Dirs;
+use crate::boot::received_stores;
 use crate::metrics::Metrics;
+use apply::stream::MAGIC;
 use backend::Opened;
 use bolt::ReadAt;
-use std::io;
-use std::path::Path;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 use vfs::{File, Fs, OpenMode};
 use wal::snap::Snapshotter;
 
-/// Reads a database from `from`, saves it as the database of the snapshot at `index`, and checks it. Deletes the file
+/// Reads a database or a store stream from `from`, saves it for the snapshot at `index`, and checks it. Deletes a database
 /// if its content is invalid, which results in `Fatal::Image` (*image* is another name for such a database).
 ///
 /// Keeps the file after a disk error: an earlier transfer may have saved it, and the log may already refer to it.
@@ -40,6 +45,14 @@ pub(crate) fn receive_database(
 ) -> Result<(), Fatal> {
     let snapshotter = Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap);
     let started_at = Instant::now();
+    let mut start = Vec::new();
+    let read = from.take(MAGIC.len() as u64).read_to_end(&mut start);
+    read.map_err(|error| wal::snap::Error::Receive { index, reason: go::error_text(&error) })?;
+    let from = &mut start.chain(from);
+    if start == MAGIC {
+        let saved = received_stores::save(dirs, from, index);
+        return saved.inspect(|()| metrics.database_saves.record(started_at.elapsed()));
+    }
     snapshotter.save_db_from(from, index)?;
     metrics.database_saves.record(started_at.elapsed());
     let path = snapshotter.db_file_path(index)?;
@@ -60,16 +73,19 @@ pub(crate) fn open_database(fs: &dyn Fs, path: &Path) -> Result<bolt::Reader<Dat
     bolt::Reader::open(Database(file.map_err(Fatal::disk(path))?)).map_err(Fatal::image(path))
 }
 
-/// Fills `store.new` from the database of the snapshot at this index and term.
+/// Returns a directory with the store of the snapshot at this index and term. Fills `store.new` if a database was received.
 pub(crate) fn import_snapshot(
     dirs: &Dirs,
     snapshotter: &Snapshotter,
     (index, term): (u64, u64),
-) -> Result<(), Fatal> {
+) -> Result<PathBuf, Fatal> {
+    if let Some(store) = received_stores::find(dirs, index)? {
+        return Ok(store);
+    }
     let path = snapshotter.db_file_path(index)?;
     let database = open_database(&*dirs.fs, &path)?;
     let imported = apply::import(&database, &mut create_new_store(dirs)?, (index, term));
-    imported.map_err(Fatal::image(&path))
+    imported.map(|()| dirs.new_store.clone()).map_err(Fatal::image(&path))
 }
 
 /// Creates an empty `store.new`.
@@ -78,13 +94,13 @@ pub(crate) fn create_new_store(dirs: &Dirs) -> Result<Opened, Fatal> {
     Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store, dirs.store_options)?)
 }
 
-/// Replaces the store with `store.new`. The store must not be open.
-pub(crate) fn replace_store(dirs: &Dirs) -> Result<(), Fatal> {
+/// Replaces the store with the one in `new`. Neither may be open.
+pub(crate) fn replace_store(dirs: &Dirs, new: &Path) -> Result<(), Fatal> {
     remove_dir(&*dirs.fs, &dirs.old_store)?;
     // `Fs::rename` also syncs the directory, so each rename is durable when it returns.
     let rename = |from: &Path, to: &Path| dirs.fs.rename(from, to).map_err(Fatal::disk(from));
     rename(&dirs.store, &dirs.old_store)?;
-    rename(&dirs.new_store, &dirs.store)?;
+    rename(new, &dirs.store)?;
     remove_dir(&*dirs.fs, &dirs.old_store)
 }
 
@@ -94,8 +110,9 @@ pub(crate) fn open_store(dirs: &Dirs) -> Result<Opened, Fatal> {
 }
 
 /// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
-pub(crate) fn remove_databases(snapshotter: &Snapshotter, index: u64) {
-    if let Err(error) = snapshotter.release_snap_dbs(index + 1) {
+pub(crate) fn remove_databases(dirs: &Dirs, snapshotter: &Snapshotter, index: u64) {
+    let removed = snapshotter.release_snap_dbs(index + 1).map_err(Fatal::from);
+    if let Err(error) = removed.and(received_stores::remove_before(dirs, index + 1)) {
         tracing::warn!(error = go::error_text(&error), "failed to remove a received database");
     }
 }
@@ -111,22 +128,23 @@ pub(crate) fn complete_replacement(
     opened: Opened,
     (index, term): (u64, u64),
 ) -> Result<Opened, Fatal> {
+    // `opened` holds the lock, so no other process receives a store.
+    received_stores::remove_leftovers(dirs)?;
     if opened.store.consistent_index() >= index {
         remove_dir(&*dirs.fs, &dirs.new_store)?;
         remove_dir(&*dirs.fs, &dirs.old_store)?;
-        remove_databases(snapshotter, opened.store.consistent_index());
+        remove_databases(dirs, snapshotter, opened.store.consistent_index());
         return Ok(opened);
     }
-    match snapshotter.db_file_path(index) {
+    match received_stores::find(dirs, index)?.map_or_else(|| snapshotter.db_file_path(index), Ok) {
         Ok(path) => tracing::info!(path = %path.display(), "installing a received database"),
         // The caller looks for the missing entries in the log, and fails if they are not there.
         Err(wal::snap::Error::NoDatabase { .. }) => return Ok(opened),
         Err(error) => return Err(error.into()),
     }
     drop(opened);
-    import_snapshot(dirs, snapshotter, (index, term))?;
-    replace_store(dirs)?;
-    remove_databases(snapshotter, index);
+    replace_store(dirs, &import_snapshot(dirs, snapshotter, (index, term))?)?;
+    remove_databases(dirs, snapshotter, index);
     open_store(dirs)
 }
 

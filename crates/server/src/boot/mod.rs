@@ -15,6 +15,7 @@ pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod peer_urls;
 pub(crate) mod quorum_check;
+pub(crate) mod received_stores;
 pub(crate) mod recover;
 // Renames the directories of a member that was removed from its cluster.
 pub(crate) mod removed_data;

@@ -7,6 +7,8 @@ use crate::{Config, Fatal};
 use apply::{Image, RestoredMachine};
 use bolt::{ItemCallback, Source};
 use std::path::Path;
+use std::sync::Arc;
+use vfs::{Fs, OverlayFs};
 
 /// The data of a stopped member, as the buckets that etcd's database would contain. If the files need a repair, for
 /// example after a crash, the repair is made only in memory, and the files stay unchanged.
@@ -31,7 +33,24 @@ impl StoppedMember {
         };
         // `source_dirs` provides an overlay file system, which keeps all writes of `open_store` and `restore` in
         // memory.
-        let restored = restore(&config, install::open_store(&source_dirs(&config))?)?;
+        Self::of(install::open_store(&source_dirs(&config))?)
+    }
+
+    /// Opens a store that the member has received, but not installed.
+    ///
+    /// # Errors
+    /// The same as [`StoppedMember::open`].
+    #[doc(hidden)]
+    pub fn open_received(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, Fatal> {
+        Self::of(backend::open(Arc::new(OverlayFs::new(fs)), dir, backend::Options::default())?)
+    }
+
+    pub(super) fn index(&self) -> u64 {
+        self.image.index()
+    }
+
+    fn of(store: backend::Opened) -> Result<Self, Fatal> {
+        let restored = restore(&Config::default(), store)?;
         let image = restored.machine.image();
         Ok(Self { _restored: restored, image })
     }

@@ -4,9 +4,7 @@ use super::request_body;
 use crate::Server;
 use crate::backup::image::image_for_repair;
 use crate::repair::neighbours::{ImageRefusal, ImageRequest};
-use crate::repair::whole_store::head;
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
@@ -37,7 +35,7 @@ pub(super) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
         Err(ImageRefusal::Other(reason)) => Err(reason),
         Err(_) => return http_error(StatusCode::CONFLICT, ImageRefusal::HAS_FORGOTTEN),
     };
-    let (state, image) = match image {
+    let image = match image {
         Ok(image) => image,
         Err(reason) => return http_error(StatusCode::SERVICE_UNAVAILABLE, &reason),
     };
@@ -46,15 +44,6 @@ pub(super) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
         bytes = image.bytes,
         "sending the store to a damaged member"
     );
-    let head = head(image.bytes, &state);
-    let rest = stream::unfold(Some((image, crc32c::crc32c(&head))), |state| async {
-        let (mut image, crc) = state?;
-        Some(match image.next().await {
-            Some(Ok(part)) => (Ok(part.clone()), Some((image, crc32c::crc32c_append(crc, &part)))),
-            Some(Err(error)) => (Err(error), None),
-            None => (Ok(Bytes::copy_from_slice(&crc.to_le_bytes())), None),
-        })
-    });
-    let parts = stream::iter([Ok(Bytes::from(head))]).chain(rest);
+    let parts = image.into_body();
     Response::new(ResponseBody::new(StreamBody::new(parts.map(|part| part.map(Frame::data)))))
 }

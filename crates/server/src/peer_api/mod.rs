@@ -67,6 +67,8 @@ pub(crate) enum Path {
     Promoting(u64),
     /// The id of the member. Only Quorate supports this request.
     MemberId,
+    /// The same, from a member that accepts a store stream as a snapshot.
+    AcceptsStream,
     /// Whether the member reaches the one with this id at a stored URL. Only Quorate supports this request.
     Reaches(u64),
     /// Whether the member has sent a request for data with this ticket. Only Quorate supports this request.
@@ -98,7 +100,7 @@ pub(crate) enum Path {
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 16] = [
+    const FIXED: [(&str, Path); 17] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -107,6 +109,7 @@ impl Path {
         ("/leases/internal", Path::LeaseTimes),
         ("/quorate/digest", Path::Digest),
         ("/quorate/member-id", Path::MemberId),
+        ("/quorate/accepts-stream", Path::AcceptsStream),
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),
         (NEW_CLUSTER_PATH, Path::NewCluster),

@@ -8,7 +8,7 @@
 //! Long work must run on the program's main tokio runtime, not on this thread.
 
 use crate::background::thread;
-use crate::backup::image;
+use crate::backup::image::{self, Format};
 use crate::peers::Peers;
 use crate::peers::transport_handler::RaftHandler;
 use crate::shared::Shared;
@@ -104,8 +104,11 @@ impl Peers for NetworkPeers {
 
     fn send_snapshot(&self, message: raftpb::Message) {
         let (shared, transport) = (Arc::clone(&self.shared), self.transport.clone());
-        // `image::send` sends the message with an image of the store: its content in the format of etcd's database.
-        self.runtime.spawn(boxed(image::send(shared, transport, message)));
+        self.runtime.spawn(boxed(async move {
+            let is_accepted = shared.accepts_store_stream(transport.dialer(), message.to()).await;
+            let format = if is_accepted { Format::StoreStream } else { Format::Database };
+            image::send(shared, transport, message, format).await;
+        }));
     }
 
     fn add(&self, id: u64, urls: &[String]) {

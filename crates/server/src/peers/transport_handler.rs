@@ -348,12 +348,12 @@ mod tests {
         let count = Arc::clone(&received);
         let parts = futures_util::stream::iter(0..100).map(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
-            Ok(Bytes::from_static(b"part"))
+            Ok(Bytes::from_static(b"one part"))
         });
         let saved = handler.save_snapshot(&Message::default(), Box::pin(parts)).await;
         saved.expect_err("the directory is missing");
         let received = received.load(Ordering::Relaxed);
-        // At most one part fits into the channel. Sending the next one fails, and ends the transfer.
-        assert!(received <= 2, "{received} parts were received despite the disk error");
+        // The first part shows the format, and one more fits into the channel. Sending the third ends the transfer.
+        assert!(received <= 3, "{received} parts were received despite the disk error");
     }
 }

@@ -5,13 +5,11 @@ use crate::boot::decisions::KnownCluster;
 use crate::boot::join::JoinedCluster;
 use crate::metrics::Metrics;
 use crate::repair::at_start::Opening;
+use crate::repair::journal;
 use crate::repair::neighbours::{ImageRefusal, ImageRequest, Neighbours};
-use crate::repair::{journal, whole_store};
-use crate::stages::inputs::ApplyRequest;
 use crate::sync::lock;
 use crate::{Config, Fatal, RepairStatus, Repairs};
 use std::sync::Arc;
-use tokio::sync::oneshot;
 
 /// A process whose member has not started yet.
 pub struct Starting {
@@ -98,15 +96,9 @@ impl Member {
         if self.is_stalled() {
             return Err(ImageRefusal::Other("it waits for a record".to_owned()));
         }
-        let (reply, mut image) = oneshot::channel();
-        self.apply().handle_request(ApplyRequest::Image { reply });
-        let (mut image, state) =
-            image.try_recv().map_err(|error| ImageRefusal::Other(go::error_text(&error)))?;
-        let mut database = Vec::new();
-        bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
+        let (mut image, mut response) = (self.with_machine(|machine| machine.image()), Vec::new());
+        apply::stream::write(&mut image, self.shared().usage().in_use_bytes(), &mut response)
             .map_err(|error| ImageRefusal::Other(go::error_text(&error)))?;
-        let mut response = [whole_store::head(database.len() as u64, &state), database].concat();
-        response.extend(crc32c::crc32c(&response).to_le_bytes());
         Ok(response)
     }
 

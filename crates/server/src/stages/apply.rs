@@ -443,12 +443,12 @@ impl<O: EventHandler> ApplyStage<O> {
         let dirs = &self.shared.dirs;
         self.shared.metrics.snapshot_applying.set(1);
         tracing::info!(snapshot_index = index, "applying snapshot");
-        install::import_snapshot(dirs, &self.snapshotter, (index, term))?;
+        let new_store = install::import_snapshot(dirs, &self.snapshotter, (index, term))?;
         failpoint::hit("applyBeforeOpenSnapshot");
         let before = self.machine.cluster().clone();
         let (machine, shared) = (&mut self.machine, &self.shared);
         self.store.replace(&mut || {
-            install::replace_store(dirs)?;
+            install::replace_store(dirs, &new_store)?;
             let replaced = machine.replace_and_publish_auth(install::open_store(dirs)?, |auth| {
                 shared.users.publish(auth);
                 // The snapshot does not show which users were deleted or have new passwords, so all must log in again.
@@ -459,7 +459,7 @@ impl<O: EventHandler> ApplyStage<O> {
             Ok((flusher, compactor))
         })?;
         failpoint::hit("applyAfterOpenSnapshot");
-        install::remove_databases(&self.snapshotter, index);
+        install::remove_databases(dirs, &self.snapshotter, index);
         self.shared.installed.store(index, Ordering::Release);
         self.term = term;
         self.shared.expiry().load(self.machine.lessor().list());

@@ -113,14 +113,12 @@ impl World {
         }
     }
 
-    pub(super) fn send_snapshot(&mut self, from: usize, message: Message, image: Image) {
+    pub(super) fn send_snapshot(&mut self, from: usize, message: Message, mut image: Image) {
+        let mut stream = Vec::new();
         let (id, mut status) = (message.to(), SnapshotStatus::Failure);
         if let Some(receiver) = self.request(from, id).and_then(|(to, _)| self.process(to))
-            && let Some(database) = database(image)
-            && receiver
-                .member
-                .receive_database(&mut &database[..], snapshot_index(&message))
-                .is_ok()
+            && apply::stream::write(&mut image, 0, &mut stream).is_ok()
+            && receiver.member.receive_database(&mut &stream[..], snapshot_index(&message)).is_ok()
         {
             receiver.member.receive(message);
             status = SnapshotStatus::Finish;

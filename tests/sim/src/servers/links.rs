@@ -54,15 +54,18 @@ impl World {
         }
     }
 
-    /// Writes the pinned state as a database, while the member continues to run.
+    /// Writes the pinned state as a store stream or a database, while the member continues to run.
     pub(crate) fn write_image(&mut self, n: u64, incarnation: u64, image: (Message, apply::Image)) {
         if !self.is_current(n, incarnation) {
             return;
         }
         let (message, mut image) = image;
         let mut bytes = Vec::new();
-        let result = bolt::measure(&mut image, PageBytes::default())
-            .and_then(|layout| bolt::write_measured(&mut image, &layout, &mut bytes));
+        let result = if image.index().is_multiple_of(2) {
+            apply::stream::write(&mut image, 0, &mut bytes).map_err(bolt::Error::source)
+        } else {
+            bolt::write_image(&mut image, PageBytes::default(), &mut bytes).map(drop)
+        };
         if let Err(error) = result {
             let text = format!("{n} at {}: {error}", snapshot_index(&message));
             return self.check("a pinned state can be written as a database", Err(text));

@@ -532,14 +532,20 @@ fn a_new_member_without_entries_waits_for_the_leader_after_a_restart() {
 
 #[test]
 fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
+    check_interrupted_installation(|image, out| {
+        bolt::write_image(image, bolt::PageBytes::default(), out).unwrap();
+    });
+    check_interrupted_installation(|image, out| apply::stream::write(image, 0, out).unwrap());
+}
+
+fn check_interrupted_installation(write: fn(&mut apply::Image, &mut Vec<u8>)) {
     let directory = Directory::filled(Config::default());
     let older = directory.copy();
     let mut member = directory.start().expect("the disk works");
     put(&mut member, "new");
     let (snapshot, database) = member.with_machine(|machine| {
         let (cluster, mut database) = (machine.cluster(), Vec::new());
-        bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut database)
-            .expect("the image is valid");
+        write(&mut machine.image(), &mut database);
         let metadata = SnapshotMetadata {
             conf_state: Some(cluster.conf_state()),
             index: Some(machine.consistent_index()),

@@ -95,7 +95,7 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
         let error = error.filter(|_| database.index > 0);
         return Err(error.unwrap_or_else(|| missing_log_error(dirs, &database, &cluster)));
     }
-    install::replace_store(dirs)?;
+    install::replace_store(dirs, &dirs.new_store)?;
     install::open_store(dirs)
 }
 

@@ -16,6 +16,8 @@ mod state;
 use super::ProgressCallback;
 use super::directory::{check_new, wal_dir};
 use crate::Fatal;
+use crate::boot::received_stores::index_in;
+use crate::metrics::RECEIVED;
 use crate::offline::restore::FIRST_TERM;
 use backend::salvage::Files;
 use bytes::Bytes;
@@ -118,7 +120,8 @@ fn salvage_on(
     log.last_index = log.last_index.max(snapshots.last().map_or(0, raftpb::Snapshot::index));
     let sources = Sources::new(log, Files::open(&*fs, &member.join("store"))?)?;
     let mut warnings = Vec::new();
-    let state = best_state(&*fs, &sources, &snap_files, &mut warnings, report_progress)?;
+    let received = list(&*fs, &member.join(RECEIVED))?;
+    let state = best_state(&fs, &sources, &snap_files, &received, &mut warnings, report_progress)?;
     if state.keys.is_empty() && state.buckets.is_empty() {
         let reason =
             format!("{} has no readable data: restore a backup", options.data_dir.display());
@@ -131,9 +134,10 @@ fn salvage_on(
 
 /// Merges the store with the log. If that loses data, also tries to start from the log alone, or from a database.
 fn best_state(
-    fs: &dyn Fs,
+    fs: &Arc<dyn Fs>,
     sources: &Sources,
     snap_files: &[PathBuf],
+    received: &[PathBuf],
     warnings: &mut Vec<String>,
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<State, Fatal> {
@@ -150,13 +154,18 @@ fn best_state(
     });
     let databases =
         snap_files.iter().filter(|path| name(path).ends_with(".snap.db")).chain(imported);
-    for path in [None].into_iter().chain(databases.map(Some)) {
+    let stores = received.iter().filter(|dir| index_in(&name(dir)).is_some());
+    for path in [None].into_iter().chain(stores.chain(databases).map(Some)) {
         let before = loss(&best);
         if before == (0, 0, false) {
             break;
         }
-        let mut base = match path.map_or(Ok(State::default()), |path| State::of_database(fs, path))
-        {
+        let base = match path {
+            None => Ok(State::default()),
+            Some(dir) if received.contains(dir) => State::of_received_store(fs, dir),
+            Some(file) => State::of_database(&**fs, file),
+        };
+        let mut base = match base {
             Ok(base) => base,
             Err(error) => {
                 warnings.push(format!("ignored {}", go::error_text(&error)));

@@ -3,12 +3,14 @@
 use super::KeyLoss;
 use crate::Fatal;
 use crate::boot::install::open_database;
+use crate::offline::stopped::StoppedMember;
 use backend::salvage::Version;
 use backend::{Bucket, Revision, RevisionKey};
-use bolt::Source as _;
+use bolt::Source;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use vfs::Fs;
 
 pub(super) type SmallBuckets = BTreeMap<(Bucket, Bytes), Bytes>;
@@ -54,8 +56,19 @@ impl State {
         let mut database = open_database(fs, path)?;
         database.check().map_err(Fatal::image(path))?;
         let index = apply::database_index(&database).map_err(Fatal::image(path))?;
+        Self::of_source(&mut database, index, path)
+    }
+
+    /// Reads a store that the member has received, but not installed.
+    pub(super) fn of_received_store(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Self, Fatal> {
+        let mut store = StoppedMember::open_received(Arc::clone(fs), dir)?;
+        let index = store.index();
+        Self::of_source(&mut store, index, dir)
+    }
+
+    fn of_source(database: &mut impl Source, index: u64, path: &Path) -> Result<Self, Fatal> {
         let mut state = Self { index, ..Self::default() };
-        for name in bolt::Source::buckets(&mut database).map_err(Fatal::image(path))? {
+        for name in database.buckets().map_err(Fatal::image(path))? {
             let small = Bucket::ALL.into_iter().find(|bucket| bucket.name().as_bytes() == name);
             let visited = database.visit(&name, &mut |key, value| {
                 if let Some(bucket) = small {

@@ -308,3 +308,24 @@ fn unsuitable_directories_are_rejected() {
     assert!(error("/other", "/new").contains("no readable data"));
     assert!(!fs.exists(Path::new("/new")).unwrap());
 }
+
+#[test]
+fn a_store_that_was_received_but_not_installed_is_used() {
+    let (fs, mut leader) = (MemFs::new(), start(&MemFs::new(), "/data", 5));
+    for key in ["a", "b", "c"] {
+        leader.put(key, "value");
+    }
+    let (mut image, mut stream) =
+        (leader.member.with_machine(|machine| machine.image()), Vec::new());
+    apply::stream::write(&mut image, 0, &mut stream).unwrap();
+    let conf_state = Some(leader.member.cluster().conf_state());
+    let metadata = raftpb::SnapshotMetadata {
+        conf_state,
+        index: Some(image.index()),
+        term: Some(image.term()),
+    };
+    start(&fs, "/data", 5)
+        .log_snapshot(&stream, raftpb::Snapshot { data: None, metadata: Some(metadata) });
+    run(&fs, "/data", "/salvaged", false).unwrap();
+    assert_eq!(content(&start(&fs, "/salvaged", 5)), content(&leader));
+}
