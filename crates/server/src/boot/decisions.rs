@@ -157,7 +157,10 @@ impl Start<'_> {
 
     /// Returns true if a cluster still has its initial members and no restored data, and this member has never started.
     fn is_expected_by(&self, cluster: &KnownCluster) -> bool {
-        let own = cluster.members.iter().find(|member| self.is_own(member));
+        // A replacement of this member has not started either, but it has another id.
+        let initial = self.config.initial_cluster.members(&self.config.initial_cluster_token);
+        let is_initial = |own: &&Member| initial.iter().flatten().any(|member| member.id == own.id);
+        let own = cluster.members.iter().find(|member| self.is_own(member)).filter(is_initial);
         cluster.members.len() == self.config.initial_cluster.urls.len()
             && own.is_some_and(|own| !self.was_active(own, cluster.version))
             && cluster.identity.as_ref().is_none_or(|identity| !identity.history.is_restored())

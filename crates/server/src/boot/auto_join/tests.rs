@@ -175,8 +175,11 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
 /// never been active in that cluster, so it starts as one of the initial members.
 #[tokio::test]
 async fn an_initial_member_starts_together_with_members_of_etcd() {
+    let id =
+        Member::new("a", vec![OWN_URL.to_owned()], &Config::default().initial_cluster_token, None)
+            .id;
     let members =
-        format!(r#"[{{"id":5,"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://h:3"]}}]"#);
+        format!(r#"[{{"id":{id},"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://h:3"]}}]"#);
     let urls = format!("b={}", mock_with_bodies(&[("/members", members)]).url);
     assert_eq!(search_as(Some(0xc1), &urls).await, Ok(None));
 }

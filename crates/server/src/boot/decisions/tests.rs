@@ -73,6 +73,24 @@ fn a_single_member_founds_a_cluster_only_without_any_sign_of_an_earlier_one() {
 }
 
 #[test]
+fn a_replaced_member_does_not_return_to_its_first_id_while_there_is_no_leader() {
+    let members = "a=http://a:1,b=http://b:1";
+    let (config, mut cluster) = (config(members, "ours"), report(members, "ours"));
+    let may_found = |cluster: &KnownCluster| {
+        let listed = vec![("b".to_owned(), Reply::Cluster(cluster.clone()))];
+        let findings = Findings { new_cluster_id: Some(cluster.id), listed, ..<_>::default() };
+        matches!(
+            Start { config: &config }.without_data(&findings),
+            Decision::Join { may_found: true, .. }
+        )
+    };
+    assert!(may_found(&cluster));
+    cluster.members.retain(|member| member.name != "a");
+    cluster.members.push(Member::new("", config.advertise_peer_urls.clone(), "", Some(1)));
+    assert!(!may_found(&cluster));
+}
+
+#[test]
 fn only_a_quorum_with_this_history_prevents_a_forced_cluster() {
     let (config, mut other) = (Config::default(), report("b=http://b:1", ""));
     other.identity.as_mut().unwrap().history.origin = Some(1);
