@@ -1,7 +1,7 @@
 //! The loads of the comparison, with their targets.
 //!
 //! A load is a command line of the load generator, to which the runner adds the duration, rate, endpoints and process
-//! ids.
+//! ids. A load with `--total` has no duration, so both servers end with the same amount of data.
 
 use super::figures::{
     ANON_AFTER, ANON_MAX, BYTES_WRITTEN, CLOSED_LOAD, CORES, CPU, EVENTS, Figure, OPEN_LOAD, P50,
@@ -157,6 +157,31 @@ pub const ROWS: &[Row] = &[
         title: "the load of a Kubernetes API server with watches, lists and leases, \
                 500 clients on 100 connections",
         load: "k8s --conns 100 --clients 500",
+        ..ROW
+    },
+    Row {
+        group: "memory",
+        name: "equal-puts",
+        title: "100,000 puts of 256 bytes, 500 clients on 100 connections",
+        load: "put --total 100000 --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
+        figures: &[ANON_MAX.at_most(1.0), PEAK],
+        ..ROW
+    },
+    Row {
+        group: "memory",
+        name: "equal-txns",
+        title: "100,000 transactions that compare the revision, 500 clients on 100 connections",
+        load: "k8s --total 100000 --lists 0 --leases 0 --no-watch --objects 10000 --val-size 256 \
+               --conns 100 --clients 500",
+        figures: &[ANON_MAX.at_most(1.0), PEAK],
+        ..ROW
+    },
+    Row {
+        group: "memory",
+        name: "equal-k8s",
+        title: "40,000 requests of a Kubernetes API server, 500 clients on 100 connections",
+        load: "k8s --total 40000 --conns 100 --clients 500",
+        figures: &[ANON_MAX.at_most(1.0), PEAK],
         ..ROW
     },
     Row {

@@ -87,8 +87,10 @@ impl Run<'_> {
         }
         self.prepare(&cluster)?;
         let mut additional = vec![format!("--json={}", file.display())];
-        additional.push(format!("--seconds={seconds}"));
-        additional.push(format!("--warmup={WARMUP_SECONDS}"));
+        if !self.row.load.contains("--total") {
+            additional.push(format!("--seconds={seconds}"));
+            additional.push(format!("--warmup={WARMUP_SECONDS}"));
+        }
         additional.extend(self.rate.map(|rate| format!("--rate={rate}")));
         self.load(&cluster, self.row.load, &additional)?;
         let pid = cluster.pid(SLOW_MEMBER);
