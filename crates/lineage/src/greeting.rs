@@ -62,6 +62,9 @@ pub struct Greeting {
     /// The process that has last responded at the receiver's URL.
     #[prost(fixed64, optional, tag = "18")]
     pub responder: Option<u64>,
+    /// A removed member that responds at the receiver's URL.
+    #[prost(fixed64, optional, tag = "19")]
+    pub removed_responder: Option<u64>,
 }
 
 /// One process of a member, from its start to its end.

@@ -40,6 +40,8 @@ pub struct Guard {
     /// other voter, its election needs no message that the guard could drop.
     has_led_without_entries: bool,
     contacts: BTreeMap<u64, Contact>,
+    /// For each peer, the removed member that responds at its URL instead.
+    removed_responders: BTreeMap<u64, u64>,
     /// The time at which this process has learned that the member has forgotten something.
     forgotten_at: Duration,
     /// Whether peers and the disk should get the present state without delay.
@@ -137,6 +139,7 @@ impl Guard {
             has_had_leader: false,
             has_led_without_entries: false,
             contacts: BTreeMap::new(),
+            removed_responders: BTreeMap::new(),
             forgotten_at: Duration::ZERO,
             is_urgent: true,
             greeted: <_>::default(),

@@ -43,6 +43,7 @@ impl Guard {
             receiver_was_active: cluster.member(to).is_some_and(|to| !to.client_urls.is_empty()),
             receiver_is_removed: cluster.is_removed(to),
             duplicate,
+            removed_responder: self.removed_responders.get(&to).copied(),
             responder: contact
                 .and_then(|contact| contact.responded_at.map(|_| contact.greeting.run.process)),
         }
@@ -60,6 +61,15 @@ impl Guard {
         cluster: &Cluster,
         now: Duration,
     ) -> Result<(), &'static str> {
+        if channel == Channel::Response {
+            match greeting
+                .as_ref()
+                .filter(|peer| peer.from != from && cluster.is_removed(peer.from))
+            {
+                Some(removed) => self.removed_responders.insert(from, removed.from),
+                None => self.removed_responders.remove(&from),
+            };
+        }
         if greeting.as_ref().is_some_and(|peer| (peer.from, peer.to) != (from, self.record.id)) {
             return Err("the address leads to another member");
         }

@@ -40,6 +40,13 @@ impl Shared {
         channel: Channel,
     ) -> Result<(), &'static str> {
         let cluster = self.cluster();
+        // A member that has not received its own addition may know no peers to ask, so a voter must tell it.
+        let reports_removal = |peer: &Greeting| {
+            peer.removed_responder == Some(self.id) && peer.voters.contains(&from)
+        };
+        if cluster.member(self.id).is_none() && greeting.as_ref().is_some_and(reports_removal) {
+            self.own_removal_confirmed();
+        }
         self.update_guard(|guard| guard.receive(from, greeting, channel, &cluster, self.now()))
     }
 

@@ -1,6 +1,7 @@
 //! Old copies of disks, clones, recreated clusters and forgotten flags, with real processes and while a client writes.
 
 use super::*;
+use quorate_process::wait_for_status;
 use std::path::Path;
 use std::process::Command;
 
@@ -41,11 +42,7 @@ pub(super) fn roll_back(member: &mut Server) {
 }
 
 pub(super) async fn id(member: &Server) -> u64 {
-    quorate_process::wait_for_status(member)
-        .await
-        .header
-        .expect("a response has a header")
-        .member_id
+    wait_for_status(member).await.header.expect("a response has a header").member_id
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,4 +121,30 @@ async fn a_grown_cluster_survives_the_flags_of_its_first_member() {
     forced.add_flag("--force-new-cluster=true");
     assert_refused(&mut forced, "so the cluster has a quorum");
     assert!(writer.check(&members).await > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_member_that_never_received_an_entry_learns_of_its_removal() {
+    let mut members = prepare(3, 2);
+    start(&mut members[..2]);
+    let (operator, all) = (client(&members[..1]), initial_cluster(&members));
+    let first =
+        operator.member_add([members[2].peer_url()], true).await.unwrap().member.unwrap().id;
+    // Without a leader, the new member gets its id, but no entry.
+    members[..2].iter_mut().for_each(stop);
+    members[0].spawn();
+    wait_for_status(&members[0]).await;
+    members[2].add_flag(&all);
+    members[2].add_flag("--initial-cluster-state=existing");
+    members[2].spawn();
+    wait_for_log(&members[2], "became follower").await;
+    members[2].kill();
+    start(&mut members[1..2]);
+    operator.member_remove(first).await.unwrap();
+    operator.member_add([members[2].peer_url()], true).await.unwrap();
+
+    members[2].add_flag("--initial-cluster-state=auto");
+    assert_refused(&mut members[2], "set the data of the removed member aside");
+    start(&mut members[2..]);
+    wait_for_voters(&members).await;
 }
