@@ -4,17 +4,20 @@
 //! Most requests are handled at once. From the first one that must wait, a task handles the rest of the stream, because
 //! responses must have the order of the requests.
 
+mod monitor;
+
 use crate::call::gate::Call;
 use crate::call::request_queue::RequestQueue;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed_on_stream;
 use bytes::Bytes;
 use grpc::{Code, Status};
+use monitor::Monitor;
+pub(crate) use monitor::SharedMonitor;
 use net::boxed;
 use prost::Message;
 use server::metrics::Counter;
 use std::sync::Arc;
-use tokio::task::AbortHandle;
 
 /// Sends the responses of a stream, from any thread. Never blocks.
 pub(crate) trait ResponseSink: Clone + Send + Sync + 'static {
@@ -75,7 +78,7 @@ pub(crate) struct Session<M: StreamMethod, S: ResponseSink> {
     /// The stream has ended with an error. Requests can arrive until the client knows this, and are ignored.
     has_failed: bool,
     /// Runs [`StreamMethod::run`], and ends the stream when the client should move to another member.
-    monitor: AbortHandle,
+    monitor: Option<Monitor<S>>,
 }
 
 impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
@@ -84,15 +87,21 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
         let interrupted = call.caller().interrupted(call.server());
         let monitor = {
             let (method, sink) = (Arc::clone(&method), sink.clone());
-            tokio::spawn(boxed(async move {
+            Monitor::spawn(async move {
                 let error = tokio::select! {
                     error = interrupted => error,
                     error = method.run() => error,
                 };
                 sink.end(error.into());
-            }))
+            })
         };
-        Self { method, sink, queue: None, has_failed: false, monitor: monitor.abort_handle() }
+        Self { method, sink, queue: None, has_failed: false, monitor: Some(monitor) }
+    }
+
+    /// Like [`Session::open`], but without a task for this stream. Only for methods without [`StreamMethod::run`].
+    pub(crate) fn open_shared(call: Call<'_>, sink: S, monitor: &mut SharedMonitor<S>) -> Self {
+        let (method, monitor) = (Arc::new(M::open(call, &sink)), monitor.add(call, sink.clone()));
+        Self { method, sink, queue: None, has_failed: false, monitor: Some(monitor) }
     }
 
     pub(crate) fn message(&mut self, message: Bytes) {
@@ -117,7 +126,7 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
     pub(crate) fn half_closed(&mut self) {
         if M::ENDS_WITH_REQUESTS {
             // A stopping member finishes this call like a unary one.
-            self.monitor.abort();
+            self.monitor = None;
             // If there is a task, it ends the call after the last request in its queue.
             if self.queue.take().is_none() {
                 self.sink.end(Status::OK);
@@ -153,12 +162,6 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
             sink.end(Status::OK);
         }));
         queue
-    }
-}
-
-impl<M: StreamMethod, S: ResponseSink> Drop for Session<M, S> {
-    fn drop(&mut self) {
-        self.monitor.abort();
     }
 }
 

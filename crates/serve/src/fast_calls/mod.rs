@@ -13,7 +13,7 @@ mod unary;
 use crate::call::caller::Caller;
 use crate::call::gate::{Call, CallRecord, Entered, Gate, Request};
 use crate::call::resources::Resources;
-use crate::call::session::{ResponseSink, Session};
+use crate::call::session::{ResponseSink, Session, SharedMonitor};
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed;
 use crate::methods::Method;
@@ -33,6 +33,7 @@ type Responder = http2::Responder<CallResponse>;
 /// Handles the frequent calls of one connection.
 pub(crate) struct Calls {
     gate: Gate,
+    renewals: SharedMonitor<Responder>,
 }
 
 /// An open call.
@@ -53,7 +54,10 @@ enum Kind {
 impl Calls {
     pub(crate) fn new(resources: Resources, caller: Caller, metrics: Arc<RequestMetrics>) -> Self {
         let caller = Caller { accepts_parts: true, ..caller };
-        Self { gate: Gate::new(resources, caller, Some(CallCounter::for_fast_calls(metrics))) }
+        Self {
+            gate: Gate::new(resources, caller, Some(CallCounter::for_fast_calls(metrics))),
+            renewals: SharedMonitor::new(),
+        }
     }
 
     /// Decodes the request of a unary call, and passes it through the gate to `execute`.
@@ -93,7 +97,11 @@ impl Handler for Calls {
                 Ok(call) if method == Method::Watch => {
                     Kind::Watch(Session::open(call, responder.clone()))
                 }
-                Ok(call) => Kind::KeepAlive(Session::open(call, responder.clone())),
+                Ok(call) => Kind::KeepAlive(Session::open_shared(
+                    call,
+                    responder.clone(),
+                    &mut self.renewals,
+                )),
                 Err(status) => {
                     self.gate.close(&mut record, status.code);
                     return Route::Reject(status);

@@ -148,3 +148,27 @@ async fn a_closed_stream_leaves_no_task() {
     wait_for_tasks(watch).await;
     member.server.stop().await;
 }
+
+#[tokio::test]
+async fn a_shared_monitor_ends_open_and_later_streams_but_forgets_closed_ones() {
+    let (member, caller) = (Member::start_with(Config::default()).await, Caller::default());
+    let (call, mut monitor) = (member.call(&caller, Method::Watch).await, SharedMonitor::new());
+    let mut open =
+        || Session::<KeepAlive, _>::open_shared(call, ResponseQueue::default(), &mut monitor);
+    let wait_for_end = async |stream: Session<KeepAlive, ResponseQueue>| {
+        let ended = async {
+            while !stream.sink.is_closed() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(Duration::from_secs(20), ended).await.expect("the stream ends");
+    };
+    let forgotten = open().sink.clone();
+    let streams = [open(), open()];
+    member.server.stop().await;
+    for stream in streams {
+        wait_for_end(stream).await;
+    }
+    wait_for_end(open()).await;
+    assert!(!forgotten.is_closed());
+}
