@@ -70,7 +70,7 @@ fn summarize(status: &status::Status) -> String {
 /// Returns the path at which a member saves the store or database of a leader's `snapshot`. `dir` contains the log.
 fn received_path(dir: &Path, snapshot: &Snapshot) -> PathBuf {
     let name = format!("{:016x}", snapshot.index());
-    let store = dir.with_file_name("store.received").join(&name);
+    let store = dir.with_file_name(format!("store.received.{name}"));
     if store.exists() { store } else { dir.with_file_name("snap").join(name + ".snap.db") }
 }
 

@@ -531,7 +531,7 @@ fn verify_checks_a_received_store() {
     write(folder.path());
     let member = folder.path().join("received/member");
     fs::remove_file(member.join("snap/0000000000000006.snap.db")).unwrap();
-    let store = member.join("store.received/0000000000000006");
+    let store = member.join("store.received.0000000000000006");
     fs::create_dir_all(&store).unwrap();
     vfs::Fs::rename(&OsFs, &folder.path().join("quorate/member/store"), &store).unwrap();
     let output = run(folder.path(), "verify received");

@@ -1,6 +1,6 @@
 //! The directories of a member.
 
-use crate::metrics::{Metrics, Part, RECEIVED, measured};
+use crate::metrics::{Metrics, Part, measured};
 use crate::{Config, Repairs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,8 +32,6 @@ pub(crate) struct Dirs {
     pub new_store: PathBuf,
     /// The replaced store, until it is removed.
     pub old_store: PathBuf,
-    /// Contains the stores that a leader has sent with snapshots.
-    pub received: PathBuf,
     /// Receives the damage that is found in these directories.
     pub repairs: Arc<Repairs>,
     pub wal_options: wal::Options,
@@ -65,7 +63,6 @@ impl Dirs {
             store: member.join("store"),
             new_store: member.join("store.new"),
             old_store: member.join("store.old"),
-            received: member.join(RECEIVED),
             repairs: Arc::default(),
             wal_options: wal::Options { sync: !config.unsafe_no_fsync, ..wal::Options::default() },
             store_options: backend::Options::default(),

@@ -1,13 +1,17 @@
 //! The stores that a leader has sent as streams, from their arrival until one of them replaces the member's store.
 //!
 //! ```text
-//! member/store.received/<index>/   complete and durable
-//! member/store.received/tmp.<n>/   is being filled or removed
+//! member/store.received.<index>/   complete and durable
+//! member/store.received.tmp.<n>/   is being filled or removed
 //! ```
 //! There can be several of both, because a new leader can send a snapshot before the previous one is installed.
+//!
+//! They are next to `store`, because a power failure during a rename between two directories can leave both names.
+//! Removing the leftover would then empty the member's store.
 
 use crate::Fatal;
 use crate::boot::dirs::Dirs;
+use crate::metrics::RECEIVED;
 use apply::stream::Head;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -24,7 +28,7 @@ pub(crate) fn save(dirs: &Dirs, from: &mut dyn Read, index: u64) -> Result<(), F
             .map_err(|error| wal::snap::Error::Receive { index, reason: go::error_text(&error) })?;
         match find(dirs, index)? {
             // Its rename may have failed before it became durable.
-            Some(_) => dirs.fs.sync_dir(&dirs.received),
+            Some(_) => dirs.fs.sync_dir(dirs.member()),
             None => dirs.fs.rename(&temporary, &path),
         }
         .map_err(Fatal::disk(&path))
@@ -67,12 +71,17 @@ pub(crate) fn remove_before(dirs: &Dirs, index: u64) -> Result<(), Fatal> {
 
 /// Removes the incomplete stores of an earlier process.
 pub(crate) fn remove_leftovers(dirs: &Dirs) -> Result<(), Fatal> {
-    remove_all(dirs, |name| name.starts_with("tmp."), |path| dirs.fs.remove_dir_all(path))
+    remove_all(
+        dirs,
+        |name| name.starts_with(&format!("{RECEIVED}tmp.")),
+        |path| dirs.fs.remove_dir_all(path),
+    )
 }
 
 /// Returns the index in the name of a complete store.
 pub(crate) fn index_in(name: &str) -> Option<u64> {
-    u64::from_str_radix(name, 16).ok().filter(|_| name.len() == 16)
+    let digits = name.strip_prefix(RECEIVED).filter(|digits| digits.len() == 16)?;
+    u64::from_str_radix(digits, 16).ok()
 }
 
 fn remove_all(
@@ -80,16 +89,16 @@ fn remove_all(
     matches: impl Fn(&str) -> bool,
     remove: impl Fn(&Path) -> vfs::Result<()>,
 ) -> Result<(), Fatal> {
-    let removed = dirs.fs.read_dir(&dirs.received).and_then(|names| {
+    let removed = dirs.fs.read_dir(dirs.member()).and_then(|names| {
         names
             .iter()
             .filter(|name| matches(name))
-            .try_for_each(|name| remove(&dirs.received.join(name)))
+            .try_for_each(|name| remove(&dirs.member().join(name)))
     });
     match removed {
-        // Nothing was ever received, or another thread removes the same stores.
+        // Another thread removes the same stores.
         Err(error) if error.is_not_found() => Ok(()),
-        removed => removed.map_err(Fatal::disk(&dirs.received)),
+        removed => removed.map_err(Fatal::disk(dirs.member())),
     }
 }
 
@@ -105,12 +114,12 @@ fn remove_slowly(dirs: &Dirs, store: &Path) -> vfs::Result<()> {
 }
 
 fn path(dirs: &Dirs, index: u64) -> PathBuf {
-    dirs.received.join(format!("{index:016x}"))
+    dirs.member().join(format!("{RECEIVED}{index:016x}"))
 }
 
 fn temporary_path(dirs: &Dirs) -> PathBuf {
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    dirs.received.join(format!("tmp.{:016x}", NEXT.fetch_add(1, Ordering::Relaxed)))
+    dirs.member().join(format!("{RECEIVED}tmp.{:016x}", NEXT.fetch_add(1, Ordering::Relaxed)))
 }
 
 #[cfg(test)]
@@ -137,9 +146,10 @@ mod tests {
 
     fn indexes(dirs: &Dirs) -> Vec<Option<u64>> {
         dirs.fs
-            .read_dir(&dirs.received)
+            .read_dir(dirs.member())
             .unwrap_or_default()
             .iter()
+            .filter(|name| name.starts_with(RECEIVED))
             .map(|name| index_in(name))
             .collect()
     }
@@ -159,6 +169,22 @@ mod tests {
         assert_eq!(indexes(&dirs), [Some(first), Some(second)]);
         remove_before(&dirs, second).unwrap();
         assert_eq!(indexes(&dirs), [Some(second)]);
+    }
+
+    #[test]
+    fn a_power_failure_does_not_give_an_installed_store_two_names() {
+        let (index, stream) = next_stream(&mut SingleMember::start(Config::default()));
+        let disk = MemFs::new();
+        let (_, dirs) = start(&disk);
+        save(&dirs, &mut &stream[..], index).unwrap();
+        dirs.fs.rename(&dirs.store, &dirs.old_store).unwrap();
+        disk.fail_power_after(1);
+        dirs.fs.rename(&path(&dirs, index), &dirs.store).unwrap_err();
+        for seed in 0..100 {
+            let disk = disk.crash(seed);
+            let exists = |path: &Path| vfs::Fs::exists(&disk, path).unwrap();
+            assert_ne!(exists(&path(&dirs, index)), exists(&dirs.store), "seed {seed}");
+        }
     }
 
     #[test]

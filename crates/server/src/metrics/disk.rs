@@ -37,15 +37,15 @@ impl Disk {
     }
 }
 
-/// The name of the directory in `member` with the stores that a leader has sent.
-pub(crate) const RECEIVED: &str = "store.received";
+/// The start of the names of the directories with the stores that a leader has sent.
+pub(crate) const RECEIVED: &str = "store.received.";
 
 /// The part of a member to which files belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Log,
     /// Snapshots of raft, and databases that the leader has sent. The databases have separate metrics, and are
-    /// recognized by the suffix `.snap.db` of their file names, or by the directory [`RECEIVED`].
+    /// recognized by the suffix `.snap.db` of their file names, or by [`RECEIVED`].
     Snapshots,
     Store,
 }
@@ -134,7 +134,10 @@ impl MeasuredFile {
 impl MeasuredFs {
     fn kind(&self, path: &Path) -> Kind {
         let is_database = path.as_os_str().as_encoded_bytes().ends_with(b".snap.db")
-            || path.iter().nth_back(2).is_some_and(|name| name == RECEIVED);
+            || path
+                .iter()
+                .nth_back(1)
+                .is_some_and(|dir| dir.to_string_lossy().starts_with(RECEIVED));
         match self.part {
             Part::Log => Kind::Log,
             Part::Snapshots if is_database => Kind::ReceivedDatabase,

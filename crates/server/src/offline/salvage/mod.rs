@@ -17,7 +17,6 @@ use super::ProgressCallback;
 use super::directory::{check_new, wal_dir};
 use crate::Fatal;
 use crate::boot::received_stores::index_in;
-use crate::metrics::RECEIVED;
 use crate::offline::restore::FIRST_TERM;
 use backend::salvage::Files;
 use bytes::Bytes;
@@ -120,7 +119,8 @@ fn salvage_on(
     log.last_index = log.last_index.max(snapshots.last().map_or(0, raftpb::Snapshot::index));
     let sources = Sources::new(log, Files::open(&*fs, &member.join("store"))?)?;
     let mut warnings = Vec::new();
-    let received = list(&*fs, &member.join(RECEIVED))?;
+    let mut received = list(&*fs, &member)?;
+    received.retain(|dir| dir.file_name().and_then(|name| index_in(name.to_str()?)).is_some());
     let state = best_state(&fs, &sources, &snap_files, &received, &mut warnings, report_progress)?;
     if state.keys.is_empty() && state.buckets.is_empty() {
         let reason =
@@ -154,8 +154,7 @@ fn best_state(
     });
     let databases =
         snap_files.iter().filter(|path| name(path).ends_with(".snap.db")).chain(imported);
-    let stores = received.iter().filter(|dir| index_in(&name(dir)).is_some());
-    for path in [None].into_iter().chain(stores.chain(databases).map(Some)) {
+    for path in [None].into_iter().chain(received.iter().chain(databases).map(Some)) {
         let before = loss(&best);
         if before == (0, 0, false) {
             break;
