@@ -61,6 +61,7 @@ async fn clusters_that_share_a_target_keep_all_points() {
     points.push(save(&backup, &restored.members, "restored").await);
 
     old.members[0].kill();
+    old.wait_for_leader_among(&[1, 2]).await;
     points.push(save(&backup, &old.members[1..], "lost with the quorum").await);
     old.members.truncate(1);
     old.members[0].add_flag("--force-new-cluster");
