@@ -1,7 +1,7 @@
 //! A queue that serves clients in turn, by cost: first by identity, then by connection.
 //!
 //! Each level has a virtual clock that shows the cost that each of its clients would have received from perfect sharing
-//! (weighted fair queuing). After its turn, a client's next one is later by the cost of its item. So cheap items overtake
+//! (weighted fair queuing). After its turn, a client's next one is later by the cost of that turn. So cheap items overtake
 //! expensive ones, but cannot starve them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -30,13 +30,20 @@ pub(super) struct FairQueue<T>(Level<Level<VecDeque<(Demand, T)>>>);
 
 #[derive(Debug)]
 struct Level<Q> {
-    /// The clients with waiting items, each with the bytes of these items.
-    clients: HashMap<u64, (u64, Q)>,
+    /// The clients with waiting items.
+    clients: HashMap<u64, Client<Q>>,
     /// The clients by the time of their next turn, and then by arrival.
     turns: BTreeMap<(u128, u64), u64>,
     now: u128,
     arrivals: u64,
     bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Client<Q> {
+    items: Q,
+    bytes: u64,
+    served_in_turn: u64,
 }
 
 impl<T> FairQueue<T> {
@@ -59,17 +66,18 @@ impl<T> FairQueue<T> {
         self.0.add(identity, demand).add(connection, demand).push_back((demand, item));
     }
 
-    /// Removes the next item, if the condition holds for it.
+    /// Removes the next item, if the condition holds for it. A turn lasts until its items have cost `turn_cost`.
     pub(super) fn pop_if(
         &mut self,
+        turn_cost: u64,
         condition: impl FnOnce(Demand, &T) -> bool,
     ) -> Option<(Demand, T)> {
         let connections = self.0.next()?;
         let items = connections.next()?;
         items.front().filter(|(demand, item)| condition(*demand, item))?;
         let (demand, item) = items.pop_front()?;
-        connections.end_turn(demand);
-        self.0.end_turn(demand);
+        connections.charge(demand, turn_cost);
+        self.0.charge(demand, turn_cost);
         Some((demand, item))
     }
 
@@ -90,10 +98,10 @@ impl<Q: Default> Level<Q> {
         if !self.clients.contains_key(&client) {
             self.schedule(client, self.now + u128::from(demand.cost) * STEPS);
         }
-        let (bytes, queue) = self.clients.entry(client).or_default();
-        *bytes += demand.waiting_bytes;
+        let client = self.clients.entry(client).or_default();
+        client.bytes += demand.waiting_bytes;
         self.bytes += demand.waiting_bytes;
-        queue
+        &mut client.items
     }
 
     fn schedule(&mut self, client: u64, time: u128) {
@@ -102,26 +110,32 @@ impl<Q: Default> Level<Q> {
     }
 
     fn next(&mut self) -> Option<&mut Q> {
-        Some(&mut self.clients.get_mut(self.turns.first_key_value()?.1)?.1)
+        Some(&mut self.clients.get_mut(self.turns.first_key_value()?.1)?.items)
     }
 
-    fn end_turn(&mut self, served: Demand) {
-        let ((time, _), client) = self.turns.pop_first().expect("a client has had its turn");
-        let cost = u128::from(served.cost) * STEPS;
-        self.now = self.now.max(time.saturating_sub(cost)) + cost / self.clients.len() as u128;
-        let (bytes, _) = self.clients.get_mut(&client).expect("each turn has a client");
+    fn charge(&mut self, served: Demand, turn_cost: u64) {
+        let turn = self.turns.first_entry().expect("a client has its turn");
+        let client = self.clients.get_mut(turn.get()).expect("each turn has a client");
         self.bytes -= served.waiting_bytes;
-        *bytes -= served.waiting_bytes;
-        if *bytes == 0 {
-            self.clients.remove(&client);
-        } else {
+        client.bytes -= served.waiting_bytes;
+        client.served_in_turn += served.cost;
+        let has_items = client.bytes > 0;
+        if has_items && client.served_in_turn < turn_cost {
+            return;
+        }
+        let cost = u128::from(std::mem::take(&mut client.served_in_turn)) * STEPS;
+        let ((time, _), client) = turn.remove_entry();
+        self.now = self.now.max(time.saturating_sub(cost)) + cost / self.clients.len() as u128;
+        if has_items {
             self.schedule(client, time.max(self.now) + cost);
+        } else {
+            self.clients.remove(&client);
         }
     }
 
     fn if_heavy(&self, client: u64) -> Option<&Q> {
-        let (bytes, queue) = self.clients.get(&client)?;
-        (2 * bytes * self.clients.len() as u64 >= self.bytes).then_some(queue)
+        let Client { items, bytes, .. } = self.clients.get(&client)?;
+        (2 * bytes * self.clients.len() as u64 >= self.bytes).then_some(items)
     }
 }
 
@@ -142,7 +156,7 @@ mod tests {
             queue.push(demand(2, 0, 50), 2);
         }
         while served[0] < 1000 {
-            let (demand, identity) = queue.pop_if(|_, _| true).unwrap();
+            let (demand, identity) = queue.pop_if(1, |_, _| true).unwrap();
             served[identity] += demand.cost;
         }
         assert!(served.iter().all(|cost| (950..=1050).contains(cost)), "{served:?}");
@@ -154,7 +168,7 @@ mod tests {
         queue.push(demand(0, 0, 20), "large");
         let turn = (1..100).find(|connection| {
             queue.push(demand(0, *connection, 1), "small");
-            queue.pop_if(|_, _| true).unwrap().1 == "large"
+            queue.pop_if(1, |_, _| true).unwrap().1 == "large"
         });
         assert!(turn.is_some_and(|turn| (20..=40).contains(&turn)), "{turn:?}");
     }
@@ -164,9 +178,21 @@ mod tests {
         let mut queue = FairQueue::new();
         (0..80).for_each(|number| queue.push(demand(0, number % 8, 200), "large"));
         for _ in 0..40 {
-            assert_eq!(queue.pop_if(|_, _| true).unwrap().1, "large");
+            assert_eq!(queue.pop_if(1, |_, _| true).unwrap().1, "large");
             queue.push(demand(0, 8, 1), "small");
-            assert_eq!(queue.pop_if(|_, _| true).unwrap().1, "small");
+            assert_eq!(queue.pop_if(1, |_, _| true).unwrap().1, "small");
         }
+    }
+
+    #[test]
+    fn long_turns_keep_the_items_of_a_connection_together_and_let_a_newcomer_pass() {
+        let mut queue = FairQueue::new();
+        (0..800).for_each(|number| queue.push(demand(0, number % 8, 1), number % 8));
+        let pop = |queue: &mut FairQueue<u64>| queue.pop_if(20, |_, _| true).unwrap().1;
+        for number in 0..190 {
+            assert_eq!(pop(&mut queue), number / 20 % 8);
+        }
+        queue.push(demand(0, 8, 1), 8);
+        assert!((0..20).any(|_| pop(&mut queue) == 8));
     }
 }

@@ -6,6 +6,9 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+/// In a large pool, a turn has several small items. They end together, so their responses share a write to the socket.
+const TURNS_PER_CAPACITY: u64 = 256;
+
 /// A limited amount of work or memory. A demand above the capacity is served alone. Clones share the pool.
 #[derive(Debug, Clone)]
 pub(crate) struct Pool(Arc<Mutex<State>>);
@@ -75,8 +78,9 @@ fn fits(demand: Demand, used: u64, capacity: u64) -> bool {
 impl State {
     fn serve(&mut self) {
         let Self { capacity, used, queue, .. } = self;
-        while let Some((demand, grant)) =
-            queue.pop_if(|demand, grant| grant.is_closed() || fits(demand, *used, *capacity))
+        let turn_cost = *capacity / TURNS_PER_CAPACITY;
+        while let Some((demand, grant)) = queue
+            .pop_if(turn_cost, |demand, grant| grant.is_closed() || fits(demand, *used, *capacity))
         {
             if grant.send(()).is_ok() {
                 *used += demand.cost;
