@@ -18,7 +18,7 @@
 //! Clients that renew in time cause no term checkpoints, except after an election. A lease gets term checkpoints:
 //! - If it was granted or renewed in this term: after half of its time to live has passed without a renewal.
 //! - Otherwise: at 0.5, 1, 2, 4 seconds and so on from the start of the term. With many leases (`SPREAD_FROM`), the
-//!   first checkpoint is delayed until half of the time to live has passed.
+//!   first checkpoint is delayed until half of the time to live has passed. See also `term_checkpoint::first_delay`.
 //!
 //! Expired leases are not removed here: [`Expiry::due`] returns them, and the caller revokes them through the log.
 //! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
@@ -27,7 +27,7 @@ mod pauses;
 mod spread;
 
 use crate::Lease;
-use crate::term_checkpoint::TermCheckpoint;
+use crate::term_checkpoint::{self, TermCheckpoint};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::time::Duration;
@@ -466,8 +466,15 @@ impl Expiry {
             let at = state.next_term_checkpoint(self.promoted_at, now);
             // Most clients renew their leases soon after a change of leader, and a renewal that must remove a term
             // checkpoint needs a log entry. So if there are many leases, wait for the renewals.
-            let halfway = self.promoted_at + duration(state.ttl) / 2;
-            if has_many_leases && !state.renewed { at.max(halfway) } else { at }
+            let ttl = duration(state.ttl);
+            let delay = match state {
+                LeaseState { renewed: false, .. } if has_many_leases => ttl / 2,
+                LeaseState { renewed: false, checkpoint: 0, .. } => {
+                    term_checkpoint::first_delay(ttl, self.terms.previous, self.terms.current)
+                }
+                _ => Duration::ZERO,
+            };
+            at.max(self.promoted_at + delay)
         } else {
             return;
         };

@@ -36,6 +36,17 @@ const TERM_BITS: u32 = 63 - MILLIS_BITS;
 
 const TERM_MASK: u64 = (1 << TERM_BITS) - 1;
 
+/// Returns how long a new leader waits with the first checkpoint of a lease that has none.
+///
+/// A few seconds mean nothing to a lease of hours, so it waits for a minute. Every sixteenth term does not wait, so that
+/// the lease expires even if no leader lasts that long.
+///
+/// Compat: etcd's robustness suite reads the log after an election, and panics at a checkpoint of its leases.
+pub(crate) fn first_delay(ttl: Duration, previous_term: u64, term: u64) -> Duration {
+    let may_wait = ttl >= Duration::from_secs(3600) && term / 16 == previous_term / 16;
+    if may_wait { Duration::from_secs(60) } else { Duration::ZERO }
+}
+
 impl TermCheckpoint {
     /// Returns `None` if the remaining time does not fit into a term checkpoint.
     pub(crate) fn new(term: u64, remaining: Duration) -> Option<Self> {

@@ -304,6 +304,28 @@ fn an_idle_lease_expires_although_the_leader_often_changes() {
 }
 
 #[test]
+fn a_lease_of_hours_gets_no_entry_right_after_one_election_but_expires_despite_many() {
+    let (mut remaining_ttl, mut recorded_terms) = (0, Vec::new());
+    // Failed elections skip terms.
+    for current in (3..1000).step_by(2) {
+        let terms = Terms { current, previous: current - 2 };
+        let mut leader = leader_of(terms, [Lease { id: 1, ttl: 7200, remaining_ttl }]);
+        for now in (0..20).map(s) {
+            if !leader.due(now, 9).is_empty() {
+                assert!(recorded_terms[0] > 9, "{recorded_terms:?}");
+                return;
+            }
+            for (id, remaining) in leader.due_checkpoints(now, 9) {
+                leader.checkpoint_applied(id, remaining, now);
+                remaining_ttl = remaining;
+                recorded_terms.push(current);
+            }
+        }
+    }
+    panic!("the lease never expires");
+}
+
+#[test]
 fn a_new_term_demotes_the_leader_until_it_is_promoted_again() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10)]);
     expiry.start_term(Terms { current: 6, previous: 5 });
