@@ -70,6 +70,10 @@ pub fn run_on_release_build() -> Result<()> {
     test(&[&PACKAGES[..], &tests].concat(), Some(&target_directory()?.join("budget/quorate")))
 }
 
+/// This test runs alone. It saturates three unoptimised members and expects them to meet the default timeouts, which they
+/// cannot with a fraction of a processor.
+const OVERLOAD_TEST: &str = "greedy_clients_cause_no_election_and_cost_no_lease";
+
 /// Runs all tests, with parallel steps to use all processors: etcd is installed during the build, and the tests of this
 /// program and of the documentation are built while the others run, which mostly wait for servers.
 fn run_all(target: &Path, started: Instant) -> Result<()> {
@@ -83,8 +87,11 @@ fn run_all(target: &Path, started: Instant) -> Result<()> {
     // This is the debug build from the tests. The long tests use the release build.
     let server = target.join("debug/quorate");
     let server = Some(&*server).filter(|server| server.exists());
+    let prepare_overload = |command: &mut Command| prepare(command.arg(OVERLOAD_TEST), server);
+    let process_tests = programs.iter().filter(|program| program.package() == "process");
+    let overload = programs::run(&Vec::from_iter(process_tests.cloned()), prepare_overload);
     let prepare = |command: &mut Command| {
-        command.args(["--skip", COUNTS_TEST]);
+        command.args(["--skip", COUNTS_TEST, "--skip", OVERLOAD_TEST]);
         prepare(command, server);
     };
     thread::scope(|scope| {
@@ -93,7 +100,7 @@ fn run_all(target: &Path, started: Instant) -> Result<()> {
             xtask.and(test(&[&["--doc", "--quiet"], &packages[..]].concat(), server))
         });
         // The other tests run even if one program has failed, so that their figures are printed too.
-        programs::run(&programs, prepare).and(join(others))
+        programs::run(&programs, prepare).and(join(others)).and(overload)
     })
 }
 
