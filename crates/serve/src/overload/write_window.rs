@@ -44,6 +44,8 @@ struct State {
     closed: u64,
     /// The durations of the last writes that met little load. Otherwise, a duration would depend on the window itself.
     idle_latencies: [Duration; 4],
+    /// Only a write that arrives after the last sample is the next one, because simultaneous writes share a slow sync.
+    closed_at_last_sample: u64,
     next_review: Instant,
 }
 
@@ -66,6 +68,7 @@ impl WriteWindow {
             opened: 0,
             closed: 0,
             idle_latencies: [Duration::ZERO; 4],
+            closed_at_last_sample: 0,
             next_review: Instant::now(),
         };
         Arc::new(Self {
@@ -150,9 +153,11 @@ impl Drop for OpenWrite {
         state.closed += self.ticket.cost();
         if let Some(latency) = self.latency
             && state.opened - self.closed_before <= self.window.narrow / 2
+            && self.closed_before >= state.closed_at_last_sample
         {
             let [_, a, b, c] = state.idle_latencies;
             state.idle_latencies = [a, b, c, latency];
+            state.closed_at_last_sample = state.closed;
         }
     }
 }
@@ -190,5 +195,15 @@ mod tests {
         assert_eq!(width(&window, &[&other, &a]).await, 100);
         (0..4).for_each(|_| window.open(&a, 1, 1).unwrap().close(Some(LATENCY_STEP * 10)));
         assert_eq!(width(&window, &[&a, &other]).await, 1000, "a slow disk needs larger groups");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_sync_does_not_widen_the_window() {
+        let window = WriteWindow::new(u64::MAX);
+        let [ann, bob] = ["ann", "bob"].map(|name| Arc::new(Account::new(None, name)));
+        let before = width(&window, &[&ann, &bob]).await;
+        let group: Vec<_> = (0..10).map(|_| window.open(&ann, 1, 1).unwrap()).collect();
+        group.into_iter().for_each(|write| write.close(Some(Duration::from_secs(1))));
+        assert_eq!(width(&window, &[&ann, &bob]).await, before);
     }
 }
