@@ -95,7 +95,8 @@ async fn greedy_clients_cause_no_election_and_cost_no_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
-    let cluster = three_members(&Options::default().with_rare_elections().flag("--bcrypt-cost=4"));
+    let options = Options::default().with_rare_elections().flag("--memory-budget=1GiB");
+    let cluster = three_members(&options.flag("--bcrypt-cost=4"));
     let server = &cluster.members[0];
     let (root, mut tokens) = (users::enable(server).await, Vec::new());
     for name in ["one", "hundred"] {
@@ -104,8 +105,9 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
         tokens.push(users::log_in(server, name, "secret").await.unwrap());
     }
     let put = PutRequest { key: "/key".into(), value: vec![0; 20_000].into(), ..<_>::default() };
+    // A user gets no more than it asks for. With a slow disk, 1,600 of these puts run at once, so each asks for over half.
     let greedy =
-        [(&tokens[0], 1, 600), (&tokens[1], 100, 18)].map(|(token, connections, callers)| {
+        [(&tokens[0], 1, 1100), (&tokens[1], 100, 24)].map(|(token, connections, callers)| {
             let mut greedy = Greedy::default();
             for channel in (0..connections).flat_map(|_| vec![server.channel(); callers]) {
                 let (token, put) = (token.clone(), put.clone());
