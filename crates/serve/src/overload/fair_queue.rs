@@ -66,16 +66,17 @@ impl<T> FairQueue<T> {
         self.0.add(identity, demand).add(connection, demand).push_back((demand, item));
     }
 
-    /// Removes the next item, if the condition holds for it. A turn lasts until its items have cost `turn_cost`.
-    pub(super) fn pop_if(
+    /// Removes the next item if `actual_cost` returns a cost for it. A turn lasts until its items have cost `turn_cost`.
+    pub(super) fn pop(
         &mut self,
         turn_cost: u64,
-        condition: impl FnOnce(Demand, &T) -> bool,
+        actual_cost: impl FnOnce(Demand, &T) -> Option<u64>,
     ) -> Option<(Demand, T)> {
         let connections = self.0.next()?;
         let items = connections.next()?;
-        items.front().filter(|(demand, item)| condition(*demand, item))?;
-        let (demand, item) = items.pop_front()?;
+        let (demand, item) = items.front()?;
+        let demand = Demand { cost: actual_cost(*demand, item)?, ..*demand };
+        let (_, item) = items.pop_front()?;
         connections.charge(demand, turn_cost);
         self.0.charge(demand, turn_cost);
         Some((demand, item))
@@ -147,6 +148,10 @@ mod tests {
         Demand { flow: Flow { identity, connection }, cost, waiting_bytes: 1 }
     }
 
+    fn serve<T>(queue: &mut FairQueue<T>, turn_cost: u64) -> (Demand, T) {
+        queue.pop(turn_cost, |demand, _| Some(demand.cost)).unwrap()
+    }
+
     #[test]
     fn identities_get_equal_cost_whatever_their_connections_and_sizes() {
         let (mut queue, mut served) = (FairQueue::new(), [0; 3]);
@@ -156,7 +161,7 @@ mod tests {
             queue.push(demand(2, 0, 50), 2);
         }
         while served[0] < 1000 {
-            let (demand, identity) = queue.pop_if(1, |_, _| true).unwrap();
+            let (demand, identity) = serve(&mut queue, 1);
             served[identity] += demand.cost;
         }
         assert!(served.iter().all(|cost| (950..=1050).contains(cost)), "{served:?}");
@@ -168,7 +173,7 @@ mod tests {
         queue.push(demand(0, 0, 20), "large");
         let turn = (1..100).find(|connection| {
             queue.push(demand(0, *connection, 1), "small");
-            queue.pop_if(1, |_, _| true).unwrap().1 == "large"
+            serve(&mut queue, 1).1 == "large"
         });
         assert!(turn.is_some_and(|turn| (20..=40).contains(&turn)), "{turn:?}");
     }
@@ -178,9 +183,9 @@ mod tests {
         let mut queue = FairQueue::new();
         (0..80).for_each(|number| queue.push(demand(0, number % 8, 200), "large"));
         for _ in 0..40 {
-            assert_eq!(queue.pop_if(1, |_, _| true).unwrap().1, "large");
+            assert_eq!(serve(&mut queue, 1).1, "large");
             queue.push(demand(0, 8, 1), "small");
-            assert_eq!(queue.pop_if(1, |_, _| true).unwrap().1, "small");
+            assert_eq!(serve(&mut queue, 1).1, "small");
         }
     }
 
@@ -188,7 +193,7 @@ mod tests {
     fn long_turns_keep_the_items_of_a_connection_together_and_let_a_newcomer_pass() {
         let mut queue = FairQueue::new();
         (0..800).for_each(|number| queue.push(demand(0, number % 8, 1), number % 8));
-        let pop = |queue: &mut FairQueue<u64>| queue.pop_if(20, |_, _| true).unwrap().1;
+        let pop = |queue: &mut FairQueue<u64>| serve(queue, 20).1;
         for number in 0..190 {
             assert_eq!(pop(&mut queue), number / 20 % 8);
         }

@@ -78,10 +78,14 @@ fn fits(demand: Demand, used: u64, capacity: u64) -> bool {
 impl State {
     fn serve(&mut self) {
         let Self { capacity, used, queue, .. } = self;
-        let turn_cost = *capacity / TURNS_PER_CAPACITY;
-        while let Some((demand, grant)) = queue
-            .pop_if(turn_cost, |demand, grant| grant.is_closed() || fits(demand, *used, *capacity))
-        {
+        let turn_cost = (*capacity / TURNS_PER_CAPACITY).max(1);
+        while let Some((demand, grant)) = queue.pop(turn_cost, |demand, grant| {
+            if grant.is_closed() {
+                // Otherwise, a client whose requests time out would spend all its turns on them, and starve.
+                return Some(0);
+            }
+            fits(demand, *used, *capacity).then_some(demand.cost)
+        }) {
             if grant.send(()).is_ok() {
                 *used += demand.cost;
             }
@@ -156,6 +160,19 @@ mod tests {
         }
         drop(tickets);
         assert_eq!((pool.free(), pool.has_waiters()), (10, false));
+    }
+
+    #[test]
+    fn requests_that_have_timed_out_do_not_use_up_the_share_of_their_client() {
+        for late in [Flow { identity: 0, connection: 1 }, Flow { identity: 1, connection: 1 }] {
+            let pool = Pool::new(1, u64::MAX);
+            let request = |flow| pool.request(Demand { flow, cost: 1, waiting_bytes: 1 }).unwrap();
+            let mut others: Vec<_> = (0..100).map(|_| request(Flow::default())).collect();
+            (0..100).for_each(|_| drop(request(late)));
+            let mut retry = request(late);
+            others.drain(..2);
+            assert!(retry.granted().now_or_never().is_some(), "{late:?}");
+        }
     }
 
     #[test]
