@@ -105,7 +105,7 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
         tokens.push(users::log_in(server, name, "secret").await.unwrap());
     }
     let put = PutRequest { key: "/key".into(), value: vec![0; 20_000].into(), ..<_>::default() };
-    // A user gets no more than it asks for. With a slow disk, 1,600 of these puts run at once, so each asks for over half.
+    // On a slow disk, the write window holds about 1,600 of these puts. Each user needs enough callers to fill half of it.
     let greedy =
         [(&tokens[0], 1, 1100), (&tokens[1], 100, 24)].map(|(token, connections, callers)| {
             let mut greedy = Greedy::default();
