@@ -5,6 +5,7 @@
 
 #![allow(deprecated, reason = "programs can still use the old names")]
 
+mod config;
 mod member;
 mod messages;
 mod peer;
@@ -27,6 +28,7 @@ async fn main() -> Outcome {
     wal::run(folder)?;
     peer::run().await?;
     server::run(&folder.join("member")).await?;
+    config::run(&folder.join("configured")).await?;
     member::run(&folder.join("whole")).await?;
     println!("all of it works");
     Ok(())

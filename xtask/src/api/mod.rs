@@ -2,10 +2,13 @@
 //!
 //! `tests/released/api` has a file for each crate, with every public item that any commit of `main` had. Removing an
 //! item or changing its signature is always an error. `--write` only adds new items. Signatures are equal if only names
-//! of arguments differ, or an old name of a type that remains as an alias.
+//! of arguments differ, or an old name of a type that remains as an alias. A type whose parts programs can list
+//! completely must not grow ([`exhaustive`]).
 
+mod exhaustive;
 mod source;
 
+use self::exhaustive::Parts;
 use self::source::PublicItems;
 use crate::root;
 use anyhow::{Context, Result, ensure};
@@ -25,6 +28,18 @@ const CRATES: [(&str, &str); 7] = [
     ("quorate_server", "crates/server/src/lib.rs"),
 ];
 
+/// Types of the other crates that programs build or match, because the items of [`CRATES`] use them. The lists have only
+/// their fields and variants. The messages of the protocols follow etcd's `.proto` files instead.
+const USED_TYPES: [(&str, &str); 7] = [
+    ("apply", "ImageError Reply RestoreError"),
+    ("auth", "AuthInfo"),
+    ("backend", "Error"),
+    ("member", "InitialCluster Member Rejected Version"),
+    ("mvcc", "Error KeyHash PastHash"),
+    ("net", "Endpoint Error Security SocketOptions TlsOptions"),
+    ("vfs", "Error"),
+];
+
 /// Compares the lists with the sources. With `write`, adds the new items, and those of the checkout `earlier`.
 pub fn run(write: bool, earlier: Option<&Path>) -> Result<()> {
     let mut errors = Vec::new();
@@ -42,9 +57,24 @@ pub fn run(write: bool, earlier: Option<&Path>) -> Result<()> {
         aliases.extend(own_aliases);
         errors.extend(check_list(&path, &present, earlier, &aliases, write)?);
     }
+    let path = root().join("tests/released/api/used_types.txt");
+    errors.extend(check_list(&path, &used_types()?, BTreeSet::new(), &aliases, write)?);
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     println!("all public items are compatible");
     Ok(())
+}
+
+/// Returns the lines with the parts of [`USED_TYPES`].
+fn used_types() -> Result<BTreeSet<String>> {
+    let mut lines = BTreeSet::new();
+    for (folder, types) in USED_TYPES {
+        let (name, file) = (format!("quorate_{folder}"), format!("crates/{folder}/src/lib.rs"));
+        let paths: Vec<String> = types.split(' ').map(|used| format!("{name}::{used}")).collect();
+        let is_used = |parts: Parts<'_>| paths.iter().any(|path| path == parts.path);
+        let all = source::public_items(&name, &root().join(file))?.lines;
+        lines.extend(all.into_iter().filter(|line| Parts::parse(line).is_some_and(is_used)));
+    }
+    Ok(lines)
 }
 
 /// Compares the present items of a crate with those in the file `path` and in `earlier`. Returns the errors.
@@ -59,7 +89,7 @@ fn check_list(
     let listed: BTreeSet<String> = text.lines().map(str::to_owned).chain(earlier).collect();
     let mut errors = incompatible(present, &listed, aliases);
     let new: Vec<&str> = present.difference(&listed).map(String::as_str).collect();
-    if !write && !new.is_empty() {
+    if !write && errors.is_empty() && !new.is_empty() {
         errors.push(format!(
             "these items are new; run `cargo xtask api --write` to list them:\n  {}",
             new.join("\n  ")
@@ -73,7 +103,7 @@ fn check_list(
     Ok(errors)
 }
 
-/// Returns an error for each item that was removed or changed.
+/// Returns an error for each item that was removed or changed, or has grown.
 fn incompatible(
     present: &BTreeSet<String>,
     listed: &BTreeSet<String>,
@@ -89,33 +119,41 @@ fn incompatible(
             && present.iter().all(|other| item(other) != item(line))
     };
     let present_comparable: BTreeSet<String> = present.iter().map(comparable).collect();
-    listed
-        .difference(present)
-        .filter(|line| is_removed_alias(line) || !present_comparable.contains(&comparable(line)))
-        .map(|line| {
-            format!("removed or changed: {line}\n  restore it, and add a new item if necessary")
-        })
-        .collect()
+    let error = |line: &String| match Parts::parse(line) {
+        Some(released) => released.incompatibility(present),
+        None if is_removed_alias(line) || !present_comparable.contains(&comparable(line)) => Some(
+            format!("removed or changed: {line}\n  restore it, and add a new item if necessary"),
+        ),
+        None => None,
+    };
+    listed.difference(present).filter_map(error).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Compares the crate `a` with the source `text` with the list in `folder`.
+    fn check(folder: &Path, text: &str, write: bool) -> Result<String> {
+        let lib = folder.join("lib.rs");
+        fs::write(&lib, text)?;
+        let PublicItems { lines, aliases } = source::public_items("a", &lib)?;
+        Ok(check_list(&folder.join("a.txt"), &lines, BTreeSet::new(), &aliases, write)?.join("\n"))
+    }
+
+    fn release(text: &str) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(check(folder.path(), text, true).is_err(), "a deleted list is not created again");
+        fs::write(folder.path().join("a.txt"), "").unwrap();
+        assert_eq!(check(folder.path(), text, true).unwrap(), "");
+        folder
+    }
+
     #[test]
     fn no_removal_or_change_is_accepted() {
-        let folder = tempfile::tempdir().unwrap();
-        let (list, lib) = (folder.path().join("a.txt"), folder.path().join("lib.rs"));
-        let check = |text: &str, write| {
-            fs::write(&lib, text).unwrap();
-            let PublicItems { lines, aliases } = source::public_items("a", &lib).unwrap();
-            check_list(&list, &lines, BTreeSet::new(), &aliases, write)
-        };
         let released = "pub fn f(x: u8) {} pub struct New; pub type Old = New; pub type Id = u8;\n\
                         pub mod inner { pub use super::{New, Old}; }";
-        assert!(check(released, true).is_err(), "a deleted list is not created again");
-        fs::write(&list, "").unwrap();
-        assert_eq!(check(released, true).unwrap(), [""; 0]);
+        let folder = release(released);
         for (from, to, item) in [
             ("pub fn", "fn", "a::f"),
             ("x: u8", "x: u16", "a::f"),
@@ -123,10 +161,56 @@ mod tests {
             ("New, Old", "New", "a::inner::Old"),
         ] {
             for write in [true, false] {
-                let errors = check(&released.replace(from, to), write).unwrap().join("\n");
+                let errors = check(folder.path(), &released.replace(from, to), write).unwrap();
                 assert!(errors.contains(&format!("removed or changed: {item} ")), "{to}: {errors}");
             }
-            assert_eq!(check(released, false).unwrap(), [""; 0]);
+            assert_eq!(check(folder.path(), released, false).unwrap(), "");
+        }
+    }
+
+    const TYPES: &str = "pub struct Plain { pub a: u8, } pub struct Pair(pub u8,); pub struct Unit;
+        pub enum Closed { A, } pub trait Hook { fn run(&self); }
+        pub struct Private { pub b: u8, c: u8, } #[non_exhaustive] pub struct Open { pub d: u8, }
+        #[non_exhaustive] pub enum Growing { B { e: u8 }, }";
+
+    #[test]
+    fn a_type_whose_parts_programs_list_cannot_grow() {
+        let folder = release(TYPES);
+        for (from, to, error) in [
+            ("a: u8,", "a: u8, pub x: u8", "a::Plain has gained x"),
+            ("a: u8,", "a: u8, #[doc(hidden)] pub x: u8", "a::Plain has gained x"),
+            ("a: u8,", "a: u8, pub(crate) x: u8", "a::Plain was removed, or has gained a private"),
+            ("pub struct Plain", "#[non_exhaustive] pub struct Plain", "a::Plain was removed, or"),
+            ("(pub u8,)", "(pub u8, pub u8)", "a::Pair has gained 1"),
+            ("Unit;", "Unit { pub x: u8 }", "a::Unit has gained x"),
+            ("A,", "A, X", "a::Closed has gained X"),
+            ("A,", "", "a::Closed has lost"),
+            ("pub enum Closed", "#[non_exhaustive] pub enum Closed", "a::Closed was removed, or"),
+            ("e: u8", "e: u8, x: u8", "changed: a::Growing::B"),
+            ("B {", "#[non_exhaustive] B {", "changed: a::Growing::B"),
+            ("(&self);", "(&self); fn x();", "a::Hook requires x"),
+            ("(&self);", "(&self); type X;", "a::Hook requires X"),
+        ] {
+            for write in [true, false] {
+                let errors = check(folder.path(), &TYPES.replace(from, to), write).unwrap();
+                assert!(errors.contains(error), "{to}: {errors}");
+            }
+            assert_eq!(check(folder.path(), TYPES, false).unwrap(), "");
+        }
+    }
+
+    #[test]
+    fn other_types_can_grow() {
+        for (from, to) in [
+            ("c: u8,", "c: u8, pub x: u8, y: u8"),
+            ("d: u8,", "d: u8, pub x: u8"),
+            ("e: u8 },", "e: u8 }, X"),
+            ("(&self);", "(&self); fn x() {}"),
+            ("(&self);", "(&self) {}"),
+        ] {
+            let (folder, grown) = (release(TYPES), TYPES.replace(from, to));
+            assert_eq!(check(folder.path(), &grown, true).unwrap(), "", "{to}");
+            assert_eq!(check(folder.path(), &grown, false).unwrap(), "", "{to}");
         }
     }
 }

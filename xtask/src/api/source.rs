@@ -3,6 +3,7 @@
 //! Items that macros create are not included. Re-exported items of other crates are included if the crate is in this
 //! repository, and the `use` names them instead of `*`.
 
+use super::exhaustive;
 use anyhow::{Context, Result};
 use quote::ToTokens;
 use std::collections::{BTreeMap, BTreeSet};
@@ -367,6 +368,9 @@ fn text(tokens: &impl ToTokens) -> String {
 fn write_signatures(path: &str, item: &Item, lines: &mut BTreeSet<String>) {
     let mut line =
         |name: &str, signature: String| lines.insert(format!("{path}{name} = {signature}"));
+    if let Some(parts) = exhaustive::signature(item) {
+        line("", parts);
+    }
     match item {
         Item::Const(item) => drop(line("", format!("const {}", text(&item.ty)))),
         Item::Static(item) => drop(line("", format!("static {}", text(&item.ty)))),
@@ -391,7 +395,8 @@ fn write_signatures(path: &str, item: &Item, lines: &mut BTreeSet<String>) {
                     name.unwrap_or_default() + &text(&field.ty)
                 });
                 let fields = fields.collect::<Vec<_>>().join(", ");
-                line(&format!("::{}", variant.ident), format!("variant({fields})"));
+                let rest = if exhaustive::is_exhaustive(&variant.attrs) { "" } else { " .." };
+                line(&format!("::{}", variant.ident), format!("variant({fields}){rest}"));
             }
         }
         Item::Trait(item) => {
@@ -514,6 +519,7 @@ mod tests {
             lines,
             [
                 "a::Kind = enum",
+                "a::Kind = exhaustive {One, Two}",
                 "a::Kind::One = variant(u8)",
                 "a::Kind::Two = variant(x: u8)",
                 "a::Shown = impl Clone for Kept",
