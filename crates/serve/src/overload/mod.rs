@@ -7,6 +7,8 @@ pub(crate) mod account;
 pub(crate) mod changes;
 pub(crate) mod effects;
 mod fair_queue;
+#[cfg(test)]
+mod model;
 pub(crate) mod pool;
 mod rule_state;
 pub(crate) mod rules;
