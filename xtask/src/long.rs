@@ -136,15 +136,13 @@ pub const TESTS: &[Long] = &[
                  operations of users whose rights change",
         duration: "70 min",
         steps: &["QUORATE_DIFF_OPS=2000000 QUORATE_DIFF_SEED=100000 \
-             cargo xtask test -p quorate-differential --test random"],
+             cargo xtask test -p quorate-differential random::"],
     },
     Long {
         name: "rights",
         property: "every request is permitted or rejected as in etcd",
         duration: "5 min",
-        steps: &[
-            "QUORATE_RIGHTS_REQUESTS=all cargo xtask test -p quorate-differential --test rights",
-        ],
+        steps: &["QUORATE_RIGHTS_REQUESTS=all cargo xtask test -p quorate-differential rights::"],
     },
     Long {
         name: "learner",
@@ -241,10 +239,10 @@ pub const TESTS: &[Long] = &[
         duration: "1 h",
         steps: &[
             "QUORATE_FAULT_KILLS=200 QUORATE_FAULT_KILLS_ALL=50 QUORATE_FAULT_SECONDS=1200 \
-             cargo xtask test -p quorate-process --test faults",
+             cargo xtask test -p quorate-process cluster_faults::",
             "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.5/etcd\" \
              QUORATE_FAULT_KILLS=200 QUORATE_FAULT_KILLS_ALL=50 QUORATE_FAULT_SECONDS=1200 \
-             cargo xtask test -p quorate-process --test faults",
+             cargo xtask test -p quorate-process cluster_faults::",
         ],
     },
     Long {
@@ -252,9 +250,9 @@ pub const TESTS: &[Long] = &[
         property: "a follower catches up with a store of 2 GiB under load; the same with etcd",
         duration: "10 min",
         steps: &[
-            "QUORATE_CATCH_UP_MIB=2048 cargo xtask test -p quorate-process --test catch_up",
+            "QUORATE_CATCH_UP_MIB=2048 cargo xtask test -p quorate-process catch_up::",
             "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.5/etcd\" QUORATE_CATCH_UP_MIB=2048 \
-             cargo xtask test -p quorate-process --test catch_up",
+             cargo xtask test -p quorate-process catch_up::",
         ],
     },
     Long {

@@ -69,7 +69,7 @@ enum Command {
     },
     /// Run the tests, and print their figures
     Test {
-        /// Arguments for `cargo test`; without any, the whole workspace is tested
+        /// `--quick` for the short tests, or arguments for `cargo test`; without any, all tests run
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },

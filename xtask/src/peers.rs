@@ -80,7 +80,7 @@ fn install_s3() -> Result<()> {
     Ok(())
 }
 
-/// The groups of programs. `test/needs.rs` lists those that the tests of each package need.
+/// The groups of programs. The manifest of a package lists those that its tests need.
 const GROUPS: &[(&str, Install)] = &[
     ("etcd", install_etcd),
     ("helm", kubernetes::run),

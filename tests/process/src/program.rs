@@ -83,11 +83,17 @@ fn find() -> Program {
             return at_path(Path::new(&path));
         }
     }
-    build();
-    let test = std::env::current_exe().expect("the path of the test program is known");
-    let mut paths = test.ancestors().map(|folder| folder.join("release/quorate"));
-    let built = paths.find(|path| path.exists());
-    at_path(&built.expect("the test program and the release build are both below target"))
+    let this = std::env::current_exe().expect("the path of this program is known");
+    // Benchmarks, long tests and tools need a release build, because measurements of a debug build are meaningless.
+    let is_short_test = this.parent().is_some_and(|folder| folder.ends_with("debug/deps"))
+        && std::env::var_os("QUORATE_LONG_TEST").is_none();
+    let (option, path) = match is_short_test {
+        true => ("--features=failpoints", "debug/quorate"),
+        false => ("--release", "release/quorate"),
+    };
+    build(option);
+    let built = this.ancestors().map(|folder| folder.join(path)).find(|path| path.exists());
+    at_path(&built.expect("this program and the server are both below target"))
 }
 
 /// Returns the program at a path. The name of an etcd contains its version, which is taken from the directory's name.
@@ -98,10 +104,9 @@ fn at_path(path: &Path) -> Program {
     Program { path: path.to_owned(), name }
 }
 
-/// Makes a release build, because measurements of a debug build are meaningless.
-fn build() {
+fn build(option: &str) {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--release", "--quiet", "-p", "quorate"]).current_dir(root());
+    cargo.args(["build", option, "--quiet", "-p", "quorate"]).current_dir(root());
     let built = cargo.status().expect("Cargo can be started");
     assert!(built.success(), "{cargo:?} failed; the error message is above");
 }

@@ -28,7 +28,7 @@ thread_local! {
 /// If a run fails.
 #[track_caller]
 pub fn check(seeds: u64, run: impl Fn() + Send + Sync + 'static) {
-    let seeds = testkit::seeds_from_environment().unwrap_or(0..seeds);
+    let seeds = testkit::seeds(seeds);
     let mut config = Config::new();
     config.stack_size = STACK_BYTES;
     config.max_steps = MaxSteps::FailAfter(STEPS_MAX);

@@ -18,11 +18,7 @@ fn every_seed_keeps_every_invariant() {
         assert_eq!(outcome.violation, None);
         return;
     }
-    let range = std::env::var("QUORATE_SEEDS").ok().map_or(0..SEEDS, |range| {
-        let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is a range, as in 0..100");
-        from.parse().expect("QUORATE_SEEDS has two numbers")
-            ..to.parse().expect("QUORATE_SEEDS has two numbers")
-    });
+    let range = testkit::seeds(SEEDS);
     let started = Instant::now();
     let summary = run_all(range.clone());
     if let Some(failure) = summary.failure {

@@ -18,7 +18,7 @@ fn histories_are_linearizable_and_watches_complete() {
         assert_eq!(outcome.violation, None);
         return;
     }
-    let range = testkit::seeds_from_environment().unwrap_or(0..SEEDS);
+    let range = testkit::seeds(SEEDS);
     let started = Instant::now();
     let summary = run_all(range.clone());
     if let Some(failure) = summary.failure {
@@ -56,7 +56,7 @@ fn a_seed_determines_the_run() {
 }
 
 fn fewer_seeds() -> std::ops::Range<u64> {
-    let seeds = testkit::seeds_from_environment().unwrap_or(0..SEEDS);
+    let seeds = testkit::seeds(SEEDS);
     // A tenth of the seeds, because these runs have many more requests.
     match std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok()) {
         Some(seed) => seed..seed + 1,

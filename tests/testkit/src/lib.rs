@@ -6,10 +6,11 @@ pub mod http2;
 pub mod installed;
 mod logs;
 pub mod ports;
+pub mod quick;
 mod rng;
 pub mod script;
 mod seeds;
 
 pub use logs::Logs;
 pub use rng::Rng;
-pub use seeds::seeds_from_environment;
+pub use seeds::{seeds, seeds_from_environment};

@@ -2,6 +2,16 @@
 
 use std::ops::Range;
 
+/// Returns the seeds that the user has selected, or else the first `count` ones, or a [part](crate::quick) of these.
+///
+/// # Panics
+/// Like [`seeds_from_environment`].
+#[must_use]
+pub fn seeds(count: u64) -> Range<u64> {
+    let count = u32::try_from(count).map_or(count, |count| crate::quick::count(count).into());
+    seeds_from_environment().unwrap_or(0..count)
+}
+
 /// Returns the seed in `QUORATE_SEED`, or the range in `QUORATE_SEEDS`, such as `0..100`.
 ///
 /// # Panics

@@ -25,7 +25,7 @@ exec \"$@\" -Cinstrument-coverage -Cllvm-args=-runtime-counter-relocation -Cllvm
 ";
 
 /// The arguments that skip tests that build all crates again, without counters.
-const SKIP_ARGUMENTS: [&str; 4] = ["--skip", test::COUNTS_TEST, "--skip", "embedding::"];
+const SKIP_ARGUMENTS: [&str; 2] = ["--skip", "embedding::"];
 
 /// The result of a run.
 pub struct Measured {
@@ -97,7 +97,7 @@ fn run_tests(home: &Path, built: &Built, resume: bool) -> Result<()> {
         // %m: one file for each program, with the sums of all its processes. %c: continuous mode.
         command.env("LLVM_PROFILE_FILE", folder.join("%m%c.profraw"));
     };
-    let result = programs::run_and(&tests, prepare, |test| {
+    let result = programs::run(&tests, test::processors(), prepare, |test, _| {
         let folder = profile_directory(home, &test.path);
         // Programs without code of the workspace have no counters.
         let Ok(files) = fs::read_dir(&folder) else { return Ok(()) };

@@ -79,24 +79,15 @@ fn three_lines_lead_from_the_archive_to_the_first_put_in_five_seconds() {
     let home = tempfile::tempdir().expect("a temporary directory can be created");
     let files = files(home.path());
     let name = files.name().expect("the files have a name");
-    let downloads = home.path().join("downloads");
-    fs::create_dir(&downloads).expect("the directory can be created");
+    let downloads = home.path().join("user/target/package/release");
+    fs::create_dir_all(&downloads).expect("the directory can be created");
     files.archive(&downloads, &name, &[]).expect("the archive can be created");
     let commands = documented_commands();
     assert_eq!(commands.lines().count(), 3, "{commands}");
     let commands = commands.replace("amd64", files.platform.arch);
-    // Other tests use the processors at the same time, so one of several attempts has to be quick enough.
-    let is_quick = |attempt: i32| {
-        let folder = downloads.join(attempt.to_string());
-        let release = folder.join("target/package/release");
-        fs::create_dir_all(&release).expect("the directory can be created");
-        let archive = format!("{name}.tar.gz");
-        fs::hard_link(downloads.join(&archive), release.join(&archive)).expect("it can be linked");
-        let started = Instant::now();
-        assert_eq!(run(&commands, &folder), "OK\n");
-        started.elapsed() < Duration::from_secs(5)
-    };
-    assert!((0..5).any(is_quick), "the first put takes more than five seconds");
+    let started = Instant::now();
+    assert_eq!(run(&commands, &home.path().join("user")), "OK\n");
+    assert!(started.elapsed() < Duration::from_secs(5), "it takes {:?}", started.elapsed());
 }
 
 #[test]

@@ -3,13 +3,17 @@
 //!
 //! A figure is a file in `target/figures`, which `testkit::figures::note` writes.
 
-mod needs;
+mod declarations;
+mod durations;
 pub mod programs;
+mod schedule;
 pub mod time_limit;
 
 use crate::{peers, root, shell};
-use anyhow::{Context, Result, anyhow};
-use needs::{Needs, selected_packages};
+use anyhow::{Context, Result, anyhow, bail};
+pub use declarations::Workspace;
+use declarations::selected_packages;
+use schedule::Selection;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::{self, ScopedJoinHandle};
@@ -20,32 +24,25 @@ use std::{env, fs};
 pub const PACKAGES: [&str; 5] =
     ["--workspace", "--exclude", "quorate-beside-lmdb", "--exclude", env!("CARGO_PKG_NAME")];
 
-/// The test that counts instructions, in a release build. That build takes minutes, so the test has its own command
-/// (`budget`).
-const INSTRUCTION_COUNTS: [&str; 2] = ["--test", "counts"];
-/// The name of this test.
-pub const COUNTS_TEST: &str = "instruction_counts_match_the_budget";
-
 /// This program, whose dependencies are already built.
 const XTASK: [&str; 3] = ["--package", env!("CARGO_PKG_NAME"), "--features=tools"];
 
-/// Runs `cargo test` with `args`, or all tests of the workspace without them.
+/// Runs `cargo test` with `args`. Runs all tests of the workspace without them, and the short ones with `--quick`.
 pub fn run(args: &[String]) -> Result<()> {
     let started = Instant::now();
-    let target = target_directory()?;
-    let figures = target.join("figures");
+    let workspace = Workspace::read()?;
+    let figures = workspace.target.join("figures");
     if figures.exists() {
         fs::remove_dir_all(&figures).context("removing the figures of the previous run")?;
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let needs = Needs::of(&args);
-    let mut install = shell::command("sh", &["scripts/prepare"]);
-    install.args(&needs.tools);
-    shell::run(install)?;
-    let tests = if args.is_empty() {
-        run_all(&target, started)
-    } else {
-        run_selected(&args, &needs, &target)
+    let tests = match args[..] {
+        [] => run_workspace(&workspace, Selection::All),
+        ["--quick"] => run_workspace(&workspace, Selection::Quick),
+        _ if args.contains(&"--quick") => {
+            bail!("--quick takes no other arguments; remove it to select packages or tests")
+        }
+        _ => run_selected(&args, &workspace),
     };
     for line in read_figures(&figures)? {
         println!("{line}");
@@ -54,58 +51,50 @@ pub fn run(args: &[String]) -> Result<()> {
     tests
 }
 
-/// Compares the instruction counts with the committed numbers. With `write`, replaces the numbers.
-pub fn count_instructions(write: bool) -> Result<()> {
-    let mut command = shell::cargo(&["test"]);
-    command.args(PACKAGES).args(INSTRUCTION_COUNTS);
-    if write {
-        command.env("QUORATE_REWRITE", "1");
-    }
-    shell::run(command)
-}
-
-/// Runs a few process tests on the server that [`count_instructions`] has built in release mode.
-pub fn run_on_release_build() -> Result<()> {
-    let tests = ["--test", "process", "--", "released::", "cluster::", "restore::", "tls::client_"];
-    test(&[&PACKAGES[..], &tests].concat(), Some(&target_directory()?.join("budget/quorate")))
-}
-
-/// This test runs alone. It saturates three unoptimised members and expects them to meet the default timeouts, which they
-/// cannot with a fraction of a processor.
-const OVERLOAD_TEST: &str = "greedy_clients_cause_no_election_and_cost_no_lease";
-
-/// Runs all tests, with parallel steps to use all processors: etcd is installed during the build, and the tests of this
-/// program and of the documentation are built while the others run, which mostly wait for servers.
-fn run_all(target: &Path, started: Instant) -> Result<()> {
-    let packages = PACKAGES;
-    let programs = thread::scope(|scope| {
-        let peers = scope.spawn(peers::run);
-        let built = programs::build(&packages);
-        join(peers).and(built)
-    })?;
-    println!("built: {} s", started.elapsed().as_secs());
-    // This is the debug build from the tests. The long tests use the release build.
-    let server = target.join("debug/quorate");
-    let server = Some(&*server).filter(|server| server.exists());
-    let prepare_overload = |command: &mut Command| prepare(command.arg(OVERLOAD_TEST), server);
-    let process_tests = programs.iter().filter(|program| program.package() == "process");
-    let overload = programs::run(&Vec::from_iter(process_tests.cloned()), prepare_overload);
-    let prepare = |command: &mut Command| {
-        command.args(["--skip", COUNTS_TEST, "--skip", OVERLOAD_TEST]);
-        prepare(command, server);
+/// Finishes all builds, and then runs the tests. Both selections use the same build of [`PACKAGES`], because with other
+/// packages, cargo would select other features, and compile libraries again.
+fn run_workspace(workspace: &Workspace, selection: Selection) -> Result<()> {
+    let started = Instant::now();
+    let programs = match selection {
+        Selection::Quick => programs::build(&PACKAGES)?,
+        Selection::All => {
+            install_tools(workspace, &[])?;
+            thread::scope(|scope| {
+                let peers = scope.spawn(peers::run);
+                let built = programs::build(&PACKAGES);
+                join(peers)
+                    .and(built)
+                    .and_then(|built| Ok([programs::build(&XTASK)?, built].concat()))
+            })?
+        }
     };
-    thread::scope(|scope| {
-        let others = scope.spawn(|| {
-            let xtask = programs::build(&XTASK).and_then(|built| programs::run(&built, prepare));
-            xtask.and(test(&[&["--doc", "--quiet"], &packages[..]].concat(), server))
-        });
-        // The other tests run even if one program has failed, so that their figures are printed too.
-        programs::run(&programs, prepare).and(join(others)).and(overload)
-    })
+    let build_time = started.elapsed().as_secs();
+    println!("built: {build_time} s");
+    let server = workspace.target.join("debug/quorate");
+    // Examples are compiled when they run.
+    let examples = test(&[&["--doc", "--quiet"], &PACKAGES[..]].concat(), Some(&server));
+    let examples_time = started.elapsed().as_secs() - build_time;
+    let tests = schedule::run(&programs, workspace, selection, |command| {
+        prepare(command, Some(&server));
+        match selection {
+            Selection::Quick => command.env("QUORATE_QUICK", "1"),
+            Selection::All => command.env_remove("QUORATE_QUICK"),
+        };
+    });
+    println!("before them: builds {build_time} s, examples in the documentation {examples_time} s");
+    tests.and(examples)
+}
+
+fn install_tools(workspace: &Workspace, args: &[&str]) -> Result<()> {
+    let mut install = shell::command("sh", &["scripts/prepare"]);
+    install.args(workspace.needs(args).tools);
+    shell::run(install)
 }
 
 /// Runs `cargo test` with `args`, after it has installed and built the programs that these tests need.
-fn run_selected(args: &[&str], needs: &Needs, target: &Path) -> Result<()> {
+fn run_selected(args: &[&str], workspace: &Workspace) -> Result<()> {
+    install_tools(workspace, args)?;
+    let (needs, target) = (workspace.needs(args), &workspace.target);
     peers::install(|group| needs.peers.contains(group))?;
     // Otherwise, the tests use the server that the caller has selected, or make a release build.
     let builds_server = needs.server
@@ -132,7 +121,7 @@ fn join(thread: ScopedJoinHandle<'_, Result<()>>) -> Result<()> {
 }
 
 /// Runs `cargo test`.
-fn test(args: &[&str], server: Option<&Path>) -> Result<()> {
+pub fn test(args: &[&str], server: Option<&Path>) -> Result<()> {
     let mut command = shell::cargo(&["test"]);
     // A build of xtask can replace the running file, so this path is not read from `current_exe`.
     let this_program = std::path::absolute(env::args_os().next().unwrap_or_default())?;
@@ -154,13 +143,16 @@ pub fn prepare(command: &mut Command, server: Option<&Path>) {
     {
         command.env("QUORATE_BIN", server);
     }
-    // Most tests wait for servers, so the number of parallel tests exceeds the number of processors.
-    if env::var_os("RUST_TEST_THREADS").is_none() {
-        command.env("RUST_TEST_THREADS", (2 * processors() + 1).to_string());
-    }
+    command.env("RUST_TEST_THREADS", test_threads().to_string());
 }
 
-fn processors() -> usize {
+/// Returns the number of tests that a program runs at a time. Many tests wait, so it exceeds the number of processors.
+fn test_threads() -> usize {
+    let selected = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+    selected.unwrap_or(2 * processors())
+}
+
+pub fn processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
@@ -168,16 +160,6 @@ fn processors() -> usize {
 fn shared_scripts() -> Option<PathBuf> {
     let scripts = root().join("../shared/conformance/raft");
     scripts.is_dir().then_some(scripts)
-}
-
-/// Returns cargo's target directory, which depends on the settings of the user.
-fn target_directory() -> Result<PathBuf> {
-    let text = shell::read(shell::cargo(&["metadata", "--format-version", "1", "--no-deps"]))?;
-    let metadata: serde_json::Value = serde_json::from_str(&text)?;
-    let folder = metadata["target_directory"]
-        .as_str()
-        .context("the output of cargo has no target directory")?;
-    Ok(PathBuf::from(folder))
 }
 
 /// Returns the figures in `folder`, one per line and sorted by file name. The folder is missing if no test has noted a

@@ -1,16 +1,19 @@
 //! Runs test programs in parallel, one on each processor. `cargo test` runs them one after the other, and would leave
 //! processors idle while tests wait for servers.
 
+use super::durations::{self, Finished};
 use crate::shell;
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+/// The time to wait for further output of a program that has exited. A process that it has left can keep the pipe open.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A test program.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,16 +21,34 @@ pub struct Program {
     /// The folder of its package, in which it runs.
     folder: PathBuf,
     /// The name of its package, such as `quorate-wal`. Tests print it in the command that repeats them.
-    package_name: String,
+    pub package_name: String,
     /// Its root source file.
     source: PathBuf,
     pub path: PathBuf,
+    /// The arguments that select its tests.
+    pub arguments: Vec<String>,
 }
 
 impl Program {
     /// Returns the folder name of its package, such as `wal`.
     pub fn package(&self) -> &str {
         self.folder.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+
+    pub fn with_arguments(&self, arguments: Vec<String>) -> Self {
+        Self { arguments, ..self.clone() }
+    }
+
+    /// Returns a program without tests.
+    #[cfg(test)]
+    pub fn stub(package_name: &str) -> Self {
+        Self {
+            folder: "/".into(),
+            package_name: package_name.to_owned(),
+            source: PathBuf::new(),
+            path: "/usr/bin/true".into(),
+            arguments: Vec::new(),
+        }
     }
 
     /// Makes a command run in the folder of the package and with its variables, as `cargo test` does.
@@ -38,16 +59,18 @@ impl Program {
 }
 
 /// The directories with the longest tests. These tests start first, so that processors are not idle at the end.
-const LONGEST: [&str; 10] = [
-    "tests/interop",
-    "tests/sim",
-    "tests/differential",
+const LONGEST: [&str; 12] = [
     "tests/process",
-    "tests/kubernetes",
+    "tests/interop",
+    "tests/differential",
     "tests/console",
+    "tests/commands",
+    "tests/kubernetes",
+    "tests/tester",
+    "tests/sim",
     "crates/backend",
     "crates/raft",
-    "tests/tester",
+    "crates/server",
     "crates/mvcc",
 ];
 
@@ -93,6 +116,7 @@ fn program(message: &Value) -> Option<Program> {
         package_name: package_name(message["package_id"].as_str()?)?.to_owned(),
         source: message["target"]["src_path"].as_str()?.into(),
         path: message["executable"].as_str()?.into(),
+        arguments: Vec::new(),
     })
 }
 
@@ -103,35 +127,36 @@ fn package_name(id: &str) -> Option<&str> {
     fragment.split_once('@').map_or(url.rsplit('/').next(), |(name, _)| Some(name))
 }
 
-/// Runs all programs, and prints the output of each after its end. `prepare` can change the commands.
-pub fn run(programs: &[Program], prepare: impl Fn(&mut Command) + Sync) -> Result<()> {
-    run_and(programs, prepare, |_| Ok(()))
-}
-
-/// Like [`run`], and calls `finish` after each program.
-pub fn run_and(
+/// Runs all programs, `at_once` of them at a time, and prints the output of each after its end. `prepare` can change the
+/// commands, and `finish` receives each program with its tests.
+pub fn run(
     programs: &[Program],
+    at_once: usize,
     prepare: impl Fn(&mut Command) + Sync,
-    finish: impl Fn(&Program) -> Result<()> + Sync,
+    finish: impl Fn(&Program, Vec<Finished>) -> Result<()> + Sync,
 ) -> Result<()> {
     let next = AtomicUsize::new(0);
     let failed_programs = Mutex::new(Vec::new());
     let work = || -> Result<()> {
         while let Some(program) = programs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let started = Instant::now();
-            let (output_text, passed) = run_one(program, &prepare)?;
-            // A single call, so that the output of different programs is not mixed.
-            println!("{program}, {:.1} s\n{output_text}", started.elapsed().as_secs_f64());
+            let (lines, passed) = run_one(program, &prepare)?;
+            let tests = durations::from_output(&lines, super::test_threads());
+            let output_text: String = lines.into_iter().map(|(_, line)| line + "\n").collect();
+            if !passed || !tests.is_empty() {
+                // A single call, so that the output of different programs is not mixed.
+                println!("{program}, {:.1} s\n{output_text}", started.elapsed().as_secs_f64());
+            }
             if !passed {
                 let report = format!("{program}\n{}", failure_summary(&output_text));
                 failed_programs.lock().expect("the lock is not poisoned").push(report);
             }
-            finish(program)?;
+            finish(program, tests)?;
         }
         Ok(())
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..super::processors()).map(|_| scope.spawn(work)).collect();
+        let threads: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("the thread does not panic"))
     })?;
     let failed_programs = failed_programs.into_inner().expect("the lock is not poisoned");
@@ -166,24 +191,41 @@ fn failure_summary(output: &str) -> String {
     summary
 }
 
-/// Runs a program. Returns its output, and whether all its tests have passed.
-fn run_one(program: &Program, prepare: impl Fn(&mut Command)) -> Result<(String, bool)> {
-    let mut output: File = tempfile::tempfile()?;
+/// Runs a program. Returns the lines of its output with their times, and whether all its tests have passed.
+fn run_one(
+    program: &Program,
+    prepare: impl Fn(&mut Command),
+) -> Result<(Vec<(Duration, String)>, bool)> {
+    let (reader, writer) = std::io::pipe()?;
     let mut command = Command::new(&program.path);
     program.set_folder(&mut command);
-    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+    command
+        .args(&program.arguments)
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer);
     prepare(&mut command);
+    let (started, output) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
+    let (lines, (end_sender, end)) = (Arc::clone(&output), mpsc::sync_channel(1));
+    std::thread::spawn(move || {
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            let line = (started.elapsed(), String::from_utf8_lossy(&line).into_owned());
+            lines.lock().expect("the lock is not poisoned").push(line);
+        }
+        end_sender.send(())
+    });
     let status = super::time_limit::run(&mut command);
-    output.rewind()?;
-    let mut output_text = Vec::new();
-    output.read_to_end(&mut output_text)?;
-    let mut output_text = String::from_utf8_lossy(&output_text).into_owned();
-    match status {
-        Ok(status) if status.success() => return Ok((output_text, true)),
-        Ok(status) => output_text += &format!("{program}: {status}\n"),
-        Err(error) => output_text += &format!("\nerror: {error:#}\n"),
-    }
-    Ok((output_text, false))
+    // The command has the last writers of the pipe.
+    drop(command);
+    let _ = end.recv_timeout(LAST_OUTPUT_TIMEOUT);
+    let mut lines = std::mem::take(&mut *output.lock().expect("the lock is not poisoned"));
+    let failure = match status {
+        Ok(status) if status.success() => return Ok((lines, true)),
+        Ok(status) => format!("{program}: {status}"),
+        Err(error) => format!("error: {error:#}"),
+    };
+    lines.push((started.elapsed(), failure));
+    Ok((lines, false))
 }
 
 impl std::fmt::Display for Program {
@@ -240,18 +282,15 @@ mod tests {
 
     #[test]
     fn a_failed_program_does_not_stop_the_others() {
-        let folder = tempfile::tempdir().unwrap();
         let program = |name: &str| Program {
-            folder: folder.path().to_owned(),
-            package_name: String::new(),
             source: name.into(),
             path: format!("/usr/bin/{name}").into(),
+            ..Program::stub("")
         };
-        let error = run(&[program("false"), program("env"), program("false")], |_| {})
-            .unwrap_err()
-            .to_string();
+        let run = |names: [&str; 3]| run(&names.map(program), 2, |_| {}, |_, _| Ok(()));
+        let error = run(["false", "env", "false"]).unwrap_err().to_string();
         assert_eq!(error.matches("Running false").count(), 2, "{error}");
         assert!(!error.contains("env"), "{error}");
-        run(&[program("true"), program("env")], |_| {}).unwrap();
+        run(["true", "env", "true"]).unwrap();
     }
 }

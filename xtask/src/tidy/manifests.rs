@@ -1,4 +1,5 @@
-//! Checks the manifests of the packages: they must inherit all settings that the root manifest defines.
+//! Checks the manifests of the packages: they must inherit all settings that the root manifest defines, and
+//! must not switch off tests that exist.
 
 use super::{File, Violation};
 
@@ -49,6 +50,50 @@ pub(super) fn check(file: &File) -> Vec<Violation> {
     found
 }
 
+/// Finds tests and examples in the sources of targets that have `test = false` or `doctest = false`.
+pub(super) fn unused_tests(files: &[File]) -> Vec<Violation> {
+    let mut found = Vec::new();
+    for manifest in files.iter().filter(|file| file.path.ends_with("/Cargo.toml")) {
+        let folder = manifest.path.trim_end_matches("Cargo.toml");
+        let tables = manifest.text.split("\n\n").map(|table| Vec::from_iter(table.lines()));
+        for table in tables.filter(|table| table.contains(&"[lib]") || table.contains(&"[[bin]]")) {
+            let path = table.iter().find_map(|line| line.strip_prefix("path = "));
+            // A program beside a library has one file.
+            let has_library = files.iter().any(|file| file.path == format!("{folder}src/lib.rs"));
+            let own_file = path.filter(|_| has_library).map(|path| path.trim_matches('"'));
+            let sources = format!("{folder}{}", own_file.unwrap_or("src/"));
+            for file in files.iter().filter(|file| file.path.starts_with(&sources)) {
+                for (setting, is_affected) in [
+                    ("test = false", has_test as fn(&str) -> bool),
+                    ("doctest = false", has_example),
+                ] {
+                    if table.contains(&setting) && is_affected(&file.text) {
+                        found.push(
+                            manifest.at(0, format!("remove `{setting}`: it skips {}", file.path)),
+                        );
+                    }
+                }
+            }
+        }
+    }
+    found
+}
+
+fn has_test(source: &str) -> bool {
+    source.contains("#[cfg(test)]")
+        || source.contains("#[test]")
+        || source.contains("#[tokio::test")
+}
+
+/// Returns true if a doc comment has a block of Rust code.
+fn has_example(source: &str) -> bool {
+    let comments = source.lines().map(str::trim_start);
+    let comments =
+        comments.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let fences = comments.filter_map(|text| text.trim_start().strip_prefix("```"));
+    fences.step_by(2).any(|language| !["text", "sh", "toml", "json"].contains(&language))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,5 +115,25 @@ mod tests {
         assert_eq!(found(VALID.replace("a.workspace = true", "a = \"1\"")), 1);
         assert_eq!(found(VALID.replace("[lints]", "[dev-dependencies.d]\n[lints]")), 1);
         assert_eq!(found("[workspace]\n[package]\nversion = \"1\"\n".into()), 0);
+    }
+
+    #[test]
+    fn existing_tests_are_not_switched_off() {
+        let (test, example) = ("#[test]\nfn a() {}", "/// ```\n/// a();\n/// ```");
+        let program = "[[bin]]\npath = \"src/main.rs\"\ntest = false";
+        for (table, path, source, violations) in [
+            ("[lib]\ntest = false", "inner.rs", test, 1),
+            ("[lib]\ndoctest = false", "inner.rs", test, 0),
+            ("[lib]\ndoctest = false", "inner.rs", example, 1),
+            ("[lib]\ndoctest = false", "inner.rs", "//! ```text\n//! a\n//! ```", 0),
+            (program, "main.rs", test, 1),
+            (program, "inner.rs", test, 0),
+        ] {
+            let files =
+                [("Cargo.toml", table), ("src/lib.rs", ""), (&format!("src/{path}"), source)];
+            let files =
+                files.map(|(path, text)| File { path: format!("x/{path}"), text: text.into() });
+            assert_eq!(unused_tests(&files).len(), violations, "{table} {path} {source}");
+        }
     }
 }

@@ -83,6 +83,7 @@ fn violations() -> Result<Vec<Violation>> {
         }
     }
     found.extend(sources::orphans(&files));
+    found.extend(manifests::unused_tests(&files));
     found.extend(cycles::check(&files));
     found.extend(documents::check_architecture(&files));
     found.extend(documents::check_long_tests(&files));

@@ -9,6 +9,8 @@ use vfs::MemFs;
 
 const STEPS: u64 = 120;
 
+const CRASHES: u32 = 10_000;
+
 /// Runs random operations until the power fails.
 fn run_until_power_failure(fs: &MemFs, seed: u64) -> Option<StoreWithModel> {
     let mut random = Rng::new(seed);
@@ -23,9 +25,9 @@ fn run_until_power_failure(fs: &MemFs, seed: u64) -> Option<StoreWithModel> {
 
 #[test]
 fn a_crash_leaves_the_state_of_a_commit() {
-    let (mut crashes, mut rewritten, mut lost_a_part) = (0_u64, 0, 0);
+    let (mut crashes, mut rewritten, mut lost_a_part) = (0, 0, 0);
     let mut seed = 0;
-    while crashes < 10_000 {
+    while crashes < testkit::quick::count(CRASHES) {
         seed += 1;
         let _limits = limits::draw(seed);
         let whole = MemFs::new();
@@ -67,7 +69,7 @@ fn a_crash_leaves_the_state_of_a_commit() {
             assert_eq!(position, Some(store.model.states.len() - 1), "{what}");
         }
     }
-    assert!(rewritten > 1000 && lost_a_part > 1000);
+    assert!(crashes < CRASHES || (rewritten > 1000 && lost_a_part > 1000));
     testkit::figures::note(
         "backend-crashes",
         format!("{crashes} over {seed} lives, {rewritten} of them after a compaction"),

@@ -1,0 +1,4 @@
+//! Tests of users and roles.
+
+mod random;
+mod store;

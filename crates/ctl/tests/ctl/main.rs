@@ -1,0 +1,4 @@
+//! Tests of `quoratectl` as a process.
+
+mod signals;
+mod top;

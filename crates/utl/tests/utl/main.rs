@@ -1,0 +1,4 @@
+//! Tests of `quorateutl` as a process.
+
+mod files;
+mod output;

@@ -1,0 +1,5 @@
+//! Tests of the example with real processes.
+
+mod cluster;
+mod common;
+mod membership;

@@ -1,0 +1,4 @@
+//! Tests of the program, and of members inside other programs.
+
+mod embedded;
+mod program;

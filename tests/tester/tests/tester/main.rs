@@ -1,0 +1,4 @@
+//! Tests of the tester and its bridge.
+
+mod bridge;
+mod short;

@@ -1,0 +1,4 @@
+//! Tests of the manual, and of the tour that several clients take.
+
+mod manual;
+mod steps;
