@@ -71,14 +71,17 @@ impl<T, G> Drop for RequestQueue<T, G> {
 }
 
 impl<T, G> RequestReceiver<T, G> {
-    /// Waits for the next request, and drops its guard. Returns `None` if the queue is empty and the sender was
-    /// dropped.
-    pub(crate) async fn next(&mut self) -> Option<T> {
+    /// Waits for a request, returns up to `count_max` of them, and drops their guards. Returns `None` if the queue is
+    /// empty and the sender was dropped.
+    pub(crate) async fn next(&mut self, count_max: usize) -> Option<Vec<T>> {
         loop {
             {
                 let mut queue = self.0.queue.lock();
-                if let Some((request, _)) = queue.requests.pop_front() {
-                    return Some(request);
+                let count = queue.requests.len().min(count_max);
+                if count > 0 {
+                    return Some(
+                        queue.requests.drain(..count).map(|(request, _)| request).collect(),
+                    );
                 }
                 if queue.is_closed {
                     return None;
@@ -106,14 +109,15 @@ mod tests {
             assert_eq!(guards(), expected_guards, "request {request}");
         }
         for (request, expected_guards) in [(1, 2), (2, 2), (3, 1), (4, 0)] {
-            assert_eq!(receiver.next().now_or_never(), Some(Some(request)));
+            assert_eq!(receiver.next(1).now_or_never(), Some(Some(vec![request])));
             assert_eq!(guards(), expected_guards, "request {request}");
         }
-        assert_eq!(receiver.next().now_or_never(), None, "the queue is empty but still open");
+        assert_eq!(receiver.next(1).now_or_never(), None, "the queue is empty but still open");
         queue.push(5, 1, || Arc::clone(&window));
+        queue.push(6, 1, || Arc::clone(&window));
         drop(queue);
-        assert_eq!(receiver.next().now_or_never(), Some(Some(5)));
-        assert_eq!(receiver.next().now_or_never(), Some(None));
+        assert_eq!(receiver.next(9).now_or_never(), Some(Some(vec![5, 6])));
+        assert_eq!(receiver.next(1).now_or_never(), Some(None));
     }
 
     #[test]

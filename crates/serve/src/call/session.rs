@@ -2,7 +2,8 @@
 //! to a [`Session`], and provides a [`ResponseSink`].
 //!
 //! Most requests are handled at once. From the first one that must wait, a task handles the rest of the stream, because
-//! responses must have the order of the requests.
+//! responses must have the order of the requests. It takes several waiting requests at once, so that they can share a
+//! round trip.
 
 mod monitor;
 
@@ -44,16 +45,19 @@ pub(crate) trait StreamMethod: Send + Sync + 'static {
     /// Whether the call ends after the response to the client's last request.
     const ENDS_WITH_REQUESTS: bool;
 
+    /// The maximum number of requests for one call of [`StreamMethod::handle`].
+    const BATCH_MAX: usize = 1;
+
     fn open(call: Call<'_>, sink: &impl ResponseSink) -> Self;
 
     /// Handles a request, or returns it if it must wait.
     fn try_handle(&self, request: Self::Request, sink: &impl ResponseSink)
     -> Option<Self::Request>;
 
-    /// Handles a request. An error ends the stream.
+    /// Handles requests in their order. An error ends the stream.
     fn handle(
         &self,
-        request: Self::Request,
+        requests: Vec<Self::Request>,
         sink: &impl ResponseSink,
     ) -> impl Future<Output = Result<(), Status>> + Send;
 
@@ -149,13 +153,13 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
     }
 
     fn start_task(method: Arc<M>, sink: S) -> RequestQueue<M::Request, S::Pause> {
-        let (queue, mut requests) = RequestQueue::<M::Request, S::Pause>::new();
+        let (queue, mut waiting) = RequestQueue::<M::Request, S::Pause>::new();
         tokio::spawn(boxed(async move {
-            while let Some(request) = requests.next().await {
+            while let Some(requests) = waiting.next(M::BATCH_MAX).await {
                 if sink.is_closed() {
                     return;
                 }
-                if let Err(status) = method.handle(request, &sink).await {
+                if let Err(status) = method.handle(requests, &sink).await {
                     return sink.end(status);
                 }
             }

@@ -17,7 +17,7 @@ use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use server::metrics::Counter;
-use server::{Error, Headers, Identity, Server};
+use server::{Headers, Identity, Server};
 use tokio::sync::oneshot;
 
 limits::limit! {
@@ -26,36 +26,67 @@ limits::limit! {
     const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
 }
 
-/// Renews a lease to its full time to live, if the caller may write all keys that are attached to it.
+/// Renews leases to their full time to live, and passes the responses to `respond` in the same order. Stops at the first
+/// lease with a key that the caller may not write.
+async fn renew_all(
+    server: &Server,
+    caller: &Caller,
+    ids: &[i64],
+    mut respond: impl FnMut(LeaseKeepAliveResponse),
+) -> Result<(), Status> {
+    let (mut identities, mut denial) = (Vec::with_capacity(ids.len()), Ok(()));
+    for id in ids {
+        match check_renewal(server, caller, *id).await {
+            Ok(identity) => {
+                count_renewal(caller, identity.as_ref());
+                identities.push(identity);
+            }
+            Err(error) => {
+                denial = Err(error);
+                break;
+            }
+        }
+    }
+    // Compat: the header has the revision from before the renewal.
+    let header = Some(server.headers().at(server.revision()));
+    let renewed = |index: usize, ttl: Option<i64>| {
+        if ttl.is_some() {
+            record_client(caller, ids[index], identities[index].as_ref());
+        }
+        // Compat: for a missing lease, the time to live is 0.
+        respond(LeaseKeepAliveResponse { header, id: ids[index], ttl: ttl.unwrap_or(0) });
+    };
+    server.lease_renew_all(&ids[..identities.len()], renewed).await.map_err(status)?;
+    denial
+}
+
+#[cfg(test)]
 pub(crate) async fn renew(
     server: &Server,
     caller: &Caller,
     id: i64,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    let identity = if server.is_auth_enabled() {
-        let checked = check_keys(server, caller, [id], AuthStore::check_write).await;
-        if let Err(error) = &checked
-            && let Some(requester) = caller.audit_requester()
-        {
-            requester.renewal_failed(id, error);
-        }
-        Some(checked?)
-    } else {
-        None
-    };
-    count_renewal(caller, identity.as_ref());
-    // Compat: the header has the revision from before the renewal.
-    let header = Some(server.headers().at(server.revision()));
-    let ttl = match server.lease_renew(id).await {
-        Ok(ttl) => {
-            record_client(caller, id, identity.as_ref());
-            ttl
-        }
-        // Compat: for a missing lease, the time to live is 0.
-        Err(Error::Api(api::Error::LeaseNotFound)) => 0,
-        Err(error) => return Err(status(error)),
-    };
-    Ok(LeaseKeepAliveResponse { header, id, ttl })
+    let mut last = LeaseKeepAliveResponse::default();
+    renew_all(server, caller, &[id], |response| last = response).await?;
+    Ok(last)
+}
+
+/// Checks that the caller may write all keys of a lease. Returns the user, if authentication is enabled.
+async fn check_renewal(
+    server: &Server,
+    caller: &Caller,
+    id: i64,
+) -> Result<Option<Identity>, Status> {
+    if !server.is_auth_enabled() {
+        return Ok(None);
+    }
+    let checked = check_keys(server, caller, [id], AuthStore::check_write).await;
+    if let Err(error) = &checked
+        && let Some(requester) = caller.audit_requester()
+    {
+        requester.renewal_failed(id, error);
+    }
+    checked.map(Some)
 }
 
 #[inline]
@@ -174,6 +205,8 @@ impl StreamMethod for KeepAlive {
 
     const ENDS_WITH_REQUESTS: bool = true;
 
+    const BATCH_MAX: usize = 4096;
+
     fn open(call: Call<'_>, _: &impl ResponseSink) -> Self {
         let server = call.server().clone();
         Self { headers: server.headers(), server, caller: call.caller().clone() }
@@ -196,10 +229,14 @@ impl StreamMethod for KeepAlive {
         None
     }
 
-    async fn handle(&self, request: Self::Request, sink: &impl ResponseSink) -> Result<(), Status> {
-        let response = renew(&self.server, &self.caller, request.id).await?;
-        sink.send(CallResponse::KeepAlive(response));
-        Ok(())
+    async fn handle(
+        &self,
+        requests: Vec<Self::Request>,
+        sink: &impl ResponseSink,
+    ) -> Result<(), Status> {
+        let ids: Vec<i64> = requests.into_iter().map(|request| request.id).collect();
+        let respond = |response| sink.send(CallResponse::KeepAlive(response));
+        renew_all(&self.server, &self.caller, &ids, respond).await
     }
 
     fn receive_failures(&self) -> &Counter {
@@ -322,6 +359,33 @@ mod tests {
         assert_eq!(check.await.map(drop), Err(api::Error::AuthOldRevision.into()));
         let renewed = renew(&member.server, &user, 1).await;
         assert_eq!(renewed.map(|response| response.ttl), Ok(600));
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_batch_ends_at_the_first_lease_whose_keys_the_user_may_not_write() {
+        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let member = Member::start_with(config).await;
+        let anonymous = Caller::default();
+        for id in 1..=3 {
+            let call = member.call(&anonymous, Method::LeaseGrant).await;
+            grant(call, LeaseGrantRequest { ttl: 600, id }).await.unwrap();
+        }
+        let put =
+            Some(api::etcdserverpb::PutRequest { key: "a".into(), lease: 2, ..<_>::default() });
+        member.server.propose(InternalRaftRequest { put, ..<_>::default() }).await.unwrap();
+        let root = member.enable_auth().await;
+        let options = Some(UserAddOptions { no_password: true });
+        let add = AuthUserAddRequest { name: "a".into(), options, ..AuthUserAddRequest::default() };
+        auth::user_add(member.call(&root, Method::UserAdd).await, add).await.unwrap();
+        let (mut user, mut responses) = (Caller::default(), Vec::new());
+        user.credentials.common_name = Some("a".into());
+        let respond =
+            |response: LeaseKeepAliveResponse| responses.push((response.id, response.ttl));
+        let result = renew_all(&member.server, &user, &[9, 1, 2, 3], respond).await;
+        assert_eq!(result, Err(api::Error::PermissionDenied.into()));
+        assert_eq!(responses, [(9, 0), (1, 600)]);
+        assert_eq!(member.server.metrics().leases.renewed.get(), 1);
         member.server.stop().await;
     }
 

@@ -96,10 +96,16 @@ impl StreamMethod for Watch {
         None
     }
 
-    async fn handle(&self, request: WatchRequest, sink: &impl ResponseSink) -> Result<(), Status> {
-        let waiting = self.try_handle(request, sink).and_then(|request| request.request_union);
-        if let Some(RequestUnion::CreateRequest(create)) = waiting {
-            self.create(options(&create), self.server.identify(&self.caller.credentials).await);
+    async fn handle(
+        &self,
+        requests: Vec<WatchRequest>,
+        sink: &impl ResponseSink,
+    ) -> Result<(), Status> {
+        for request in requests {
+            let waiting = self.try_handle(request, sink).and_then(|request| request.request_union);
+            if let Some(RequestUnion::CreateRequest(create)) = waiting {
+                self.create(options(&create), self.server.identify(&self.caller.credentials).await);
+            }
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 
 use crate::leases::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::peer_api::Path;
+use crate::requests::forward::LEADER_REPLY_TIMEOUT;
 use crate::{Error, Server};
 use peer::PeerRequest;
 use prost::Message;
@@ -81,8 +82,13 @@ async fn send_batch(
     let body = RenewBatchRequest { ids }.encode_to_vec().into();
     let bytes_max = FORWARDED_RENEWALS_REPLY_BYTES_MAX.get();
     let request = PeerRequest::post_protobuf(&Path::RenewMany.to_string(), body, bytes_max);
-    let reply_timeout = server.shared.config.election_timeout();
-    let response = timeout(reply_timeout, server.transport.request(leader, &request)).await;
+    let reply_timeout = server.shared.config.election_timeout() + LEADER_REPLY_TIMEOUT.get();
+    let mut lead = server.shared.lead.subscribe();
+    let response = tokio::select! {
+        response = timeout(reply_timeout, server.transport.request(leader, &request)) => response,
+        // A leader that was replaced may never reply.
+        _ = lead.wait_for(|lead| *lead != leader) => return None,
+    };
     let response = response.ok().and_then(Result::ok).filter(|reply| reply.status == 200);
     let decoded = response.and_then(|reply| RenewBatchResponse::decode(reply.body).ok());
     if decoded.is_none() {

@@ -6,6 +6,7 @@
 pub(crate) mod audit;
 pub(crate) mod batches;
 pub(crate) mod expiry;
+mod renew_all;
 mod renewal;
 pub(crate) mod renewal_queue;
 pub(crate) mod requests;

@@ -88,7 +88,8 @@ impl Shared {
         let _ = expiry.renew(id, now);
     }
 
-    async fn renew_confirmed(&self, id: i64) -> Result<Option<i64>, Error> {
+    /// Like [`Shared::renew_as_leader`], after the leadership was confirmed.
+    pub(super) async fn renew_confirmed(&self, id: i64) -> Result<Option<i64>, Error> {
         let mut waited = false;
         loop {
             match self.renew_timer(id) {

@@ -38,10 +38,22 @@ impl RenewalQueue {
         self.quorate_leader.store(if accepts_batches { leader } else { 0 }, Ordering::Relaxed);
     }
 
+    pub(super) fn accepts_batches(&self, leader: u64) -> bool {
+        leader != 0 && self.quorate_leader.load(Ordering::Relaxed) == leader
+    }
+
+    /// Waits for space in the queue, adds a renewal, and returns the receiver of its time to live.
+    pub(super) async fn add(&self, id: i64) -> oneshot::Receiver<i64> {
+        let (renewed, result) = oneshot::channel();
+        // If the member has stopped, the receiver gets no result.
+        let _ = self.sender.send(ForwardedRenewal { id, renewed }).await;
+        result
+    }
+
     /// Adds a renewal to the queue, and returns the receiver of its time to live. Returns `None` if `leader` accepts no
     /// batches, or the queue is full. The batch goes to the member that is the leader when it is sent.
     pub(super) fn try_add(&self, leader: u64, id: i64) -> Option<oneshot::Receiver<i64>> {
-        if leader == 0 || self.quorate_leader.load(Ordering::Relaxed) != leader {
+        if !self.accepts_batches(leader) {
             return None;
         }
         let (renewed, result) = oneshot::channel();

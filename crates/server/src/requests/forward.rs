@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 limits::limit! {
     /// Margin that is added to an election timeout; the sum is the timeout of one attempt. The margin exceeds a second,
     /// because the leader can wait that long for committed entries to be applied before it reports an unknown lease.
-    const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2), random_min Duration::from_millis(200);
+    pub(crate) const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2), random_min Duration::from_millis(200);
     /// Maximum size in bytes of the leader's reply to the renewal of a lease. The reply contains the id and the time to
     /// live, or an error text.
     const RENEWAL_REPLY_BYTES_MAX: usize = 4096, random_min 128;

@@ -10,7 +10,9 @@ use api::etcdserverpb::watch_client::WatchClient;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use quorate_process::proxy::RequestKind;
-use quorate_process::{Cluster, Options, Server, TIMEOUT, status, subject, wait_for_status};
+use quorate_process::{
+    Cluster, MemberFault, Options, Server, TIMEOUT, status, subject, wait_for_status,
+};
 use std::time::{Duration, Instant};
 use testkit::figures;
 use tokio::task::JoinSet;
@@ -121,6 +123,30 @@ async fn a_follower_forwards_many_renewals_in_one_request() {
     );
     // A follower of etcd sends a separate request for each renewal.
     assert!(program.name != "quorate" || requests < renewals / 2, "{requests} requests");
+}
+
+/// With a round trip for each renewal, the stream would need minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_of_one_stream_share_round_trips_and_keep_their_order() {
+    let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options()).await;
+    let leader = cluster.leader().await;
+    for id in 1..=9 {
+        let mut leases = LeaseClient::new(cluster.members[leader].channel());
+        leases.lease_grant(pb::LeaseGrantRequest { ttl: 500 + id, id }).await.unwrap();
+    }
+    cluster.set_fault(leader, Some(MemberFault::Delayed(Duration::from_millis(50))));
+    // The lease 10 does not exist.
+    let id_at = |number: i64| if number % 500 == 7 { 10 } else { 1 + number % 9 };
+    let ids: Vec<i64> = (0..5000).map(id_at).collect();
+    let expected = Vec::from_iter(ids.iter().map(|id| (*id, if *id == 10 { 0 } else { 500 + id })));
+    for member in [leader, (leader + 1) % 3] {
+        let requests = stream::iter(ids.clone()).map(|id| pb::LeaseKeepAliveRequest { id });
+        let mut leases = LeaseClient::new(cluster.members[member].channel());
+        let responses = leases.lease_keep_alive(requests).await.unwrap().into_inner();
+        let responses =
+            responses.map(|response| response.map(|lease| (lease.id, lease.ttl)).unwrap());
+        assert_eq!(timeout(TIMEOUT, responses.collect::<Vec<_>>()).await.unwrap(), expected);
+    }
 }
 
 /// Opens a stream for lease renewals and one for a watch, and waits for the first response of each. If
