@@ -34,6 +34,7 @@ mod proposal_groups;
 mod proposals;
 mod read_index;
 mod removal_sync;
+mod slow_votes;
 mod waiting_request;
 
 pub(crate) use self::io::{Applied, Input, LogPositions, Outbox, RaftState};
@@ -120,6 +121,8 @@ pub(crate) struct Driver {
     /// The id of the leader in raft's last soft state, or `raft::NONE`.
     lead: u64,
     fast_election: FastElection,
+    /// The votes for this member that have arrived too late since it last knew a leader (`slow_votes.rs`).
+    late_votes: u64,
     lost_proposals: LostProposals,
     ticks: u64,
     /// The time since the member started, as of the last call of `set_time`.
@@ -165,6 +168,7 @@ impl Driver {
             memory_budget: config.memory_budget,
             lead: raft::NONE,
             fast_election: FastElection::default(),
+            late_votes: 0,
             lost_proposals: LostProposals::default(),
             ticks: 0,
             now: Duration::ZERO,
@@ -299,6 +303,7 @@ impl Driver {
                 self.ack_coalescing
                     .message_received(&message, self.raw.basic_status().hard_state.commit());
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
+                self.count_late_vote(&message);
                 if self.order_election(&message) {
                     self.step_raft(*message);
                 }
@@ -335,8 +340,8 @@ impl Driver {
     }
 
     fn check_disk_stall(&mut self) {
-        let leads = self.raw.basic_status().soft_state.state == StateType::Leader;
-        if self.disk_stall.tick(leads && self.outstanding_appends() > 0)
+        let RaftState { leads, last_index, committed, .. } = self.raft_state();
+        if self.disk_stall.tick(leads && self.outstanding_appends() > 0, last_index, committed)
             && let Some(to) = transfer_target(&self.raw.status())
         {
             tracing::warn!(

@@ -4,14 +4,19 @@
 //! the disk has not written stay in memory, and the leader does not count towards the quorum: in a cluster of three,
 //! nothing can be committed if another member fails. So the leader starts an ordinary leadership transfer, like one
 //! that an operator requests. This also works if the other members run etcd.
+//!
+//! A transfer stops all writes for an election, so it needs proof that other disks are better: a stall counts only from the
+//! time at which the other members have committed all entries that this disk is writing.
 
 use raft::Status;
 use raft::tracker::ProgressState;
 use std::time::Duration;
 
-/// Counts consecutive ticks in which writes to the local log (appends) are outstanding and none of them completes.
+/// Counts the ticks by which the local log is slower than the quorum, while it completes none of its writes (appends).
 #[derive(Debug)]
 pub(super) struct DiskStall {
+    /// The last index at the first tick without a completed append.
+    awaited_index: Option<u64>,
     ticks: u32,
     /// Number of ticks that count as one for `DISK_STALL_TICKS`. It is 1 unless the time between two ticks is shorter
     /// than `NORMAL_TICK`. With such short ticks, a sync of normal length would otherwise count as a stall.
@@ -32,18 +37,25 @@ impl DiskStall {
     /// `tick` is the time between two ticks.
     pub(super) fn new(tick: Duration) -> Self {
         let divisor = NORMAL_TICK.as_millis().div_ceil(tick.as_millis().max(1));
-        Self { ticks: 0, divisor: u32::try_from(divisor).unwrap_or(u32::MAX) }
+        Self { awaited_index: None, ticks: 0, divisor: u32::try_from(divisor).unwrap_or(u32::MAX) }
     }
 
     /// Records that the log has completed an append.
     pub(super) fn append_completed(&mut self) {
-        self.ticks = 0;
+        (self.awaited_index, self.ticks) = (None, 0);
     }
 
     /// Counts a tick. `is_waiting_leader` is true if this member leads and appends are outstanding. Returns true if the
     /// disk has been stalled for [`DISK_STALL_TICKS`], and then starts to count again.
-    pub(super) fn tick(&mut self, is_waiting_leader: bool) -> bool {
-        self.ticks = if is_waiting_leader { self.ticks + 1 } else { 0 };
+    pub(super) fn tick(
+        &mut self,
+        is_waiting_leader: bool,
+        last_index: u64,
+        committed: u64,
+    ) -> bool {
+        self.awaited_index = is_waiting_leader.then(|| self.awaited_index.unwrap_or(last_index));
+        let is_overtaken = self.awaited_index.is_some_and(|index| index <= committed);
+        self.ticks = if is_overtaken { self.ticks + 1 } else { 0 };
         let is_stalled = self.ticks / self.divisor >= DISK_STALL_TICKS.get();
         if is_stalled {
             self.ticks = 0;

@@ -21,7 +21,9 @@ impl Driver {
     /// Advances raft's clock, and acts on the silence of the leader or of its followers.
     pub(super) fn tick_raft(&mut self, out: &mut Outbox) {
         let leader = self.raw.basic_status().soft_state.lead;
-        self.raw.tick();
+        if self.should_tick_raft() {
+            self.raw.tick();
+        }
         // The first tick can follow a message at once, so a full timeout needs one more tick.
         let had_lost_peer = std::mem::take(&mut self.fast_election.has_lost_peer);
         let is_lost = match self.raw.basic_status().soft_state.lead {

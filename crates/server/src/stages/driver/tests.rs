@@ -12,6 +12,7 @@ mod elections;
 mod limits;
 mod reads;
 mod removals;
+mod slow_disks;
 
 use super::*;
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
@@ -207,6 +208,7 @@ fn the_responding_follower_with_the_longest_log_becomes_the_next_leader() {
         [([2, 3], &[2, 3][..], 3), ([3, 2], &[2, 3], 2), ([3, 3], &[2], 2), ([3, 3], &[3], 3)]
     {
         let (mut driver, _) = leader();
+        step(&mut driver, Input::Tick);
         step(&mut driver, Input::Propose { id: 7, data: "put".into() });
         for (from, index) in [2, 3].into_iter().zip(matched) {
             step(&mut driver, response_from(from, MessageType::MsgAppResp, index));

@@ -295,7 +295,7 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
         let mut disk = DiskStall::new(Duration::from_millis(millis));
         // The count starts again after each report. `tick(true)` means that appends are outstanding.
         for _ in 0..2 {
-            let stalled = (1..5000).find(|_| disk.tick(true));
+            let stalled = (1..5000).find(|_| disk.tick(true, 1, 1));
             assert_eq!(stalled, Some(ticks), "with heartbeats of {millis} ms");
         }
     }
