@@ -13,7 +13,7 @@ const TOLERANCE: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextCheck {
     overdue_at: Duration,
-    /// The last time at which the process is known to have run.
+    /// The last time at which the process is assumed to have run.
     ran_at: Duration,
 }
 
@@ -21,15 +21,17 @@ impl Expiry {
     /// Records that the caller will check the leases again at `next`, unless its process is paused.
     pub fn expect_check(&mut self, now: Duration, next: Duration) {
         let overdue_at = next.saturating_add(TOLERANCE);
-        self.next_check = self.primary.then_some(NextCheck { overdue_at, ran_at: now });
+        // The start of a pause is unknown. If each pause began right after a check, a process that never reaches its next
+        // check in time would let no lease expire.
+        let ran_at = next.min(now.saturating_add(TOLERANCE));
+        self.next_check = self.primary.then_some(NextCheck { overdue_at, ran_at });
     }
 
     /// Extends leases if the process was paused since the last call, and then returns the length of the pause. The
     /// caller must call this before it renews or checks leases at `now`.
     ///
-    /// A lease gains at most the length of the pause, so it expires in the end although pauses repeat. A lease with
-    /// more time left than that needs no extension. One that had expired before stays expired, because its revocation
-    /// may be in the log.
+    /// A lease gains at most the length of the pause. A lease with more time left than that needs no extension. One that
+    /// had expired before stays expired, because its revocation may be in the log.
     #[inline]
     pub fn skip_pause(&mut self, now: Duration) -> Option<Duration> {
         let check = self.next_check.as_mut()?;
@@ -43,5 +45,33 @@ impl Expiry {
             state.deadline = state.deadline.max(state.deadline.min(now) + pause);
         }
         Some(pause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Lease;
+    use crate::expiry::{Expiry, Options};
+    use std::time::Duration;
+
+    /// The process runs only once in each period, and never reaches its next check in time.
+    #[test]
+    fn only_renewed_leases_outlive_repeated_pauses() {
+        for period in [800, 1100, 10_000].map(Duration::from_millis) {
+            let mut expiry = Expiry::new(Options::default());
+            expiry.promote(Duration::ZERO, Duration::ZERO);
+            for id in [1, 2] {
+                expiry.grant(Lease { id, ttl: 3, remaining_ttl: 0 }, Duration::ZERO);
+            }
+            let mut expired = Vec::new();
+            for now in (0..=12).map(|turn| turn * period) {
+                expiry.skip_pause(now);
+                expired.extend(expiry.due(now, 9));
+                expiry.renew(1, now).unwrap();
+                expiry.expect_check(now, now + Duration::from_millis(500));
+            }
+            expired.dedup();
+            assert_eq!(expired, [2], "{period:?}");
+        }
     }
 }
