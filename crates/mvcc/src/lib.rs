@@ -31,6 +31,7 @@ mod compact;
 mod error;
 mod explore;
 mod hash;
+mod history_cursor;
 pub mod index;
 mod parts;
 mod past_changes;
@@ -54,6 +55,7 @@ pub use explore::{
     RestoredKey, SearchQuery, SearchStep, SearchText,
 };
 pub use hash::KeyHash;
+pub use history_cursor::HistoryCursor;
 pub use index::KeyRange;
 #[doc(hidden)]
 pub use parts::DeferredRange;

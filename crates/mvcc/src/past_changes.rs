@@ -84,7 +84,7 @@ impl View {
     ///
     /// The limit does not reduce the number of visited keys: all keys in `range` that changed since `from` are visited,
     /// but only about `limit` changes of each are read. At most about three times `limit` changes are in memory, unless
-    /// a single transaction has more.
+    /// a single transaction has more. A [`crate::HistoryCursor`] reads many batches with fewer visits.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `from` is below the compact revision.
@@ -95,6 +95,17 @@ impl View {
         to: i64,
         limit: usize,
     ) -> Result<PastChanges> {
+        Ok(self.visit_history(range, from, to, limit)?.0)
+    }
+
+    /// Like [`View::history`]. Also returns the number of visited keys.
+    pub(crate) fn visit_history(
+        &self,
+        range: KeyRange<'_>,
+        from: i64,
+        to: i64,
+        limit: usize,
+    ) -> Result<(PastChanges, usize)> {
         let Scope { index, revision, compact_revision } = self.scope();
         if from < compact_revision {
             return Err(Error::Compacted);
@@ -105,8 +116,9 @@ impl View {
             limit,
             shrink_above: limit.saturating_mul(2),
         };
-        let requested_to = collector.to;
+        let (requested_to, mut visited_keys) = (collector.to, 0);
         let _ = index.visit(range, from, |key, history| {
+            visited_keys += 1;
             collector.add(key, history, from, compact_revision);
             collector.shrink();
             ControlFlow::Continue(())
@@ -116,7 +128,26 @@ impl View {
         collector.shrink();
         collector.changes.sort_unstable_by_key(|change| change.revision);
         let next = (collector.to < requested_to).then_some(collector.to + 1);
-        Ok(PastChanges { changes: collector.changes, next })
+        Ok((PastChanges { changes: collector.changes, next }, visited_keys))
+    }
+
+    /// Like [`View::history`], for distinct keys and without a limit.
+    pub(crate) fn history_of_keys(
+        &self,
+        keys: &[&[u8]],
+        from: i64,
+        to: i64,
+    ) -> Result<Vec<PastChange>> {
+        let Scope { index, compact_revision, .. } = self.scope();
+        if from < compact_revision {
+            return Err(Error::Compacted);
+        }
+        let mut collector = FirstChanges { changes: Vec::new(), to, limit: 0, shrink_above: 0 };
+        for (key, history) in keys.iter().filter_map(|key| Some((key, index.get(key)?))) {
+            collector.add(key, history, from, compact_revision);
+        }
+        collector.changes.sort_unstable_by_key(|change| change.revision);
+        Ok(collector.changes)
     }
 }
 

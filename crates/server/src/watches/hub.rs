@@ -2,7 +2,7 @@
 //!
 //! A watcher is *synced* if it has received all events up to the present revision. New changes are then matched against
 //! it directly. A watcher that starts at an old revision, or whose stream had no space, *lags*. It receives past
-//! events, which are read from the store one part at a time, in turn with the other lagging watchers. So no events are
+//! events, which are read from the store one part at a time, in turn with the other lagging watchers. So no values are
 //! kept in memory for a slow client, except for those in its *outbox*, the bounded queue of responses of its stream.
 //! A watcher whose past events cannot be read, usually because of a compaction, is neither synced nor lagging. It
 //! remains in its stream without events until the client cancels it.
@@ -23,7 +23,7 @@ mod past;
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 use super::ranges::{WatchedRanges, WatcherKey};
 use bytes::Bytes;
-use mvcc::{Changes, Read as _, View};
+use mvcc::{Changes, HistoryCursor, Read as _, View};
 use past::PastEvents;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -95,6 +95,8 @@ struct Watcher {
     synced: bool,
     /// Whether the watcher has received events since the last progress notification was due.
     had_events: bool,
+    /// `None` unless the watcher lags.
+    cursor: Option<Box<HistoryCursor>>,
 }
 
 impl<O: WatchOutbox> Hub<O> {
@@ -218,7 +220,8 @@ impl<O: WatchOutbox> Hub<O> {
         let next = if start == 0 { revision + 1 } else { start };
         let synced = next > revision;
         stream.send(WatchItem::Created { watch_id, revision });
-        let watcher = Watcher { options: options.clone(), next, synced, had_events: false };
+        let watcher =
+            Watcher { options: options.clone(), next, synced, had_events: false, cursor: None };
         stream.watchers.insert(watch_id, watcher);
         self.watchers += 1;
         if synced {
@@ -411,8 +414,8 @@ impl<O: WatchOutbox> Hub<O> {
         let compacted = self.compacted.max(view.compact_revision());
         let to = self.revision;
         let cached = self.past.take().filter(|past| past.is_for(watcher, compacted, to));
-        let read = || PastEvents::read(watcher, view, compacted, to);
-        let mut past = cached.map_or_else(read, Ok);
+        let mut read = || PastEvents::read(watcher, view, compacted, to, self.lagging.len() + 1);
+        let mut past = cached.map_or_else(&mut read, Ok);
         let is_damaged = |past: &mvcc::Result<_>| past.as_ref().is_err_and(mvcc::Error::is_damage);
         if is_damaged(&past) && !view.reader().is_repairing() {
             // The repair may have ended after the read.
@@ -427,6 +430,7 @@ impl<O: WatchOutbox> Hub<O> {
                 (Arc::clone(&past.events), past.next)
             }
             Err(error) => {
+                watcher.cursor = None;
                 let is_compacted = matches!(error, mvcc::Error::Compacted);
                 if !is_compacted {
                     // A damaged record cannot be sent, and neither can later events.
@@ -462,6 +466,7 @@ impl<O: WatchOutbox> Hub<O> {
         } else {
             watcher.advance_to(self.revision + 1);
             watcher.synced = true;
+            watcher.cursor = None;
             let options = watcher.options.clone();
             self.add_synced(watcher_key, &options);
         }

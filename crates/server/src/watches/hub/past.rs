@@ -31,12 +31,14 @@ pub(super) struct PastEvents {
 }
 
 impl PastEvents {
-    /// Reads the next batch of the events that a watcher has missed, up to the revision `to`.
+    /// Reads the next batch of the events that a watcher has missed, up to the revision `to`. `lagging` is the number of
+    /// lagging watchers.
     pub(super) fn read(
-        watcher: &Watcher,
+        watcher: &mut Watcher,
         view: &View,
         compacted: i64,
         to: i64,
+        lagging: usize,
     ) -> mvcc::Result<Self> {
         let (options, from) = (&watcher.options, watcher.next);
         if from < compacted {
@@ -45,7 +47,9 @@ impl PastEvents {
         let range = KeyRange::new(&options.key, &options.range_end);
         // Read only up to the hub's revision `to`: once the watcher is synced, `Hub::changed` sends it the later
         // changes.
-        let mut past = view.history(range, from, to, WATCH_CATCH_UP_CHANGES.get())?;
+        let cursor = watcher.cursor.get_or_insert_default();
+        let mut past =
+            cursor.read(view, range, (from, to), WATCH_CATCH_UP_CHANGES.get(), lagging)?;
         truncate_to_bytes(&mut past, WATCH_CATCH_UP_BYTES.get());
         let filter = options.event_filter();
         let wanted: Vec<_> =

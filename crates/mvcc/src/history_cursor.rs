@@ -1,0 +1,125 @@
+//! Reads a long history in batches, without a visit of all keys for each batch.
+//!
+//! The index is ordered by key, so finding the next changes of a range visits all its keys that have changed since. A cursor
+//! uses one such visit to plan many batches, and then looks up only the planned keys. A plan has keys and revisions, but no
+//! locations, so it stays valid after a compaction, and if a snapshot replaces the store.
+
+use crate::index::KeyRange;
+use crate::past_changes::PastChanges;
+use crate::read::Read as _;
+use crate::{Result, View};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The plans of all cursors have about one change for this many visited keys. So their memory is a small part of the index,
+/// and the cost of a change does not depend on the length of the history.
+const VISITED_KEYS_PER_CHANGE: usize = 8;
+
+/// The progress of one reader. It must always request the same range, and its revisions must not decrease.
+#[derive(Debug, Default)]
+pub struct HistoryCursor {
+    /// The revision and the key of each planned change, in the order of the revisions.
+    planned: VecDeque<(i64, Bytes)>,
+    /// The revision up to which the plan is complete.
+    planned_to: i64,
+    /// The number of keys in the last visit.
+    visited_keys: usize,
+}
+
+impl HistoryCursor {
+    /// Like [`View::history`], with a `limit` above 0, but a batch can be shorter. `cursors` is the number of cursors that
+    /// are in use.
+    ///
+    /// # Errors
+    /// As [`View::history`].
+    pub fn read(
+        &mut self,
+        view: &View,
+        range: KeyRange<'_>,
+        (from, to): (i64, i64),
+        limit: usize,
+        cursors: usize,
+    ) -> Result<PastChanges> {
+        while self.planned.pop_front_if(|(main, _)| *main < from).is_some() {}
+        if self.planned.is_empty() {
+            let planned_max = self.visited_keys / VISITED_KEYS_PER_CHANGE / cursors.max(1);
+            let past;
+            (past, self.visited_keys) =
+                view.visit_history(range, from, to, planned_max.max(limit))?;
+            if planned_max <= limit || past.changes.is_empty() {
+                return Ok(past);
+            }
+            self.planned_to = past.next.map_or(to.min(view.revision()), |next| next - 1);
+            self.planned =
+                past.changes.into_iter().map(|change| (change.revision.main, change.key)).collect();
+            // The collection can reuse the much larger allocation of the changes.
+            self.planned.shrink_to_fit();
+        }
+        let last = self.planned.get(limit - 1).map_or(self.planned_to, |(main, _)| *main);
+        let batch = self.planned.iter().take_while(|(main, _)| *main <= last);
+        let mut keys: Vec<&[u8]> = batch.map(|(_, key)| &key[..]).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let changes = view.history_of_keys(&keys, from, last)?;
+        Ok(PastChanges { changes, next: (last < to.min(view.revision())).then_some(last + 1) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Error;
+    use std::sync::Arc;
+
+    #[test]
+    fn batches_equal_the_whole_history_and_need_few_visits() {
+        let opened = backend::open(Arc::new(vfs::MemFs::new()), "/store".as_ref(), <_>::default());
+        let backend::Opened { mut store, reader, restored, .. } = opened.unwrap();
+        let crate::RestoredMvcc { mut mvcc, views, .. } =
+            crate::restore(restored, reader, store.buckets()).unwrap();
+        let mut rng = testkit::Rng::new(1);
+        for _ in 0..5000 {
+            let mut txn = mvcc.begin(&mut store);
+            for prefix in &["a", "b", "c"][rng.below(3)..] {
+                let key = Bytes::from(format!("{prefix}{}", rng.below(3000)));
+                match rng.one_in(5) {
+                    true => txn.delete_range(&key, b""),
+                    false => txn.put(key, b"value", 0),
+                };
+            }
+            txn.end();
+        }
+        store.commit(1, 1);
+        mvcc.publish();
+        let (view, range) = (views.latest(), KeyRange::From(b"b"));
+        let to = view.revision() - 10;
+        let (mut cursor, mut next, mut changes, mut visits) =
+            (HistoryCursor::default(), Some(20), Vec::new(), 0);
+        while let Some(from) = next {
+            visits += u32::from(cursor.planned.back().is_none_or(|(main, _)| *main < from));
+            let past = cursor.read(&view, range, (from, to), 10, 1).unwrap();
+            assert!(past.changes.len() <= 11 && cursor.planned.len() <= 6000 / 8);
+            // A reader can use only a part of a batch, or nothing.
+            next = if rng.one_in(3) { Some(from + rng.below(2)) } else { past.next };
+            changes.extend(
+                past.changes
+                    .into_iter()
+                    .filter(|change| change.revision.main < next.unwrap_or(i64::MAX)),
+            );
+        }
+        assert_eq!(changes, view.history(range, 20, to, 0).unwrap().changes);
+        assert!(visits < 50, "{visits} visits for {} changes", changes.len());
+
+        let mut cursor = HistoryCursor::default();
+        for from in [20, 21] {
+            cursor.read(&view, range, (from, to), 10, 1).unwrap();
+        }
+        mvcc.compact(&mut store, 30).unwrap();
+        store.commit(2, 1);
+        mvcc.publish();
+        assert!(matches!(
+            cursor.read(&views.latest(), range, (22, to), 10, 1),
+            Err(Error::Compacted)
+        ));
+    }
+}
