@@ -28,6 +28,9 @@ limits::limit! {
     const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, random_min 1;
 }
 
+/// The maximum size of a write. The write timeout applies to each, so that it ends no transfer that makes progress.
+const WRITE_BYTES_MAX: usize = 128 << 10;
+
 /// The queue for messages that a stream sends to a peer.
 #[derive(Clone)]
 pub(crate) struct StreamQueue {
@@ -132,8 +135,7 @@ impl Writer {
                     encoder.encode(&mut buffer, &message);
                 }
                 let bytes = buffer.len() as u64;
-                let sending = connection.send(buffer.split().freeze());
-                if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
+                if !self.send(&connection, buffer.split().freeze()).await {
                     // Count the messages that are not encoded yet as dropped. Those in the failed buffer are lost too,
                     // but their number is not tracked. Only statistics use the count; raft is notified in any case.
                     self.peer.report_lost_messages(messages.count() as u64, false);
@@ -142,6 +144,17 @@ impl Writer {
                 self.peer.report_traffic(Traffic::Sent { bytes });
             }
         }
+    }
+
+    /// Returns false if the connection fails, or stalls for the write timeout.
+    async fn send(&self, connection: &BodySender, mut data: Bytes) -> bool {
+        while !data.is_empty() {
+            let sending = connection.send(data.split_to(data.len().min(WRITE_BYTES_MAX)));
+            if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Empties the queue after the connection was lost, and reports the peer to raft as unreachable.
@@ -341,6 +354,25 @@ mod tests {
         tokio::time::sleep(write_timeout).await;
         assert!(!queue.is_attached() && buffers.sender_strong_count() == 0);
         assert!(raft.unreachable.load(Ordering::SeqCst) > 0);
+        writing.abort();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_stays_open_while_a_thin_link_carries_a_large_batch() {
+        const BYTES_PER_MS: u64 = 125;
+        let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
+        let writing = tokio::spawn(writing);
+        for _ in 0..30 {
+            queue.messages().try_send(message(2, 500_000)).expect("the queue has capacity");
+        }
+        let (connection, mut buffers) = mpsc::channel(1);
+        queue.attach(connection).await;
+        let mut carried = 0;
+        while carried < 30 * 500_000 {
+            let bytes = buffers.recv().await.expect("the stream is open").len() as u64;
+            tokio::time::sleep(Duration::from_millis(bytes / BYTES_PER_MS)).await;
+            carried += bytes;
+        }
         writing.abort();
     }
 }
