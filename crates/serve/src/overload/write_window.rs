@@ -2,6 +2,9 @@
 //!
 //! A narrow window keeps each write short, but fewer writes share a sync. So the window is wide while nobody would gain
 //! from turns: all recent writers have one identity and similar loads. Costs are in puts of a small value.
+//!
+//! Distant members and slow disks need more writes in progress. The window follows the latency of writes without load. Under
+//! load, it grows only while that does not raise the latency ([`Growth`]).
 
 use super::account::Account;
 use super::pool::{Pool, Ticket};
@@ -16,6 +19,9 @@ limits::limit! {
 }
 
 const LATENCY_STEP: Duration = Duration::from_millis(2);
+
+/// Like `LATENCY_STEP`, for a latency under load. That includes the time for the work itself, so it justifies less.
+const LOADED_LATENCY_STEP: Duration = Duration::from_millis(16);
 
 /// Half of the driver's queue, or 40 MB.
 const WIDE_WINDOW: u64 = 8192;
@@ -47,6 +53,21 @@ struct State {
     /// Only a write that arrives after the last sample is the next one, because simultaneous writes share a slow sync.
     closed_at_last_sample: u64,
     next_review: Instant,
+    /// The size of the window without `growth`.
+    reviewed: u64,
+    growth: Growth,
+}
+
+/// The size of the window under load. It doubles with each round of writes while others wait. It halves if the latency has
+/// doubled, because writes then wait for each other in the log.
+#[derive(Debug)]
+struct Growth {
+    /// The multiple of the narrow window.
+    factor: u64,
+    /// The latency with the narrow window, or the lowest since then.
+    base_latency: Duration,
+    /// Only writes that were admitted after this time show the effect of `factor`.
+    changed_at: Instant,
 }
 
 /// A write, from its arrival to its response.
@@ -70,6 +91,8 @@ impl WriteWindow {
             idle_latencies: [Duration::ZERO; 4],
             closed_at_last_sample: 0,
             next_review: Instant::now(),
+            reviewed: narrow,
+            growth: Growth { factor: 1, base_latency: Duration::ZERO, changed_at: Instant::now() },
         };
         Arc::new(Self {
             pool: Pool::new(narrow, waiting_bytes_max),
@@ -97,7 +120,8 @@ impl WriteWindow {
         drop(own);
         state.opened += cost;
         if now >= state.next_review {
-            self.pool.set_capacity(state.review(self.narrow, now));
+            state.reviewed = state.review(self.narrow, now);
+            self.resize(&state);
         }
         Some(OpenWrite {
             ticket,
@@ -107,6 +131,39 @@ impl WriteWindow {
             latency: None,
         })
     }
+
+    fn resize(&self, state: &State) {
+        let grown = (self.narrow * state.growth.factor).min(WIDE_WINDOW);
+        self.pool.set_capacity(state.reviewed.max(grown));
+    }
+
+    /// Adapts the growth to the latency of a write that has just ended.
+    fn adapt(&self, state: &mut State, latency: Duration) {
+        let (growth, now) = (&mut state.growth, Instant::now());
+        if now < growth.changed_at + latency {
+            return;
+        }
+        growth.base_latency = match growth.factor {
+            1 => latency,
+            _ => growth.base_latency.min(latency),
+        };
+        let factor = if latency > 2 * growth.base_latency {
+            growth.factor / 2
+        } else if self.pool.has_waiters() {
+            growth.factor * 2
+        } else {
+            growth.factor
+        };
+        let factor_max =
+            steps(growth.base_latency, LOADED_LATENCY_STEP).min(WIDE_WINDOW.div_ceil(self.narrow));
+        (growth.factor, growth.changed_at) = (factor.clamp(1, factor_max), now);
+        self.resize(state);
+    }
+}
+
+/// Returns the number of whole steps in `latency`, but at least 1.
+fn steps(latency: Duration, step: Duration) -> u64 {
+    u32::try_from(latency.as_micros() / step.as_micros()).unwrap_or(u32::MAX).max(1).into()
 }
 
 impl State {
@@ -133,9 +190,7 @@ impl State {
             return WIDE_WINDOW;
         }
         let latency = self.idle_latencies.into_iter().min().unwrap_or_default();
-        let steps =
-            u32::try_from(latency.as_micros() / LATENCY_STEP.as_micros()).unwrap_or(u32::MAX);
-        (narrow * u64::from(steps.max(1))).min(WIDE_WINDOW)
+        (narrow * steps(latency, LATENCY_STEP)).min(WIDE_WINDOW)
     }
 }
 
@@ -158,6 +213,11 @@ impl Drop for OpenWrite {
             let [_, a, b, c] = state.idle_latencies;
             state.idle_latencies = [a, b, c, latency];
             state.closed_at_last_sample = state.closed;
+        }
+        if let Some(latency) = self.latency
+            && (latency > LOADED_LATENCY_STEP || state.growth.factor > 1)
+        {
+            self.window.adapt(&mut state, latency);
         }
     }
 }
@@ -205,5 +265,36 @@ mod tests {
         let group: Vec<_> = (0..10).map(|_| window.open(&ann, 1, 1).unwrap()).collect();
         group.into_iter().for_each(|write| write.close(Some(Duration::from_secs(1))));
         assert_eq!(width(&window, &[&ann, &bob]).await, before);
+    }
+
+    /// Floods the window from two identities for twenty rounds. A round takes the `latency` for the cost of its writes.
+    /// Returns the largest cost in the last ten.
+    async fn flood(window: &Arc<WriteWindow>, latency: impl Fn(u32) -> Duration) -> u32 {
+        let accounts = ["ann", "bob"].map(|name| Arc::new(Account::new(None, name)));
+        let (mut writes, mut widest) = (Vec::new(), 0);
+        for round in 0..20 {
+            let arrivals = accounts.iter().cycle().take(600 - writes.len());
+            writes.extend(arrivals.map(|account| window.open(account, 16, 1).unwrap()));
+            let is_admitted = |write: &mut OpenWrite| {
+                tokio::task::unconstrained(write.ticket.granted()).now_or_never().is_some()
+            };
+            let admitted: Vec<_> = writes.extract_if(.., is_admitted).collect();
+            let cost = 16 * u32::try_from(admitted.len()).unwrap();
+            advance(latency(cost)).await;
+            admitted.into_iter().for_each(|write| write.close(Some(latency(cost))));
+            widest = if round < 10 { 0 } else { widest.max(cost) };
+        }
+        widest
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_load_the_window_follows_the_distance_but_not_the_work() {
+        let (window, ms) = (WriteWindow::new(u64::MAX), Duration::from_millis(1));
+        let near = |cost| 2 * ms + cost * ms / 128;
+        let narrow = flood(&window, near).await;
+        assert!(flood(&window, |cost| 250 * ms + near(cost)).await > 10 * narrow);
+        assert_eq!(flood(&window, near).await, narrow);
+        let on_slow_machine = flood(&window, |cost| 2 * ms + cost * ms).await;
+        assert!(on_slow_machine <= 4 * narrow, "{on_slow_machine}");
     }
 }
