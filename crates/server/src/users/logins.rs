@@ -75,13 +75,12 @@ impl Server {
         let hash = auth.user(name).filter(|_| auth.is_enabled()).map(|user| user.password.clone());
         let checked = match &hash {
             Some(hash) if passwords.is_verified(name, hash, password) => return Ok(()),
-            Some(_) => {
+            Some(hash) => {
+                let check = passwords.shared_check(name, hash, password);
                 let (user, password) = (name.to_owned(), Arc::clone(password));
-                passwords
-                    .run_in_turn(name, IDLE_PROCESSOR_TIMEOUT.get(), move || {
-                        auth.check_password(&user, &password)
-                    })
-                    .await?
+                let compare = move || auth.check_password(&user, &password);
+                let run = || passwords.run_in_turn(name, IDLE_PROCESSOR_TIMEOUT.get(), compare);
+                *check.get_or_try_init(run).await?
             }
             // The user does not exist, or authentication is disabled. This check needs no bcrypt, and so no queue.
             None => auth.check_password(name, password),
@@ -232,6 +231,20 @@ mod tests {
         tokio::time::resume();
         drop(go);
         assert_eq!(other.await, Ok(false));
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn clients_that_repeat_a_wrong_password_do_not_lock_out_the_others() {
+        let _limit = crate::users::passwords::LOGINS_OF_USER_MAX.set(2);
+        let (_dir, server) = start(AuthToken::Simple).await;
+        let passwords = [["wrong"; 50], ["word"; 50]].concat();
+        let logins =
+            passwords.iter().map(|password| server.log_in(auth::ROOT, (*password).to_owned()));
+        let results = futures_util::future::join_all(logins).await;
+        let failed = Err(api::Error::AuthFailed.into());
+        assert!(results[..50].iter().all(|result| *result == failed), "{results:?}");
+        assert!(results[50..].iter().all(Result::is_ok), "{results:?}");
         server.stop().await;
     }
 }

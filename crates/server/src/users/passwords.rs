@@ -6,8 +6,9 @@
 //! also starts on the second thread, which competes with other work. Waiting logins take turns by user, so that a user
 //! with many logins does not delay other users. Logins whose clients have given up are skipped.
 //!
-//! After a successful check, a fast keyed hash (HMAC) of the password is cached, so that many clients that reconnect at
-//! the same time need no further checks. This hash and its key are only in memory.
+//! Simultaneous logins with the same password share one check and one position in the queue, also if the password is wrong.
+//! After a successful check, a fast keyed hash (HMAC) of the password is cached, so that later logins need no check. This
+//! hash and its key are only in memory.
 
 use crate::Error;
 use crate::background::{self, Priority};
@@ -16,9 +17,9 @@ use aws_lc_rs::rand::SystemRandom;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 limits::limit! {
     /// Time that the check of a password waits for an idle processor. It must be well below two seconds, after which
@@ -35,9 +36,9 @@ limits::limit! {
     /// Maximum number of logins and password changes that wait or are checked; further ones are rejected. Each check
     /// takes tens of milliseconds, so clients in a longer queue would time out anyway.
     const LOGINS_MAX: usize = 4096, random_min 1;
-    /// Maximum number of logins of a single user that wait or are checked; further ones are rejected, so that other
-    /// users can still log in.
-    const LOGINS_OF_USER_MAX: usize = 1024, random_min 1;
+    /// Maximum number of different passwords of a single user that wait or are checked; further ones are rejected, so
+    /// that other users can still log in.
+    pub(super) const LOGINS_OF_USER_MAX: usize = 1024, random_min 1;
 }
 
 /// The queue of password checks, and the passwords that were correct.
@@ -55,7 +56,12 @@ pub(crate) struct Passwords {
     key: OnceLock<hmac::Key>,
     /// For each user, the keyed hash of the last correct password.
     verified: Mutex<FxHashMap<String, hmac::Tag>>,
+    /// The checks for which logins wait, by the keyed hash of user, stored hash and password.
+    checks: Mutex<FxHashMap<Vec<u8>, Weak<Check>>>,
 }
+
+/// The result of a check. If its login gives up, the next one that waits for it repeats the check.
+type Check = OnceCell<Result<(), api::Error>>;
 
 /// The logins of one user in the queue.
 #[derive(Debug)]
@@ -75,6 +81,7 @@ impl Default for Passwords {
             users: Mutex::default(),
             key: OnceLock::new(),
             verified: Mutex::default(),
+            checks: Mutex::default(),
         }
     }
 }
@@ -120,6 +127,23 @@ impl Passwords {
             tokio::select! { done = when_idle => done, done = with_priority => done }
         };
         done.ok_or_else(|| api::Error::Stopped.into())
+    }
+
+    /// Returns the check that all simultaneous logins with these arguments share.
+    pub(super) fn shared_check(&self, user: &str, hash: &Bytes, password: &str) -> Arc<Check> {
+        let input =
+            [&user.len().to_le_bytes(), user.as_bytes(), &hash_input(hash, password)].concat();
+        let tag = hmac::sign(self.key(), &input);
+        let mut checks = lock(&self.checks);
+        if let Some(check) = checks.get(tag.as_ref()).and_then(Weak::upgrade) {
+            return check;
+        }
+        if checks.len() == checks.capacity() {
+            checks.retain(|_, check| check.strong_count() > 0);
+        }
+        let check = Arc::default();
+        checks.insert(tag.as_ref().to_vec(), Arc::downgrade(&check));
+        check
     }
 
     fn user_queue(&self, user: &str) -> Arc<UserQueue> {
