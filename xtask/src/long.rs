@@ -26,7 +26,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "clean-clone",
         property: "a clean clone builds, starts a server, and passes ./test",
-        duration: "40 min",
+        duration: "1 h",
         steps: &[
             "rm -rf \"$STATE/clone\" && git clone --quiet . \"$STATE/clone\"",
             "cd \"$STATE/clone\" && scripts/smoke",
