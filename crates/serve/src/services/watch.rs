@@ -227,6 +227,10 @@ impl<S: ResponseSink> WatchOutbox for Outbox<S> {
         self.metrics.watches().record_response(began.elapsed(), event_count, progress);
         Ok(())
     }
+
+    fn accepts_parts(&self) -> bool {
+        true
+    }
 }
 
 impl<S: ResponseSink> Outbox<S> {
@@ -250,7 +254,7 @@ impl<S: ResponseSink> Outbox<S> {
         };
         // `events.bytes()` does not include the tags and lengths in the message, so a response of half the
         // limit may already be too large. `fragments` computes the exact length.
-        if *fragment && events.bytes() >= self.fragment_bytes / 2 {
+        if events.is_continued() || (*fragment && events.bytes() >= self.fragment_bytes / 2) {
             let complete = response(&self.headers, item);
             for fragment_response in fragments(complete, self.fragment_bytes) {
                 sink.send(CallResponse::Watch(fragment_response));
@@ -339,6 +343,7 @@ fn response(headers: &Headers, item: &WatchItem) -> WatchResponse {
             header: header(*revision),
             watch_id: *watch_id,
             events: events.list().iter().map(event).collect(),
+            fragment: events.is_continued(),
             ..WatchResponse::default()
         },
         WatchItem::Canceled { watch_id, revision, compact_revision } => WatchResponse {
@@ -387,7 +392,7 @@ fn fragments(mut response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < limit || response.events.len() < 2 {
         return vec![response];
     }
-    let events = std::mem::take(&mut response.events);
+    let (events, is_continued) = (std::mem::take(&mut response.events), response.fragment);
     let empty = WatchResponse { fragment: true, ..response };
     let mut fragments = vec![empty.clone()];
     // `len` is the length of the last fragment. A fragment can have 100,000 events, and computing its length
@@ -403,7 +408,7 @@ fn fragments(mut response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
         len += event_len;
         fragments.last_mut().expect("the list starts with a fragment").events.push(event);
     }
-    fragments.last_mut().expect("the list starts with a fragment").fragment = false;
+    fragments.last_mut().expect("the list starts with a fragment").fragment = is_continued;
     fragments
 }
 

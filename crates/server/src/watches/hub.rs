@@ -12,18 +12,21 @@
 //!
 //! Invariants:
 //! - a watcher receives each matching change since its start revision once, and in order;
-//! - all matching changes of a transaction are sent in one response;
+//! - all matching changes of a transaction are sent in one response, and nothing is sent between its parts;
 //! - the responses for a watcher have this order: its creation, its events, its cancellation;
 //! - a watcher whose next revision was compacted is canceled, and receives no further events.
 //!
 //! Source: etcd server/storage/mvcc/watchable_store.go, server/etcdserver/api/v3rpc/watch.go.
 
+mod catch_up;
+mod parts;
 mod past;
 
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 use super::ranges::{WatchedRanges, WatcherKey};
 use bytes::Bytes;
 use mvcc::{Changes, HistoryCursor, Read as _, View};
+use parts::UnfinishedResponse;
 use past::PastEvents;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -72,6 +75,8 @@ struct Stream<O> {
     /// Responses other than events and progress for which the outbox had no space. They are sent before all later
     /// responses. Their number has no limit here, because the caller stops reading requests: see [`WatchOutbox`].
     waiting: VecDeque<WatchItem>,
+    /// A response that is partly sent. It precedes those in `waiting`, and its watcher lags until it is complete.
+    unfinished: Option<Box<UnfinishedResponse>>,
     watchers: BTreeMap<i64, Watcher>,
     /// The first id to try for a watcher whose client has chosen none (`watch_id` 0).
     next_id: i64,
@@ -128,9 +133,8 @@ impl<O: WatchOutbox> Hub<O> {
     }
 
     pub(crate) fn open(&mut self, id: u64, outbox: O) {
-        let stream =
-            Stream { outbox, waiting: VecDeque::new(), watchers: BTreeMap::new(), next_id: 0 };
-        self.streams.insert(id, stream);
+        let (waiting, watchers) = (VecDeque::new(), BTreeMap::new());
+        self.streams.insert(id, Stream { outbox, waiting, unfinished: None, watchers, next_id: 0 });
     }
 
     pub(crate) fn close(&mut self, id: u64) {
@@ -172,6 +176,7 @@ impl<O: WatchOutbox> Hub<O> {
                 // Compat: there is no response if the watcher does not exist.
                 let Some(watcher) = stream.watchers.remove(&watch_id) else { return };
                 self.watchers -= 1;
+                stream.unfinished.take_if(|response| response.watch_id == watch_id);
                 let revision = self.revision;
                 stream.send(WatchItem::Canceled { watch_id, revision, compact_revision: 0 });
                 if watcher.synced {
@@ -313,10 +318,13 @@ impl<O: WatchOutbox> Hub<O> {
             if changes.revision < watcher.next {
                 continue;
             }
-            let filter = watcher.options.event_filter();
+            let filter = watcher.options.event_filter(&stream.outbox);
             let events = all_events.entry((list_index, filter)).or_insert_with(|| {
                 let matching = matches.lists[list_index].iter().map(|at| &changes.list[*at]);
                 let accepted = matching.filter(|change| filter.accepts(change.tombstone));
+                if filter.needs_parts(accepted.clone().map(|change| change.previous)) {
+                    return None;
+                }
                 let mut is_readable = true;
                 let events = accepted.map(|change| WatchEvent {
                     tombstone: change.tombstone,
@@ -334,9 +342,10 @@ impl<O: WatchOutbox> Hub<O> {
             }
             let (revision, fragment) = (changes.revision, watcher.options.fragment);
             let item = |events| WatchItem::Events { watch_id, revision, events, fragment };
-            // If a previous value is damaged, the watcher lags until the repair.
+            // The watcher also lags if its response needs parts, and until a damaged previous value is repaired.
             if let Some(events) = events
                 && stream.waiting.is_empty()
+                && stream.unfinished.is_none()
                 && stream.outbox.try_send(item(Arc::clone(events))).is_ok()
             {
                 watcher.had_events = true;
@@ -381,14 +390,6 @@ impl<O: WatchOutbox> Hub<O> {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// Sends past events to the next lagging watcher whose outbox has space. Returns false if there is no such watcher.
-    pub(crate) fn catch_up(&mut self, view: &View) -> bool {
-        (0..self.lagging.len()).any(|_| {
-            let next = self.lagging.pop_front();
-            next.is_some_and(|watcher_key| self.catch_up_one(watcher_key, view))
-        })
-    }
-
     /// Sends the waiting responses of all streams, as far as there is space.
     pub(crate) fn flush(&mut self) {
         failpoint::hit("beforeMoveVictims");
@@ -397,80 +398,6 @@ impl<O: WatchOutbox> Hub<O> {
         }
         let Self { streams, blocked, .. } = self;
         blocked.retain(|id| streams.get_mut(id).is_some_and(|stream| !stream.flush()));
-    }
-
-    /// Sends the next past events to a watcher that `catch_up` has taken from `lagging`. Returns false only if its
-    /// outbox has no space, or if it waits for a repair.
-    fn catch_up_one(&mut self, watcher_key: WatcherKey, view: &View) -> bool {
-        failpoint::hit("beforeSyncWatchers");
-        let (id, watch_id) = watcher_key;
-        let Some(stream) = self.streams.get_mut(&id) else { return true };
-        // Reading the missed events is expensive, so check first that there is space for them.
-        if !stream.flush() || !stream.outbox.has_room() {
-            self.lagging.push_back(watcher_key);
-            return false;
-        }
-        let Some(watcher) = stream.watchers.get_mut(&watch_id) else { return true };
-        let compacted = self.compacted.max(view.compact_revision());
-        let to = self.revision;
-        let cached = self.past.take().filter(|past| past.is_for(watcher, compacted, to));
-        let mut read = || PastEvents::read(watcher, view, compacted, to, self.lagging.len() + 1);
-        let mut past = cached.map_or_else(&mut read, Ok);
-        let is_damaged = |past: &mvcc::Result<_>| past.as_ref().is_err_and(mvcc::Error::is_damage);
-        if is_damaged(&past) && !view.reader().is_repairing() {
-            // The repair may have ended after the read.
-            past = read();
-        } else if is_damaged(&past) {
-            self.lagging.push_back(watcher_key);
-            return false;
-        }
-        let (events, next) = match past {
-            Ok(past) => {
-                let past = self.past.insert(past);
-                (Arc::clone(&past.events), past.next)
-            }
-            Err(error) => {
-                watcher.cursor = None;
-                let is_compacted = matches!(error, mvcc::Error::Compacted);
-                if !is_compacted {
-                    // A damaged record cannot be sent, and neither can later events.
-                    tracing::error!(
-                        error = go::error_text(&error),
-                        watch_id,
-                        "canceled a watch because a record cannot be read"
-                    );
-                }
-                // Compat: the watcher is not removed, so its id remains in use until the client also cancels it. The
-                // client then receives a second response. Until then, the watcher is not synced, so the stream's
-                // progress requests get no response.
-                let compact_revision = if is_compacted { compacted.max(1) } else { 0 };
-                stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });
-                if !stream.waiting.is_empty() {
-                    self.blocked.insert(id);
-                }
-                return true;
-            }
-        };
-        if !events.list().is_empty() {
-            let (revision, fragment) = (self.revision, watcher.options.fragment);
-            let item = WatchItem::Events { watch_id, revision, events, fragment };
-            if stream.outbox.try_send(item).is_err() {
-                self.lagging.push_back(watcher_key);
-                return false;
-            }
-            watcher.had_events = true;
-        }
-        if let Some(next) = next {
-            watcher.advance_to(next);
-            self.lagging.push_back(watcher_key);
-        } else {
-            watcher.advance_to(self.revision + 1);
-            watcher.synced = true;
-            watcher.cursor = None;
-            let options = watcher.options.clone();
-            self.add_synced(watcher_key, &options);
-        }
-        true
     }
 
     /// Handles a client's request for progress. Compat: there is one notification for the stream, with watcher id -1,
@@ -492,12 +419,13 @@ impl<O: WatchOutbox> Hub<O> {
     pub(crate) fn send_periodic_progress(&mut self, id: u64) {
         let revision = self.revision;
         let Some(stream) = self.streams.get_mut(&id) else { return };
+        let is_free = stream.waiting.is_empty() && stream.unfinished.is_none();
         for (watch_id, watcher) in &mut stream.watchers {
             if !watcher.options.progress_notify {
                 continue;
             }
             let had_events = std::mem::take(&mut watcher.had_events);
-            if !had_events && watcher.has_progress(revision) && stream.waiting.is_empty() {
+            if !had_events && watcher.has_progress(revision) && is_free {
                 let item = WatchItem::Progress { watch_id: *watch_id, revision };
                 // Dropped if there is no space, as in etcd.
                 let _ = stream.outbox.try_send(item);
@@ -520,6 +448,9 @@ impl<O: WatchOutbox> Stream<O> {
 
     /// Sends waiting responses. Returns true if none is left.
     fn flush(&mut self) -> bool {
+        if self.unfinished.is_some() {
+            return false;
+        }
         while let Some(item) = self.waiting.pop_front() {
             if let Err(item) = self.outbox.try_send(item) {
                 self.waiting.push_front(item);
@@ -548,11 +479,14 @@ struct EventFilter {
     puts: bool,
     deletes: bool,
     prev_kv: bool,
+    /// Whether a response with many previous values is sent in parts.
+    parts: bool,
 }
 
 impl WatchOptions {
-    fn event_filter(&self) -> EventFilter {
-        EventFilter { puts: !self.no_put, deletes: !self.no_delete, prev_kv: self.prev_kv }
+    fn event_filter(&self, outbox: &impl WatchOutbox) -> EventFilter {
+        let parts = self.prev_kv && self.fragment && outbox.accepts_parts();
+        EventFilter { puts: !self.no_put, deletes: !self.no_delete, prev_kv: self.prev_kv, parts }
     }
 }
 

@@ -43,13 +43,25 @@ pub struct WatchEvent {
 pub struct WatchEvents {
     list: Vec<WatchEvent>,
     encoded: OnceLock<Bytes>,
+    is_continued: bool,
 }
 
 impl WatchEvents {
     /// Creates the shared list.
     #[must_use]
     pub fn new(list: Vec<WatchEvent>) -> Arc<Self> {
-        Arc::new(Self { list, encoded: OnceLock::new() })
+        Self::part(list, false)
+    }
+
+    pub(crate) fn part(list: Vec<WatchEvent>, is_continued: bool) -> Arc<Self> {
+        Arc::new(Self { list, encoded: OnceLock::new(), is_continued })
+    }
+
+    /// Returns true if the next item continues this response. See [`WatchOutbox::accepts_parts`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_continued(&self) -> bool {
+        self.is_continued
     }
 
     /// Returns the events. A response has at least one.
@@ -148,6 +160,12 @@ pub trait WatchOutbox: Send {
     /// # Errors
     /// The response that was not accepted.
     fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem>;
+
+    /// Returns true if a large response for a watcher with [`WatchOptions::fragment`] may consist of several items.
+    #[doc(hidden)]
+    fn accepts_parts(&self) -> bool {
+        false
+    }
 }
 
 impl WatchOutbox for Box<dyn WatchOutbox> {
@@ -157,5 +175,9 @@ impl WatchOutbox for Box<dyn WatchOutbox> {
 
     fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
         (**self).try_send(item)
+    }
+
+    fn accepts_parts(&self) -> bool {
+        (**self).accepts_parts()
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct PastEvents {
     /// The compact revision: it determines which previous values exist.
     compacted: i64,
     pub events: Arc<WatchEvents>,
+    /// Whether the events lack their previous values, because these are too large for one part (`parts.rs`).
+    pub needs_parts: bool,
     /// The revision at which the next batch starts, if there is one.
     pub next: Option<i64>,
 }
@@ -35,6 +37,7 @@ impl PastEvents {
     /// lagging watchers.
     pub(super) fn read(
         watcher: &mut Watcher,
+        filter: EventFilter,
         view: &View,
         compacted: i64,
         to: i64,
@@ -51,9 +54,9 @@ impl PastEvents {
         let mut past =
             cursor.read(view, range, (from, to), WATCH_CATCH_UP_CHANGES.get(), lagging)?;
         truncate_to_bytes(&mut past, WATCH_CATCH_UP_BYTES.get());
-        let filter = options.event_filter();
         let wanted: Vec<_> =
             past.changes.into_iter().filter(|change| filter.accepts(change.tombstone)).collect();
+        let needs_parts = filter.needs_parts(wanted.iter().map(|change| change.previous));
         let locations: Vec<_> = wanted.iter().map(|change| change.location).collect();
         let records = view.gather(&locations)?;
         let mut events = Vec::with_capacity(wanted.len());
@@ -65,7 +68,7 @@ impl PastEvents {
                 } else {
                     record
                 },
-                previous: filter.previous(change.previous, view)?,
+                previous: filter.previous(change.previous.filter(|_| !needs_parts), view)?,
             });
         }
         Ok(Self {
@@ -76,18 +79,25 @@ impl PastEvents {
             to,
             compacted,
             events: WatchEvents::new(events),
+            needs_parts,
             next: past.next,
         })
     }
 
     /// Returns true if [`PastEvents::read`] would return the same for these arguments. `to` is the hub's revision,
     /// which never decreases.
-    pub(super) fn is_for(&self, watcher: &Watcher, compacted: i64, to: i64) -> bool {
+    pub(super) fn is_for(
+        &self,
+        watcher: &Watcher,
+        filter: EventFilter,
+        compacted: i64,
+        to: i64,
+    ) -> bool {
         let options = &watcher.options;
         // A batch that has reached a limit stays the same if `to` increases.
         (self.to == to || self.next.is_some())
             && (self.from, self.compacted) == (watcher.next, compacted)
-            && self.filter == options.event_filter()
+            && self.filter == filter
             && (&self.key, &self.range_end) == (&options.key, &options.range_end)
     }
 }

@@ -2,6 +2,7 @@
 //! test's thread.
 
 mod model;
+mod parts;
 mod watchers;
 
 use super::past::{WATCH_CATCH_UP_BYTES, WATCH_CATCH_UP_CHANGES};

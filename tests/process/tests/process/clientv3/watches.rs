@@ -97,6 +97,24 @@ async fn watchers_receive_only_the_requested_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_values_of_a_large_deletion_are_not_in_memory_together() {
+    const KEYS: usize = 200;
+    let (member, client) = member(&["--memory-budget=64MiB"]);
+    for number in 0..KEYS {
+        client.put(format!("doomed/{number}"), "a".repeat(1 << 20)).await.unwrap();
+    }
+    let mut watcher = client.watch("doomed/").prefix().prev_kv().fragment().await.unwrap();
+    let before = member.memory_peak_mib();
+    client.delete("doomed/").prefix().await.unwrap();
+    let deleted = within_deadline(watcher.next()).await.unwrap().events;
+    let has_previous =
+        |event: &&Event| event.prev_kv.as_ref().is_some_and(|kv| kv.value.len() == 1 << 20);
+    assert_eq!(deleted.iter().filter(has_previous).count(), KEYS);
+    let growth = member.memory_peak_mib() - before;
+    assert!(growth < 64, "the memory has grown by {growth} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_continue_after_a_disconnection() {
     let (mut member, direct) = member(&["--watch-progress-notify-interval=100ms"]);
     let proxy = proxy_to(&member).await;

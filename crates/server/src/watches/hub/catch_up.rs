@@ -1,0 +1,123 @@
+//! Gives the lagging watchers their turns.
+
+use super::parts::UnfinishedResponse;
+use super::past::PastEvents;
+use super::{Hub, WatchItem, WatchOutbox, WatcherKey};
+use mvcc::{Read as _, View};
+use std::sync::Arc;
+
+/// The result of a watcher's turn.
+enum Turn {
+    /// The stream has no space, or a record waits for its repair.
+    Blocked,
+    /// The watcher has advanced, and needs another turn.
+    Advanced,
+    /// The watcher no longer lags.
+    Last,
+}
+
+impl<O: WatchOutbox> Hub<O> {
+    /// Sends past events to the next lagging watcher whose outbox has space. Returns false if there is no such watcher.
+    pub(crate) fn catch_up(&mut self, view: &View) -> bool {
+        (0..self.lagging.len()).any(|_| {
+            let next = self.lagging.pop_front();
+            next.is_some_and(|watcher_key| self.catch_up_one(watcher_key, view))
+        })
+    }
+
+    /// Gives a turn to a watcher that `catch_up` has taken from `lagging`. Returns false if it is blocked.
+    fn catch_up_one(&mut self, watcher_key: WatcherKey, view: &View) -> bool {
+        failpoint::hit("beforeSyncWatchers");
+        let turn = match self.send_past_events(watcher_key, view) {
+            Err(error) if error.is_damage() && view.reader().is_repairing() => Ok(Turn::Blocked),
+            // The repair may have ended after the read.
+            Err(error) if error.is_damage() => self.send_past_events(watcher_key, view),
+            turn => turn,
+        };
+        let turn = turn.unwrap_or_else(|error| {
+            self.cancel_unreadable(watcher_key, &error, view);
+            Turn::Last
+        });
+        if !matches!(turn, Turn::Last) {
+            self.lagging.push_back(watcher_key);
+        }
+        !matches!(turn, Turn::Blocked)
+    }
+
+    fn send_past_events(&mut self, watcher_key: WatcherKey, view: &View) -> mvcc::Result<Turn> {
+        let (id, watch_id) = watcher_key;
+        let Some(stream) = self.streams.get_mut(&id) else { return Ok(Turn::Last) };
+        let unfinished = stream.unfinished.as_mut();
+        if let Some(response) = unfinished.filter(|response| response.watch_id == watch_id) {
+            let is_sent =
+                stream.outbox.has_room() && response.send_part(&mut stream.outbox, view)?;
+            stream.unfinished.take_if(|response| response.is_complete());
+            return Ok(if is_sent { Turn::Advanced } else { Turn::Blocked });
+        }
+        // Reading the missed events is expensive, so check first that there is space for them.
+        if !stream.flush() || !stream.outbox.has_room() {
+            return Ok(Turn::Blocked);
+        }
+        let Some(watcher) = stream.watchers.get_mut(&watch_id) else { return Ok(Turn::Last) };
+        let (revision, compacted) = (self.revision, self.compacted.max(view.compact_revision()));
+        let (filter, lagging) =
+            (watcher.options.event_filter(&stream.outbox), self.lagging.len() + 1);
+        let cached =
+            self.past.take().filter(|past| past.is_for(watcher, filter, compacted, revision));
+        let past = self.past.insert(match cached {
+            Some(past) => past,
+            None => PastEvents::read(watcher, filter, view, compacted, revision, lagging)?,
+        });
+        let events = Arc::clone(&past.events);
+        if past.needs_parts {
+            stream.unfinished = Some(Box::new(UnfinishedResponse::new(watch_id, revision, events)));
+            watcher.had_events = true;
+            watcher.advance_to(past.next.unwrap_or(revision + 1));
+            return Ok(Turn::Advanced);
+        }
+        if !events.list().is_empty() {
+            let fragment = watcher.options.fragment;
+            let item = WatchItem::Events { watch_id, revision, events, fragment };
+            if stream.outbox.try_send(item).is_err() {
+                return Ok(Turn::Blocked);
+            }
+            watcher.had_events = true;
+        }
+        if let Some(next) = past.next {
+            watcher.advance_to(next);
+            return Ok(Turn::Advanced);
+        }
+        watcher.advance_to(self.revision + 1);
+        watcher.synced = true;
+        watcher.cursor = None;
+        let options = watcher.options.clone();
+        self.add_synced(watcher_key, &options);
+        Ok(Turn::Last)
+    }
+
+    /// Compat: the watcher is not removed, so its id remains in use until the client also cancels it. The client then
+    /// receives a second response. Until then, the watcher is not synced, so the stream's progress requests get no
+    /// response.
+    fn cancel_unreadable(&mut self, (id, watch_id): WatcherKey, error: &mvcc::Error, view: &View) {
+        let compact_revision = if matches!(error, mvcc::Error::Compacted) {
+            self.compacted.max(view.compact_revision()).max(1)
+        } else {
+            // A damaged record cannot be sent, and neither can later events.
+            tracing::error!(
+                error = go::error_text(error),
+                watch_id,
+                "canceled a watch because a record cannot be read"
+            );
+            0
+        };
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        if let Some(watcher) = stream.watchers.get_mut(&watch_id) {
+            watcher.cursor = None;
+        }
+        stream.unfinished.take_if(|response| response.watch_id == watch_id);
+        stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });
+        if !stream.waiting.is_empty() {
+            self.blocked.insert(id);
+        }
+    }
+}
