@@ -24,6 +24,8 @@ limits::limit! {
     /// Maximum number of leases of a cluster; further grants are rejected. The reason is that each segment file of the
     /// store starts with a copy of all leases, and a segment cannot exceed 4 GiB.
     const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
+    /// Maximum number of leases whose keys are copied at once for a check of permissions. Writes wait during the copy.
+    const CHECKED_LEASES_MAX: usize = 1024, random_min 1;
 }
 
 /// Renews leases to their full time to live, and passes the responses to `respond` in the same order. Stops at the first
@@ -35,8 +37,18 @@ async fn renew_all(
     mut respond: impl FnMut(LeaseKeepAliveResponse),
 ) -> Result<(), Status> {
     let (mut identities, mut denial) = (Vec::with_capacity(ids.len()), Ok(()));
+    // Each check waits for the apply stage, so single leases are checked only to find the one that is denied.
+    let mut may_renew_all = None;
+    if ids.len() > 1 && server.is_auth_enabled() {
+        may_renew_all =
+            check_keys(server, caller, ids.iter().copied(), AuthStore::check_write).await.ok();
+    }
     for id in ids {
-        match check_renewal(server, caller, *id).await {
+        let checked = match &may_renew_all {
+            Some(identity) => Ok(Some(identity.clone())),
+            None => check_renewal(server, caller, *id).await,
+        };
+        match checked {
             Ok(identity) => {
                 count_renewal(caller, identity.as_ref());
                 identities.push(identity);
@@ -121,8 +133,8 @@ pub(crate) async fn check_keys(
     }
     // Compat: a signed token contains the auth revision at which it was issued, and only `check` rejects an outdated
     // one. So an outdated token is accepted from an administrator, or if the leases have no keys.
-    for id in leases {
-        let (keys, auth) = (server.lease_keys(id).await.map_err(status)?, server.auth());
+    for ids in Vec::from_iter(leases).chunks(CHECKED_LEASES_MAX.get()) {
+        let (keys, auth) = (server.keys_of_leases(ids).await.map_err(status)?, server.auth());
         keys.iter().try_for_each(|key| check(&auth, identity.info(), key, &Bytes::new()))?;
     }
     if server.auth().revision() == revision_before {

@@ -517,6 +517,10 @@ impl<O: EventHandler> ApplyStage<O> {
                 let _ =
                     reply.send(attached.map(|attached| attached.take(count).cloned().collect()));
             }
+            ApplyRequest::LeaseKeys { ids, reply } => {
+                let attached = ids.into_iter().filter_map(|id| self.machine.lessor().keys(id));
+                let _ = reply.send(attached.flatten().cloned().collect());
+            }
             ApplyRequest::Leases { reply } => {
                 let deadlines = self.shared.expiry().deadlines();
                 let _ = reply.send(deadlines);

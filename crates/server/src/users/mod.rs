@@ -143,9 +143,20 @@ impl Server {
     /// # Errors
     /// [`api::Error::Stopped`], or `TooManyRequests` if the queue of the apply stage is full.
     pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        let (reply, keys) = oneshot::channel();
-        self.send_to_apply(ApplyRequest::Lease { id, keys: true, reply })?;
-        Ok(keys.await.map_err(|_| api::Error::Stopped)?.unwrap_or_default())
+        self.keys_of_leases(&[id]).await
+    }
+
+    /// Like [`Server::lease_keys`] for several leases, with a single wait for the apply stage.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+        let (mut ids, (reply, keys)) = (ids.to_vec(), oneshot::channel());
+        ids.sort_unstable();
+        ids.dedup();
+        self.send_to_apply(ApplyRequest::LeaseKeys { ids, reply })?;
+        Ok(keys.await.map_err(|_| api::Error::Stopped)?)
     }
 
     /// Returns the user with these credentials, or `None` if this member must first apply more entries: see

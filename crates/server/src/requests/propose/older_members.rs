@@ -132,8 +132,8 @@ impl Server {
         {
             add_leases(txn, &mut leases);
         }
-        for &lease in &leases {
-            for key in self.lease_keys(lease).await? {
+        if !leases.is_empty() {
+            for key in self.keys_of_leases(&leases).await? {
                 auth.check_write(user, &key, &bytes::Bytes::new())?;
             }
         }

@@ -62,6 +62,11 @@ fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
     assert_eq!(attached(7, true), Some(vec!["key".into()]));
     assert_eq!(attached(7, false), Some(vec![]));
     assert_eq!(attached(8, false), None);
+    let (reply, mut keys) = oneshot::channel();
+    let request = ApplyRequest::LeaseKeys { ids: vec![6, 7, 8], reply };
+    assert!(single.member.shared().apply.try_send(request).is_ok());
+    single.settle();
+    assert_eq!(keys.try_recv(), Ok(vec!["key".into()]));
 }
 
 #[test]
