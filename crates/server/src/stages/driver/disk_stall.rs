@@ -5,8 +5,9 @@
 //! nothing can be committed if another member fails. So the leader starts an ordinary leadership transfer, like one
 //! that an operator requests. This also works if the other members run etcd.
 //!
-//! A transfer stops all writes for an election, so it needs proof that other disks are better: a stall counts only from the
-//! time at which the other members have committed all entries that this disk is writing.
+//! A transfer stops all writes for an election, so it needs proof that other disks are better: the other members have
+//! committed all entries that this disk is writing, and one sync here takes much longer than their whole commit. The times of
+//! the two completions prove nothing, because an entry can wait for an earlier sync on one disk only.
 
 use raft::Status;
 use raft::tracker::ProgressState;
@@ -15,12 +16,21 @@ use std::time::Duration;
 /// Counts the ticks by which the local log is slower than the quorum, while it completes none of its writes (appends).
 #[derive(Debug)]
 pub(super) struct DiskStall {
-    /// The last index at the first tick without a completed append.
-    awaited_index: Option<u64>,
+    last: Commit,
+    /// The value of `last` at the first tick without a completed append.
+    awaited: Option<Commit>,
+    /// The ticks for which the log has completed no append.
     ticks: u32,
     /// Number of ticks that count as one for `DISK_STALL_TICKS`. It is 1 unless the time between two ticks is shorter
     /// than `NORMAL_TICK`. With such short ticks, a sync of normal length would otherwise count as a stall.
     divisor: u32,
+}
+
+/// An entry, and the ticks that its commit has taken so far.
+#[derive(Debug, Default, Clone, Copy)]
+struct Commit {
+    index: u64,
+    ticks: u32,
 }
 
 /// The default time between two ticks.
@@ -37,12 +47,13 @@ impl DiskStall {
     /// `tick` is the time between two ticks.
     pub(super) fn new(tick: Duration) -> Self {
         let divisor = NORMAL_TICK.as_millis().div_ceil(tick.as_millis().max(1));
-        Self { awaited_index: None, ticks: 0, divisor: u32::try_from(divisor).unwrap_or(u32::MAX) }
+        let divisor = u32::try_from(divisor).unwrap_or(u32::MAX);
+        Self { last: Commit::default(), awaited: None, ticks: 0, divisor }
     }
 
     /// Records that the log has completed an append.
     pub(super) fn append_completed(&mut self) {
-        (self.awaited_index, self.ticks) = (None, 0);
+        (self.awaited, self.ticks) = (None, 0);
     }
 
     /// Counts a tick. `is_waiting_leader` is true if this member leads and appends are outstanding. Returns true if the
@@ -53,12 +64,19 @@ impl DiskStall {
         last_index: u64,
         committed: u64,
     ) -> bool {
-        self.awaited_index = is_waiting_leader.then(|| self.awaited_index.unwrap_or(last_index));
-        let is_overtaken = self.awaited_index.is_some_and(|index| index <= committed);
-        self.ticks = if is_overtaken { self.ticks + 1 } else { 0 };
-        let is_stalled = self.ticks / self.divisor >= DISK_STALL_TICKS.get();
+        if self.last.index != last_index {
+            self.last = Commit { index: last_index, ticks: 0 };
+        }
+        self.awaited = is_waiting_leader.then(|| self.awaited.unwrap_or(self.last));
+        for commit in self.awaited.iter_mut().chain([&mut self.last]) {
+            commit.ticks = commit.ticks.saturating_add((commit.index > committed).into());
+        }
+        self.ticks = if is_waiting_leader { self.ticks + 1 } else { 0 };
+        let commit_ticks = self.awaited.map_or(0, |commit| commit.ticks);
+        let is_stalled =
+            self.ticks.saturating_sub(commit_ticks) / self.divisor >= DISK_STALL_TICKS.get();
         if is_stalled {
-            self.ticks = 0;
+            self.ticks = commit_ticks;
         }
         is_stalled
     }

@@ -81,9 +81,10 @@ fn two_of_three_members_elect_a_leader_on_slow_disks() {
 #[test]
 fn a_leader_is_replaced_only_if_its_disk_is_much_slower_than_the_others() {
     // The ticks of the leader's syncs, of the other syncs, and between two proposals.
-    for (own, others, period, stays) in
-        [(22, 15, 50, true), (15, 12, 1, true), (15, 1, 50, false), (60, 12, 1, false)]
-    {
+    let unequal = [(22, 15, 50, true), (15, 12, 1, true), (15, 1, 50, false), (60, 12, 1, false)];
+    // With some of these periods, an entry waits for an earlier sync only at the leader.
+    let similar = (20..45).map(|period| (22, 18, period, true));
+    for (own, others, period, stays) in unequal.into_iter().chain(similar) {
         let mut members = start(&[1, 1, 1], 0);
         while !has_committed(&members) {
             tick(&mut members);
@@ -99,6 +100,6 @@ fn a_leader_is_replaced_only_if_its_disk_is_much_slower_than_the_others() {
             tick(&mut members);
         }
         let has_stayed = members[leader].driver.raft_state().term == term;
-        assert_eq!(has_stayed, stays, "syncs of {own} ticks beside {others}");
+        assert_eq!(has_stayed, stays, "syncs of {own} ticks beside {others}, period {period}");
     }
 }
