@@ -94,6 +94,14 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-surroundings",
+        property: "5,000 simulated clusters on slow links and disks meet the deadlines for writes and leases",
+        duration: "5 min",
+        steps: &[
+            "QUORATE_SEEDS=0..5000 cargo test --profile simulation -p quorate-sim --test surroundings -- --nocapture",
+        ],
+    },
+    Long {
         name: "simulated-mishaps",
         property: "20,000 simulated clusters with lost disks, clones and restores: no histories are merged",
         duration: "15 min",

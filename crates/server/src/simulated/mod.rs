@@ -135,6 +135,8 @@ pub struct Member {
     driver_must_run: bool,
     /// Whether a snapshot from the leader is in the log and not installed yet.
     installing: bool,
+    /// The number of appends in the next step of the log, if [`Member::begin_sync`] has fixed it.
+    syncing: Option<usize>,
     expiry: TaskSet,
     renewals: TaskSet,
     /// Index of the last entry that was applied before this start.
@@ -197,6 +199,7 @@ impl Member {
             ready_images: Vec::new(),
             driver_must_run: true,
             installing: false,
+            syncing: None,
             expiry,
             renewals: TaskSet::default(),
             start_index,
@@ -301,9 +304,15 @@ impl Member {
         Ok(effects)
     }
 
+    /// Leaves the appends that arrive from now on out of the next step of the log, as a sync that has begun does.
+    pub fn begin_sync(&mut self) {
+        self.syncing = Some(self.parts.receivers.appends.len()).filter(|count| *count > 0);
+    }
+
     fn run_log(&mut self, effects: &mut StepEffects) -> Result<(), Fatal> {
         let (log, receivers) = (&self.parts.stages.log, &self.parts.receivers);
-        let messages: Vec<Message> = receivers.appends.try_iter().collect();
+        let count = self.syncing.take().unwrap_or(usize::MAX);
+        let messages: Vec<Message> = receivers.appends.try_iter().take(count).collect();
         effects.appends = messages.len();
         effects.snapshot_logged = messages.iter().any(|message| message.snapshot.is_some());
         self.installing |= effects.snapshot_logged;

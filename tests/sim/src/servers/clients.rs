@@ -57,7 +57,8 @@ pub(crate) struct Client {
 impl World {
     /// Sends the next operation of the client with this index, if it has no pending one.
     pub(crate) fn client_acts(&mut self, index: usize) {
-        let is_active = self.has_faults() || self.phase == Phase::Calm && index != self.operator();
+        let is_active =
+            self.phase < Phase::Recovery || self.phase == Phase::Calm && index != self.operator();
         if !is_active || self.clients[index].pending.is_some() {
             return;
         }

@@ -1,6 +1,7 @@
 //! Injects faults: processes that stop or pause, disks that stall or fail, and broken links.
 
 use super::coverage::Point;
+use super::member::Host;
 use super::plan::Fault;
 use super::world::{Event, World};
 use crate::plan::Millis;
@@ -23,7 +24,8 @@ impl World {
     pub(crate) fn start(&mut self, n: u64) {
         let is_interrupted = self.has_faults() && self.now > 0 && self.rng.per_mille(100);
         let (completed_operations, seed) = (self.rng.below(12), self.rng.next());
-        if self.hosts.get(&n).is_none_or(|host| host.process.is_some()) || !self.can_start(n) {
+        let is_startable = |host: &Host| host.process.is_none() && !host.stays_down;
+        if !self.hosts.get(&n).is_some_and(is_startable) || !self.can_start(n) {
             return;
         }
         // A member that has run before has the list of members on its disk.
@@ -81,7 +83,7 @@ impl World {
         host.seen_configured = u64::MAX;
         let incarnation = host.incarnation;
         self.trace.note(self.now, format_args!("{n} starts with a store at {index}: {raft:?}"));
-        let phase = self.rng.below(super::plan::TICK);
+        let phase = self.rng.below(self.plan.tick);
         self.schedule(phase, Event::Tick(n, incarnation));
         self.schedule(phase, Event::Publish(n, incarnation));
         for stage in [Stage::Store, Stage::Waiters] {

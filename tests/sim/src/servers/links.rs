@@ -4,6 +4,7 @@
 use super::coverage::Point;
 use super::world::{Event, World};
 use bolt::PageBytes;
+use prost::Message as _;
 use raft::SnapshotStatus;
 use raftpb::{Message, MessageType};
 use server::simulated::snapshot_index;
@@ -13,6 +14,10 @@ use std::sync::Arc;
 impl World {
     pub(crate) fn send(&mut self, n: u64, message: Message) {
         let Some(to) = self.numbers.get(&message.to()).copied() else { return };
+        if let Some(surroundings) = &mut self.surroundings {
+            let arrival = surroundings.transfer((n, to), message.encoded_len(), self.now);
+            return self.schedule(arrival - self.now, Event::Deliver(Box::new(message)));
+        }
         let mut network_faults = self.plan.network_faults;
         if message.r#type() == MessageType::MsgProp {
             // A stream never duplicates a message, and a duplicate proposal would be applied twice.

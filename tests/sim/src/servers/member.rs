@@ -31,6 +31,8 @@ pub(crate) struct Host {
     pub(crate) was_leader: bool,
     /// Whether the member has exited after its removal, or the operator has switched it off.
     pub(crate) is_retired: bool,
+    /// Whether the member is not restarted after a crash.
+    pub(crate) stays_down: bool,
     /// Whether the member has ever installed a snapshot.
     pub(crate) installed: bool,
     /// Whether the member has applied the entry that adds it to the cluster.
@@ -54,6 +56,7 @@ impl Host {
             seen_configured: 0,
             was_leader: false,
             is_retired: false,
+            stays_down: false,
             installed: false,
             has_joined: false,
             will_fail: false,

@@ -21,9 +21,11 @@ mod member;
 mod members;
 mod membership;
 mod plan;
+mod progress;
 mod recovery;
 mod requests;
 mod responses;
+mod surroundings;
 mod watchers;
 mod watches;
 mod world;
@@ -55,4 +57,10 @@ pub fn run_all_with_calm_end(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_with_backup(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<backups::WithBackup>(seeds)
+}
+
+/// Like [`run_all`] on slow links and disks, with deadlines for writes and leases.
+#[must_use]
+pub fn run_all_in_surroundings(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<progress::InSurroundings>(seeds)
 }

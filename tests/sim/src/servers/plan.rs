@@ -8,8 +8,6 @@ use server::Config;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The duration of a raft tick.
-pub(crate) const TICK: Millis = 50;
 /// The election timeout in ticks.
 pub(crate) const ELECTION_TICKS: u32 = 10;
 /// The duration of the phase with faults.
@@ -51,6 +49,8 @@ pub(crate) enum Fault {
 pub(crate) struct Plan {
     pub(crate) backup: Option<backup::Settings>,
     pub(crate) members: u64,
+    /// The duration of a raft tick.
+    pub(crate) tick: Millis,
     pub(crate) clients: usize,
     pub(crate) watchers: usize,
     pub(crate) keys: u64,
@@ -88,6 +88,7 @@ impl Plan {
         let members = rng.pick(&[1, 3, 3, 3, 3, 5]);
         Self {
             members,
+            tick: 50,
             clients: usize::try_from(rng.between(2, 5)).expect("the number is below 5"),
             watchers: usize::try_from(rng.between(2, 5)).expect("the number is below 5"),
             keys: rng.between(3, 9),
@@ -126,7 +127,7 @@ impl Plan {
             data_dir: "/data".into(),
             initial_cluster: member::InitialCluster { urls },
             advertise_peer_urls: url(nth),
-            heartbeat_interval: Duration::from_millis(TICK),
+            heartbeat_interval: Duration::from_millis(self.tick),
             election_ticks: ELECTION_TICKS,
             pre_vote: self.pre_vote,
             snapshot_count: self.snapshot_count,

@@ -75,7 +75,7 @@ impl World {
     /// Returns a lease to renew: one with [`FORMER_LEADER_TTL`] if `at_former_leader` is set, otherwise one with
     /// another TTL.
     pub(crate) fn random_renewal(&mut self, at_former_leader: bool) -> Option<i64> {
-        let leases = self.history.model.leases.iter();
+        let leases = self.leases_of_clients();
         let candidates = leases.filter(|(_, ttl)| (**ttl == FORMER_LEADER_TTL) == at_former_leader);
         let candidates: Vec<i64> = candidates.map(|(id, _)| *id).collect();
         (!candidates.is_empty()).then(|| self.rng.pick(&candidates))
@@ -83,8 +83,13 @@ impl World {
 
     /// Returns a lease that exists according to the model.
     fn random_lease(&mut self) -> Option<i64> {
-        let existing: Vec<i64> = self.history.model.leases.keys().copied().collect();
+        let existing: Vec<i64> = self.leases_of_clients().map(|(id, _)| *id).collect();
         (!existing.is_empty()).then(|| self.rng.pick(&existing))
+    }
+
+    /// Returns the ids and TTLs of the existing leases, without the longer ones of `progress.rs`.
+    fn leases_of_clients(&self) -> impl Iterator<Item = (&i64, &i64)> {
+        self.history.model.leases.iter().filter(|(_, ttl)| **ttl <= FORMER_LEADER_TTL)
     }
 
     fn random_key(&mut self) -> Bytes {

@@ -6,7 +6,8 @@ use super::coverage::{Coverage, Point};
 use super::history::History;
 use super::leases::LeaseBook;
 use super::member::Host;
-use super::plan::{FAULT_PHASE, Fault, Plan, TICK};
+use super::plan::{FAULT_PHASE, Fault, Plan};
+use super::surroundings::Surroundings;
 use super::watchers::Watcher;
 use crate::network::Network;
 use crate::oracle::Violation;
@@ -65,6 +66,8 @@ pub(crate) type Results = Arc<Mutex<Vec<(usize, u64, RequestResult)>>>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Faults,
+    /// Instead of the faults: see `progress.rs`.
+    Surroundings,
     /// See `recovery.rs`.
     Recovery,
     /// See `calm.rs`.
@@ -90,6 +93,8 @@ pub(crate) struct World {
     /// The numbers of the members, by their raft ids.
     pub(crate) numbers: BTreeMap<u64, u64>,
     pub(crate) network: Network,
+    /// If set, it determines the times of all messages and syncs.
+    pub(crate) surroundings: Option<Surroundings>,
     pub(crate) clients: Vec<Client>,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) results: Results,
@@ -104,7 +109,7 @@ pub(crate) struct World {
     pub(crate) written_members: BTreeSet<u64>,
     /// The requests that a member has received for its own removal: the number of the member, by request id.
     pub(crate) own_removals: BTreeMap<u64, u64>,
-    violation: Option<Violation>,
+    pub(crate) violation: Option<Violation>,
 }
 
 impl Simulated for World {
@@ -159,6 +164,7 @@ impl World {
             digest: 0,
             hosts,
             network: Network::default(),
+            surroundings: None,
             // The last client is the operator, which changes the members.
             clients: (0..=plan.clients).map(|_| Client::default()).collect(),
             watchers: Vec::new(),
@@ -340,7 +346,7 @@ impl World {
 
     fn tick(&mut self, n: u64, incarnation: u64) {
         // Clocks run at slightly different speeds.
-        let next = if self.rng.per_mille(30) { TICK + 1 } else { TICK };
+        let next = self.plan.tick + Millis::from(self.rng.per_mille(30));
         self.schedule(next, Event::Tick(n, incarnation));
         if let Some(member) = self.process(n) {
             member.tick();
@@ -357,11 +363,16 @@ impl World {
         let has_work = |stage: &Stage| !host.woken.contains(stage) && member.has_work(*stage);
         let stages: BTreeSet<Stage> = Stage::WOKEN.into_iter().filter(has_work).collect();
         for stage in stages {
-            let plan = &self.plan;
-            let (sync_max, apply_max) = (plan.sync_millis_max, plan.apply_millis_max);
+            let (sync_max, apply_max) = (self.plan.sync_millis_max, self.plan.apply_millis_max);
             let delay = match stage {
+                Stage::Log | Stage::Snapshot if let Some(sync) = self.draw_sync(n) => {
+                    if let Some(member) = self.process(n).filter(|_| stage == Stage::Log) {
+                        member.begin_sync();
+                    }
+                    sync
+                }
                 Stage::Driver => self.rng.below(2),
-                Stage::Compaction => plan.compaction_pause,
+                Stage::Compaction => self.plan.compaction_pause,
                 Stage::Watch if self.rng.per_mille(100) => self.rng.between(10, 80),
                 Stage::CatchUp => self.rng.between(1, 10),
                 Stage::Leases if self.rng.per_mille(100) => self.rng.between(10, 80),
@@ -389,7 +400,8 @@ impl World {
         host.woken.remove(&stage);
         match stage {
             Stage::Store => {
-                let delay = self.rng.pick(&[5, 5, 20, 50]);
+                let slow = self.draw_sync(n).map(|sync| sync + 500);
+                let delay = slow.unwrap_or_else(|| self.rng.pick(&[5, 5, 20, 50]));
                 self.schedule(delay, Event::Step(n, incarnation, stage));
             }
             Stage::Waiters => {

@@ -1,0 +1,18 @@
+//! Runs whole servers on slow links and disks. `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` a single seed.
+
+use quorate_sim::servers::run_all_in_surroundings;
+
+#[test]
+fn writes_and_leases_meet_their_deadlines() {
+    let seed = std::env::var("QUORATE_SEED").ok().map(|seed| seed.parse().expect("a number"));
+    let seeds = seed.map_or_else(|| testkit::seeds(100), |seed| seed..seed + 1);
+    let summary = run_all_in_surroundings(seeds.clone());
+    if let Some(failure) = summary.failure {
+        panic!("{failure}");
+    }
+    let (count, steps) = (summary.seeds, summary.steps);
+    testkit::figures::note(
+        "surroundings",
+        format!("seeds {seeds:?}: {count} seeds, {steps} steps, 0 violations"),
+    );
+}
