@@ -87,6 +87,8 @@ pub(crate) enum SubCommand {
     List(List),
     /// Many leases that expire in the same second (not in etcd)
     LeaseStorm(LeaseStorm),
+    /// The number of leases that survive on one stream for --seconds, by default twice their time to live (not in etcd)
+    LeaseSurvival(LeaseSurvival),
     /// Many watchers of the same keys (not in etcd)
     WatchFanout(WatchFanout),
     /// Linearizable reads during writes (not in etcd)
@@ -424,6 +426,16 @@ pub(crate) struct LeaseStorm {
     /// Time without an event after which the remaining leases count as failed
     #[arg(long, alias = "patience", default_value = "60s", value_parser = duration)]
     pub(crate) timeout: Duration,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LeaseSurvival {
+    /// Number of leases
+    #[arg(long, default_value_t = 2000)]
+    pub(crate) leases: u64,
+    /// Time to live of the leases in seconds; each is renewed after a third of it
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) ttl: u32,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -53,6 +53,9 @@ fn run(cli: &Cli) -> Result<()> {
         SubCommand::WatchGet(flags) => loads::watch_latency::run_get(start("watch-get")?, flags),
         SubCommand::List(flags) => loads::list::run(start("list")?, flags),
         SubCommand::LeaseStorm(flags) => loads::lease_storm::run(start("lease-storm")?, flags),
+        SubCommand::LeaseSurvival(flags) => {
+            loads::lease::run_survival(start("lease-survival")?, flags)
+        }
         SubCommand::WatchFanout(flags) => loads::watch::run_fanout(start("watch-fanout")?, flags),
         SubCommand::ReadUnderWrite(flags) => {
             loads::concurrent::run_reads(start("read-under-write")?, flags)

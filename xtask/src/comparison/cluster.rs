@@ -2,6 +2,7 @@
 
 use super::programs::{Program, flags, initial_cluster};
 use super::server::{Addresses, Server, Starting};
+use super::slow::{DELAY, SlowDisk};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::process::{Command, Stdio};
 
 /// A cluster of running members.
 #[derive(Debug)]
-pub struct Cluster(Vec<Server>);
+pub struct Cluster(pub Vec<Server>);
 
 /// A member whose syncs are delayed.
 #[derive(Clone, Copy, Debug)]
@@ -28,12 +29,12 @@ impl Cluster {
         slow: Option<SlowMember<'_>>,
     ) -> Result<Self> {
         let start = |(member, own_addresses): (usize, &Addresses)| {
-            let trace = slow.filter(|slow| slow.member == member).map(|slow| slow.trace);
+            let slow = slow.filter(|slow| slow.member == member);
             Server::start(
                 program,
                 own_addresses.client,
                 &member_flags(member, addresses, folder),
-                trace,
+                slow.map(|slow| SlowDisk { delay: DELAY, trace: slow.trace }),
             )
         };
         let started: Vec<Starting> =

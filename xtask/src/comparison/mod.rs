@@ -15,6 +15,7 @@ mod run;
 mod server;
 mod slow;
 mod steal_time;
+mod surroundings;
 mod sustained_rate;
 mod table;
 
@@ -32,9 +33,9 @@ pub struct Options {
     /// Compare Quorate with this program; only etcd is supported
     #[arg(long, value_parser = ["etcd"])]
     pub beside: Option<String>,
-    /// Pairs of runs for each row
-    #[arg(long, default_value_t = 5, requires = "beside")]
-    pub pairs: usize,
+    /// Pairs of runs for each row [default: 5; for the surroundings: 1, and 3 after a miss]
+    #[arg(long, requires = "beside")]
+    pub pairs: Option<usize>,
     /// Duration of the measurement in each run, in seconds
     #[arg(long, default_value_t = 5, requires = "beside")]
     pub seconds: u32,
@@ -52,17 +53,26 @@ pub struct Options {
     pub etcd: Option<PathBuf>,
 }
 
+const PAIRS: usize = 5;
+
 /// The number of runs with the empty server.
 const EMPTY_SERVER_RUNS: usize = 3;
 
 /// Runs the rows of a group, a single row, or all rows.
 pub fn run(name: Option<&str>, options: &Options) -> Result<()> {
-    ensure!(options.pairs > 0 && options.seconds > 0, "--pairs and --seconds must be above 0");
+    ensure!(
+        options.pairs != Some(0) && options.seconds > 0,
+        "--pairs and --seconds must be above 0"
+    );
+    let cells = name.map(surroundings::select).unwrap_or_default();
+    if !cells.is_empty() {
+        return surroundings::run(&cells, options);
+    }
     let is_selected = |row: &&Row| name.is_none_or(|name| row.group == name || row.name == name);
     let rows: Vec<&Row> = ROWS.iter().filter(is_selected).collect();
     if rows.is_empty() {
         let known: Vec<_> = ROWS.iter().map(|row| format!("{} {}", row.group, row.name)).collect();
-        bail!("unknown group or row; the rows are: {}", known.join(", "));
+        bail!("unknown group or row; the rows are: {}, surroundings", known.join(", "));
     }
     let programs = Programs::find(options)?;
     println!("{}\n{}", shell::heading()?, programs.heading()?);
@@ -80,7 +90,7 @@ pub fn run(name: Option<&str>, options: &Options) -> Result<()> {
 /// Runs the pairs of a row that are not in its results yet.
 fn measure(row: &Row, programs: &Programs, options: &Options) -> Result<Results> {
     let key = Key::new(programs, options);
-    let file = results_file(row, options);
+    let file = results_file(row.name, options);
     let mut results = Results::load(file, key, options.resume)?;
     if let Some(share) = row.rate_share
         && results.rate.is_none()
@@ -89,15 +99,15 @@ fn measure(row: &Row, programs: &Programs, options: &Options) -> Result<Results>
         results.save()?;
     }
     let rate = results.rate.map(|rate| rate.rate);
-    while results.pairs.len() < options.pairs {
+    let pairs = options.pairs.unwrap_or(PAIRS);
+    while results.pairs.len() < pairs {
         let quorate = run::once(row, &programs.quorate, programs, options.seconds, rate)?;
         let etcd = run::once(row, &programs.etcd, programs, options.seconds, rate)?;
         results.pairs.push([quorate, etcd]);
         results.save()?;
-        eprintln!("{} {}: pair {} of {}", row.group, row.name, results.pairs.len(), options.pairs);
+        eprintln!("{} {}: pair {} of {pairs}", row.group, row.name, results.pairs.len());
     }
-    let empty_server_runs =
-        if row.with_empty_server { options.pairs.min(EMPTY_SERVER_RUNS) } else { 0 };
+    let empty_server_runs = if row.with_empty_server { pairs.min(EMPTY_SERVER_RUNS) } else { 0 };
     while results.empty_server_runs.len() < empty_server_runs {
         let output = run::once(row, &programs.empty, programs, options.seconds, rate)?;
         results.empty_server_runs.push(output);
@@ -107,6 +117,6 @@ fn measure(row: &Row, programs: &Programs, options: &Options) -> Result<Results>
 }
 
 /// Returns the file with the results of a row.
-fn results_file(row: &Row, options: &Options) -> PathBuf {
-    root().join(&options.results).join(format!("{}.json", row.name))
+fn results_file(row: &str, options: &Options) -> PathBuf {
+    root().join(&options.results).join(format!("{row}.json"))
 }

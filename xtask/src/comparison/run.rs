@@ -11,7 +11,7 @@ use crate::{root, shell};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Runs a row on one server, and returns the output of the load generator.
@@ -22,11 +22,7 @@ pub fn once(
     seconds: u32,
     rate: Option<f64>,
 ) -> Result<Value> {
-    let folder = root().join("target/beside-run");
-    if folder.exists() {
-        fs::remove_dir_all(&folder).context("removing an earlier run's data")?;
-    }
-    fs::create_dir_all(&folder)?;
+    let folder = empty_folder()?;
     let file = folder.join("figures.json");
     let addresses = (0..row.members).map(|_| Addresses::free()).collect::<Result<_>>()?;
     let run = Run { row, program, programs, addresses, rate };
@@ -48,6 +44,16 @@ pub fn once(
     }
     fs::remove_dir_all(&folder).context("removing a run's data")?;
     Ok(figures)
+}
+
+/// Returns the folder for the data of a run.
+pub fn empty_folder() -> Result<PathBuf> {
+    let folder = root().join("target/beside-run");
+    if folder.exists() {
+        fs::remove_dir_all(&folder).context("removing an earlier run's data")?;
+    }
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
 }
 
 /// Checks that the delay had an effect: no put can complete before a sync.
@@ -139,7 +145,7 @@ impl Run<'_> {
 /// The member whose syncs can be delayed.
 const SLOW_MEMBER: usize = 0;
 
-fn run_successfully(mut command: Command) -> Result<()> {
+pub fn run_successfully(mut command: Command) -> Result<()> {
     command.stdin(Stdio::null());
     let output = command.output().context("starting the load generator")?;
     let (text, errors) =

@@ -1,12 +1,11 @@
 //! A server process with its own ports.
 
 use super::programs::{Kind, Program};
-use super::slow;
+use super::slow::{self, SlowDisk};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::io::{BufRead as _, BufReader, Read};
 use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -42,15 +41,15 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_TEXTS: [&str; 2] = ["ready to serve client requests", "listening on "];
 
 impl Server {
-    /// Starts a member. With a trace, its syncs are delayed and written to this file.
+    /// Starts a member.
     pub fn start(
         program: &Program,
         client: SocketAddr,
         flags: &[String],
-        trace: Option<&Path>,
+        slow_disk: Option<SlowDisk<'_>>,
     ) -> Result<Starting> {
-        let mut command = match trace {
-            Some(trace) => slow::under_strace(&program.path, trace)?,
+        let mut command = match slow_disk {
+            Some(disk) => slow::under_strace(&program.path, disk)?,
             None => Command::new(&program.path),
         };
         match program.kind {
@@ -150,7 +149,7 @@ impl Addresses {
 /// occupy the port of a member that starts later.
 const PORTS: Range<u16> = 10_000..32_768;
 
-fn unused_address() -> Result<SocketAddr> {
+pub fn unused_address() -> Result<SocketAddr> {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     for _ in PORTS {
         let offset = NEXT.fetch_add(1, Ordering::Relaxed) % PORTS.len();

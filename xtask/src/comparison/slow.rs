@@ -13,8 +13,16 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
-/// The delay of a sync.
+/// The delay of a sync in the rows with one slow disk.
 pub const DELAY: Duration = Duration::from_millis(120);
+
+/// The disk of a member whose syncs are delayed.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowDisk<'a> {
+    pub delay: Duration,
+    /// The file to which strace writes the syncs.
+    pub trace: &'a Path,
+}
 
 const SYNC_CALLS: [&str; 6] = ["fsync", "fdatasync", "sync_file_range", "msync", "syncfs", "sync"];
 
@@ -33,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the command that runs a program under strace. The program stays a direct child process, with its own process
 /// id.
-pub fn under_strace(program: &Path, trace: &Path) -> Result<Command> {
+pub fn under_strace(program: &Path, SlowDisk { delay, trace }: SlowDisk<'_>) -> Result<Command> {
     let strace = Command::new("strace").arg("-V").stdout(Stdio::null()).status();
     ensure!(
         strace.is_ok_and(|status| status.success()),
@@ -44,7 +52,7 @@ pub fn under_strace(program: &Path, trace: &Path) -> Result<Command> {
     command.arg("-o").arg(trace);
     let syncs = SYNC_CALLS.join(",");
     command.args(["-e", &format!("trace={syncs},{CHECKED_CALLS},{THREAD_START}")]);
-    command.args(["-e", &format!("inject={syncs}:delay_exit={}", DELAY.as_micros())]);
+    command.args(["-e", &format!("inject={syncs}:delay_exit={}", delay.as_micros())]);
     command.arg(program);
     Ok(command)
 }
@@ -71,11 +79,15 @@ pub fn read(trace: &Path, pid: u32) -> Result<SyncCounts> {
             return parse_syncs(&text);
         }
         ensure!(Instant::now() < deadline, "strace has not written the exit of the server in time");
-        // strace does not notify its readers, so the file is read again after a pause. The pause is a receive that
-        // times out, because `clippy.toml` forbids `thread::sleep`.
-        let (_sender, receiver) = sync_channel::<()>(0);
-        receiver.recv_timeout(POLL_INTERVAL).ok();
+        // strace does not notify its readers.
+        pause_until(Instant::now() + POLL_INTERVAL);
     }
+}
+
+/// Blocks the thread. It is a receive that times out, because `clippy.toml` forbids `thread::sleep`.
+pub fn pause_until(end: Instant) {
+    let (_sender, receiver) = sync_channel::<()>(0);
+    receiver.recv_timeout(end.saturating_duration_since(Instant::now())).ok();
 }
 
 fn parse_syncs(text: &str) -> Result<SyncCounts> {

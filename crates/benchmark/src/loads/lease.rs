@@ -1,18 +1,20 @@
-//! `lease-keepalive`: renews leases.
+//! `lease-keepalive` and `lease-survival`: renew leases.
 
-use crate::args::LeaseKeepalive;
+use crate::args::{LeaseKeepalive, LeaseSurvival};
 use crate::bench::Bench;
-use crate::engine::{Call, CallKind, Load, RequestContext, Step};
+use crate::engine::{Call, CallKind, FIRST_STREAM_TOKEN, Load, RequestContext, Step};
 use crate::scan;
-use crate::wire::Method;
+use crate::wire::{Events, Method, StreamRef};
 use anyhow::{Context as _, Result};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use prost::Message as _;
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 /// The index of the only recorder of latencies.
 const RECORDER: usize = 0;
 
-/// Runs the sub-command.
+/// Runs `lease-keepalive`.
 pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
     let mut grants = Grants { ttl: flags.ttl, ids: Vec::new() };
     let clients = bench.common.clients;
@@ -27,6 +29,39 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     bench.show(&recorders[0], outcome.seconds)?;
     bench.show_cost(&outcome)?;
+    bench.finish()
+}
+
+/// Runs `lease-survival`. Like a client library, it sends its renewals without waiting for their responses.
+pub(crate) fn run_survival(mut bench: Bench, flags: &LeaseSurvival) -> Result<()> {
+    let mut grants = Grants { ttl: flags.ttl.into(), ids: Vec::new() };
+    bench.prepare(&mut grants, bench.common.clients, flags.leases).context("granting leases")?;
+    let ttl = Duration::from_secs(flags.ttl.into());
+    let end = Instant::now() + bench.common.seconds.unwrap_or(2 * ttl);
+    let (pool, mut events, mut stream) = (&mut bench.pool, Events::default(), None::<StreamRef>);
+    while Instant::now() < end {
+        let round_end = end.min(Instant::now() + ttl / 3);
+        for id in grants.ids.iter().copied() {
+            let renewal = LeaseKeepAliveRequest { id }.encode_to_vec();
+            match stream {
+                Some(stream) => pool.send(stream, &renewal),
+                None => stream = pool.open(0, FIRST_STREAM_TOKEN, Method::LeaseKeepAlive, &renewal),
+            }
+        }
+        while let Some(left) = round_end.checked_duration_since(Instant::now()) {
+            pool.flush();
+            for nth in 0..pool.wait(Some(left))? {
+                pool.receive(nth, &mut events);
+            }
+        }
+    }
+    // The first connection can be busy with renewals.
+    let listed = pool.call(pool.len() - 1, Method::LeaseLeases, &[])?;
+    let listed: HashSet<i64> =
+        scan::all_bytes(&listed, LEASES_FIELD).map(|lease| scan::number(lease, 1)).collect();
+    let survivors = grants.ids.iter().filter(|id| listed.contains(id)).count();
+    println!("{survivors} of {} leases have survived", flags.leases);
+    bench.json.insert("survivors".into(), survivors.into());
     bench.finish()
 }
 
@@ -61,6 +96,8 @@ struct KeepAlives {
 
 /// The protobuf field number of `id` in `LeaseGrantResponse`.
 const ID_FIELD: u64 = 2;
+/// The protobuf field number of `leases` in `LeaseLeasesResponse`.
+const LEASES_FIELD: u64 = 2;
 /// The protobuf field number of `ttl` in `LeaseKeepAliveResponse`.
 const TTL_FIELD: u64 = 3;
 
