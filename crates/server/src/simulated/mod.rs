@@ -304,9 +304,10 @@ impl Member {
         Ok(effects)
     }
 
-    /// Leaves the appends that arrive from now on out of the next step of the log, as a sync that has begun does.
-    pub fn begin_sync(&mut self) {
-        self.syncing = Some(self.parts.receivers.appends.len()).filter(|count| *count > 0);
+    /// Leaves the appends that arrive from now on out of the next step of the log, as a sync that has begun does. Returns
+    /// false if that step has no appends.
+    pub fn begin_sync(&mut self) -> bool {
+        *self.syncing.insert(self.parts.receivers.appends.len()) > 0
     }
 
     fn run_log(&mut self, effects: &mut StepEffects) -> Result<(), Fatal> {

@@ -4,7 +4,6 @@
 use super::coverage::Point;
 use super::world::{Event, World};
 use bolt::PageBytes;
-use prost::Message as _;
 use raft::SnapshotStatus;
 use raftpb::{Message, MessageType};
 use server::simulated::snapshot_index;
@@ -15,7 +14,7 @@ impl World {
     pub(crate) fn send(&mut self, n: u64, message: Message) {
         let Some(to) = self.numbers.get(&message.to()).copied() else { return };
         if let Some(surroundings) = &mut self.surroundings {
-            let arrival = surroundings.transfer((n, to), message.encoded_len(), self.now);
+            let arrival = surroundings.transfer((n, to), &message, self.now);
             return self.schedule(arrival - self.now, Event::Deliver(Box::new(message)));
         }
         let mut network_faults = self.plan.network_faults;

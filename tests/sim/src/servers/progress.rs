@@ -24,8 +24,8 @@ const LEASE_EXPIRES: &str = "a lease that is not renewed expires in time";
 const PERIODS: usize = 3;
 const TICK: Millis = 100;
 const ELECTION_TIMEOUT: Millis = TICK * ELECTION_TICKS as Millis;
-/// The number of elections within which one must succeed. Votes can be split.
-const ELECTIONS_MAX: Millis = 3;
+/// The number of elections within which one must succeed. Votes are often split if a sync takes longer than the timeout.
+const ELECTIONS_MAX: Millis = 6;
 /// The number of writes in a row that must meet their deadline in each period.
 const WRITES: usize = 5;
 

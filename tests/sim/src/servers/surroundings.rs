@@ -1,8 +1,11 @@
-//! Slow links and disks that lose nothing. A link keeps the order of its messages, as a TCP connection does.
+//! Slow links and disks that lose nothing. As in the peer protocol, a link has one stream for appends and one for other
+//! messages, and each keeps its order.
 
 use super::world::World;
 use crate::plan::Millis;
 use crate::rng::Rng;
+use prost::Message as _;
+use raftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
 /// The bytes that wait for a link, at most, under the load of the simulated clients.
@@ -36,8 +39,8 @@ impl Machine {
 pub(crate) struct Surroundings {
     /// The machines, by the numbers of their members.
     pub(crate) machines: BTreeMap<u64, Machine>,
-    /// For each link, the time until which it sends, and the arrival of its last message.
-    links: BTreeMap<(u64, u64), (Millis, Millis)>,
+    /// For each stream, the time until which it sends, and the arrival of its last message.
+    streams: BTreeMap<((u64, u64), bool), (Millis, Millis)>,
 }
 
 impl Surroundings {
@@ -56,10 +59,11 @@ impl Surroundings {
         }
     }
 
-    /// Sends `bytes` over a link, and returns the time of their arrival.
-    pub(crate) fn transfer(&mut self, link: (u64, u64), bytes: usize, now: Millis) -> Millis {
+    /// Sends a message over a link, and returns the time of its arrival.
+    pub(crate) fn transfer(&mut self, link: (u64, u64), message: &Message, now: Millis) -> Millis {
         let (from, to) = (self.machines[&link.0], self.machines[&link.1]);
-        let (busy_until, arrival) = self.links.entry(link).or_default();
+        let (is_append, bytes) = (message.r#type() == MessageType::MsgApp, message.encoded_len());
+        let (busy_until, arrival) = self.streams.entry((link, is_append)).or_default();
         *busy_until =
             now.max(*busy_until) + bytes as u64 / from.bytes_per_milli.min(to.bytes_per_milli);
         *arrival = (*busy_until + (from.round_trip + to.round_trip).div_ceil(4)).max(*arrival);

@@ -365,12 +365,10 @@ impl World {
         for stage in stages {
             let (sync_max, apply_max) = (self.plan.sync_millis_max, self.plan.apply_millis_max);
             let delay = match stage {
-                Stage::Log | Stage::Snapshot if let Some(sync) = self.draw_sync(n) => {
-                    if let Some(member) = self.process(n).filter(|_| stage == Stage::Log) {
-                        member.begin_sync();
-                    }
-                    sync
+                Stage::Log if let Some(sync) = self.draw_sync(n) => {
+                    if self.process(n).is_some_and(Member::begin_sync) { sync } else { 1 }
                 }
+                Stage::Snapshot if let Some(sync) = self.draw_sync(n) => sync,
                 Stage::Driver => self.rng.below(2),
                 Stage::Compaction => self.plan.compaction_pause,
                 Stage::Watch if self.rng.per_mille(100) => self.rng.between(10, 80),
