@@ -68,29 +68,35 @@ impl Cluster {
 
     /// Makes a member the leader, or another member if `leads` is false.
     pub fn set_leadership(&self, etcdctl: &Path, member: usize, leads: bool) -> Result<()> {
-        let run_etcdctl = |arguments: &[&str]| {
-            let mut command = Command::new(etcdctl);
-            command.arg(format!("--endpoints={}", self.endpoints())).args(arguments);
-            let output = command.stdin(Stdio::null()).output();
-            let output = output.with_context(|| format!("running {}", etcdctl.display()))?;
-            let errors = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "etcdctl {}: {errors}", arguments.join(" "));
-            anyhow::Ok(output.stdout)
-        };
-        let status: Value =
-            serde_json::from_slice(&run_etcdctl(&["endpoint", "status", "-w", "json"])?)?;
+        let (ids, leader) = self.ids_and_leader(etcdctl)?;
+        if (ids[member] == leader) != leads {
+            let new_leader = ids[if leads { member } else { (member + 1) % ids.len() }];
+            self.run_etcdctl(etcdctl, &["move-leader", &format!("{new_leader:x}")])?;
+        }
+        Ok(())
+    }
+
+    /// Returns the id of each member, and that of the leader.
+    pub fn ids_and_leader(&self, etcdctl: &Path) -> Result<(Vec<u64>, u64)> {
+        let status = self.run_etcdctl(etcdctl, &["endpoint", "status", "-w", "json"])?;
+        let status: Value = serde_json::from_slice(&status)?;
         let number = |member: usize, field: &str| {
             let number =
                 status.pointer(&format!("/{member}/Status/{field}")).and_then(Value::as_u64);
             number.with_context(|| format!("the status has no {field}"))
         };
-        let (id, leader) = (number(member, "header/member_id")?, number(member, "leader")?);
-        if (id == leader) != leads {
-            let new_leader =
-                if leads { id } else { number((member + 1) % self.0.len(), "header/member_id")? };
-            run_etcdctl(&["move-leader", &format!("{new_leader:x}")])?;
-        }
-        Ok(())
+        let ids = (0..self.0.len()).map(|member| number(member, "header/member_id"));
+        Ok((ids.collect::<Result<_>>()?, number(0, "leader")?))
+    }
+
+    fn run_etcdctl(&self, etcdctl: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
+        let mut command = Command::new(etcdctl);
+        command.arg(format!("--endpoints={}", self.endpoints())).args(arguments);
+        let output = command.stdin(Stdio::null()).output();
+        let output = output.with_context(|| format!("running {}", etcdctl.display()))?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "etcdctl {}: {errors}", arguments.join(" "));
+        Ok(output.stdout)
     }
 }
 

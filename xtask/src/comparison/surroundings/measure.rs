@@ -19,6 +19,9 @@ const MEMBERS: usize = 3;
 const LEADER: usize = 0;
 const FOLLOWER: usize = 1;
 
+/// The field of the output that is true if the member of the clients has succeeded a killed leader.
+pub const IS_ELECTED: &str = "is_elected";
+
 /// The time for the members to complete the work of their start and of the leadership transfer, in commits.
 const SETTLING_COMMITS: u32 = 4;
 
@@ -51,12 +54,15 @@ pub fn once(cell: &Cell, program: &Program, programs: &Programs, seconds: u32) -
     }
     load.join().map_err(|_| anyhow!("the load has panicked"))??;
 
+    let (ids, leader) = cluster.ids_and_leader(&etcdctl(&programs.etcd))?;
+    let is_elected = kills && ids[FOLLOWER - 1] == leader;
     cluster.kill()?;
     for (member, pid) in pids.into_iter().enumerate() {
         let syncs = slow::read(&folder.join(format!("trace-{member}")), pid)?;
         ensure!(syncs.count() > 0, "member {member} has no delayed sync");
     }
-    let figures = serde_json::from_str(&fs::read_to_string(&file)?)?;
+    let mut figures: Value = serde_json::from_str(&fs::read_to_string(&file)?)?;
+    figures[IS_ELECTED] = is_elected.into();
     fs::remove_dir_all(&folder)?;
     Ok(figures)
 }

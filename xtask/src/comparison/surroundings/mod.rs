@@ -4,13 +4,14 @@ mod cells;
 mod measure;
 mod relay;
 
-use super::programs::Programs;
+use super::programs::{Program, Programs};
 use super::results::{self, Key, Results, median};
 use super::{Options, results_file};
 use crate::shell;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 pub use cells::select;
 use cells::{Cell, Load};
+use measure::IS_ELECTED;
 use serde_json::Value;
 
 /// The factor by which a rate or a median may be worse than etcd's.
@@ -19,6 +20,8 @@ const TOLERANCE: f64 = 0.1;
 const LONE_PUT_MAX: f64 = 1.2;
 /// The pairs of runs for a cell whose first pair misses a target.
 const SUSPECT_PAIRS: usize = 3;
+/// Each of two members wins about half of the elections.
+const ELECTIONS_MAX: usize = 20;
 
 /// Prints a table with a line for each cell.
 pub fn run(cells: &[Cell], options: &Options) -> Result<()> {
@@ -51,11 +54,20 @@ pub fn run(cells: &[Cell], options: &Options) -> Result<()> {
 
 fn add_pairs(cell: &Cell, results: &mut Results, pairs: usize, programs: &Programs) -> Result<()> {
     while results.pairs.len() < pairs {
-        let [quorate, etcd] = [&programs.quorate, &programs.etcd].map(|program| {
+        let run = |program: &Program| {
             let figures = measure::once(cell, program, programs, results.seconds());
             figures.with_context(|| format!("{} on {}", cell.names().join(" "), program.name))
-        });
-        results.pairs.push([quorate?, etcd?]);
+        };
+        // A client of the next leader saves a round trip, so a pair needs the same result of the election.
+        let (mut quorate, etcd) = (run(&programs.quorate)?, run(&programs.etcd)?);
+        for attempt in 0.. {
+            if quorate[IS_ELECTED] == etcd[IS_ELECTED] {
+                break;
+            }
+            ensure!(attempt < ELECTIONS_MAX, "no election has ended like that of etcd");
+            quorate = run(&programs.quorate)?;
+        }
+        results.pairs.push([quorate, etcd]);
         results.save()?;
     }
     Ok(())
