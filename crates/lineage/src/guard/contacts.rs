@@ -266,6 +266,14 @@ impl Guard {
             } else if (lost > 0 && lost * 2 >= own.voters.len())
                 || (has_expelled(peer, own) && !self.has_had_leader)
             {
+                // Otherwise, the expelled members would elect a leader as soon as the forced one is down.
+                let has_own_leader = self
+                    .contacts
+                    .values()
+                    .any(|other| !other.has_other_history() && other.greeting.lead != 0);
+                if has_expelled(peer, own) && !has_own_leader {
+                    self.record.split_from = Some(peer.from);
+                }
                 self.stop(Exit::OtherHistory(peer.from));
             }
         }

@@ -230,3 +230,18 @@ fn a_single_voter_does_not_lead_without_entries_that_a_peer_has_committed() {
         assert_eq!(exit(&mut a), expected);
     }
 }
+
+#[test]
+fn an_expelled_member_stays_stopped_unless_its_own_cluster_has_a_leader() {
+    for has_own_leader in [false, true] {
+        let [a, b, mut c] = founded("x");
+        let mut record = a.record.clone();
+        record.force(12, vec![2, 3]);
+        let mut forced = start(1, Some(record), LogState { is_only_voter: true, ..log(4, 13, 1) });
+        let mut b = restart(&b);
+        c.set_log(log(2, 10, if has_own_leader { 3 } else { 0 }));
+        assert!(request(&mut c, &mut b, false, 0) && !request(&mut b, &mut forced, false, 0));
+        assert_eq!(exit(&mut b), Some(Exit::OtherHistory(1)));
+        assert_eq!(exit(&mut restart(&b)).is_none(), has_own_leader);
+    }
+}
