@@ -482,6 +482,7 @@ impl Compactor {
             }
             input.discard();
         }
+        crate::owner::update_labels(&*self.fs, &self.dir);
         self.fs.sync_dir(&self.dir)?;
         let before = rewrite.inputs.iter().map(|input| input.frames_end()).sum();
         let after = rewrite.written;

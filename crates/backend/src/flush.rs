@@ -311,6 +311,7 @@ impl Flusher {
         let head = if self.within_commit { name.head_within_commit() } else { name.head() };
         segment.file.write_at(&head, 0)?;
         segment.file.sync_data()?;
+        crate::owner::update_labels(&*self.fs, &self.dir);
         self.fs.sync_dir(&self.dir)?;
         self.shared.set_durable(number, HEAD_BYTES as u64);
         (self.unsynced_records, self.unsynced_bytes, self.unsynced_since) = (0, 0, None);

@@ -53,6 +53,7 @@ mod known_damage;
 mod kv;
 mod open;
 mod options;
+mod owner;
 mod pin;
 mod read;
 mod read_group;

@@ -21,6 +21,7 @@ use crate::compact::Compactor;
 use crate::flush::{Flusher, add_frame};
 use crate::footer::{Footer, FooterBuilder};
 use crate::frame::{FrameKind, FrameRef, FrameScan, RaftPosition, ScanResult};
+use crate::owner::{set_foreign_aside, update_labels};
 use crate::record::Kind;
 use crate::restore::Restored;
 use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
@@ -117,6 +118,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     if !replaced.is_empty() {
         fs.sync_dir(dir)?;
     }
+    update_labels(&*fs, dir);
     let shared = Arc::new(Shared::new(slots, resume.position.index));
     shared.set_durable(resume.segment, u64::from(resume.offset));
     let lock: Arc<dyn File> = lock.into();
@@ -146,8 +148,9 @@ fn offset_of(frames_end: u64) -> u32 {
 }
 
 /// Returns two lists: the valid files in ascending order, and the older files that a rewrite (`compact`) has replaced
-/// by valid ones. Removes the files of unfinished rewrites.
+/// by valid ones. Removes the files of unfinished rewrites, and sets those of other stores aside.
 pub(crate) fn list_all(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
+    set_foreign_aside(fs, dir)?;
     let mut names = Vec::new();
     for name in fs.read_dir(dir)? {
         if name.ends_with(".tmp") {

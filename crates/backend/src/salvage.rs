@@ -7,6 +7,7 @@ use crate::footer::Footer;
 use crate::frame::{
     FrameKind, FrameScan, RaftPosition, ScanResult, checkpoint_end, u32_at, usize_of,
 };
+use crate::owner::Owners;
 use crate::record::{self, Kind, RecordRef};
 use crate::sectors::read_sectors;
 use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
@@ -186,7 +187,11 @@ impl Files {
     /// Disk errors.
     pub fn open(fs: &dyn Fs, dir: &Path) -> Result<Self> {
         let mut files = Self::default();
-        let entries = if fs.exists(dir)? { fs.read_dir(dir)? } else { Vec::new() };
+        if !fs.exists(dir)? {
+            return Ok(files);
+        }
+        let (mut entries, foreign) = (fs.read_dir(dir)?, Owners::read(fs, dir)?.foreign(dir)?);
+        entries.retain(|entry| Name::parse(entry).is_none_or(|name| !foreign.contains(&name)));
         let names: Vec<_> = entries.iter().filter_map(|entry| Name::parse(entry)).collect();
         for entry in &entries {
             let original = entry.split_once(".broken").map(|(original, _)| original);

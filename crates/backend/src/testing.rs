@@ -75,10 +75,10 @@ impl TestStore {
         self.opened.reader.mark_unused([self.locations[index]]);
     }
 
-    /// Returns the offset and the length of each file access of the kind `operation` since the call of `MemFs::record`.
+    /// Returns the offset and the length of each access to a segment of the kind `operation` since the call of `MemFs::record`.
     pub(crate) fn accesses(&self, operation: Operation) -> Vec<(u64, usize)> {
         let mut accesses = self.fs.recorded();
-        accesses.retain(|access| access.operation == operation);
+        accesses.retain(|access| access.operation == operation && !access.path.ends_with("id"));
         accesses.iter().map(|access| (access.offset, access.bytes)).collect()
     }
 }

@@ -99,11 +99,8 @@ fn zeros_after_the_last_frame_are_removed_without_a_copy() {
         FIRST_FRAME + 100
     );
     assert_eq!(logs.take(Level::INFO), [expected]);
-    assert_eq!(
-        store.fs.read_dir(Path::new("/store")).unwrap().len(),
-        2,
-        "only the segment and the lock file exist"
-    );
+    let names = store.fs.read_dir(Path::new("/store")).unwrap();
+    assert_eq!(names.iter().filter(|name| name.contains(".seg")).count(), 1, "{names:?}");
 }
 
 /// Returns the disk of a store with one complete commit and a part of a second one, as after a power failure, and the
