@@ -139,6 +139,9 @@ impl Reader {
                 let records = file.live_records(&state.slots, &liveness).unwrap_or_default();
                 examine(file, records).inspect_err(|_| file.damage.lock().is_examined = false)?;
             }
+            if was_examined && read_missing_again(file) {
+                self.shared.repair_progress.fetch_add(1, Ordering::Relaxed);
+            }
             let mut damage = file.damage.lock();
             damage.missing.retain(|_, record| liveness.is_live(&record.key, record.revision));
             damage.is_rewrite_due = damage.missing.is_empty();
@@ -206,6 +209,24 @@ impl Reader {
         let slot = state.slots.get(&location.segment).ok_or_else(|| Error::compacted(location))?;
         Ok((Arc::clone(&slot.segment), slot.offset_of(location)?))
     }
+}
+
+/// Removes the missing records that can be read again, because a read error can pass. Returns true if there was one. Stops
+/// at the first failure, because a bad sector can take seconds.
+fn read_missing_again(file: &StoreFile) -> bool {
+    let first_missing =
+        || file.damage.lock().missing.first_key_value().map(|(at, record)| (*at, record.clone()));
+    let mut has_read = false;
+    while let Some((offset, record)) = first_missing()
+        && file.read_indexed(offset, &record).is_ok()
+    {
+        let mut damage = file.damage.lock();
+        damage.missing.remove(&offset);
+        // A later failure is a new finding.
+        damage.offsets.remove(&offset.into());
+        has_read = true;
+    }
+    has_read
 }
 
 /// Reads these records of a file, and adds the damaged ones to its missing records.

@@ -9,7 +9,7 @@
 //! Both traits are used as trait objects (`Arc<dyn Fs>`, `Box<dyn File>`). A virtual call is cheap compared to the
 //! system call in each method, and the higher layers need no type parameter.
 //!
-//! The crate has no cache, no asynchronous calls and no retries. It reports a failed write or sync once, with operation
+//! The crate has no cache and no asynchronous calls, and repeats only reads ([`ReadRetries`]). It reports a failed write or sync once, with operation
 //! and path. The caller must decide whether the process can continue.
 
 mod copy;
@@ -17,12 +17,14 @@ mod error;
 mod mem;
 mod os;
 mod overlay;
+mod read_retries;
 
 pub use copy::{PeriodicSync, copy_tail, unused_name};
 pub use error::{Error, Operation, Result};
 pub use mem::{FileAccess, MemFs, SECTOR_BYTES};
 pub use os::OsFs;
 pub use overlay::OverlayFs;
+pub use read_retries::ReadRetries;
 
 use std::path::Path;
 

@@ -5,7 +5,8 @@
 //!   other handles in the same process. So two members cannot use the same data directory, even if one of them is etcd,
 //!   or if both are in the same process. Where such locks are not supported, `flock` is used.
 //! - Syncs use the standard library, which calls `F_FULLFSYNC` on macOS. There, `fsync` leaves data in the disk's cache.
-//! - A system call is repeated only if it was interrupted or has transferred only a part of the data.
+//! - A system call is repeated only if it was interrupted or has transferred only a part of the data, or within
+//!   [`crate::ReadRetries`].
 
 mod direct;
 mod free;
@@ -15,6 +16,7 @@ mod linux;
 #[cfg(target_os = "linux")]
 use linux as system;
 
+use crate::read_retries::wait_for_retry;
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
 use nix::errno::Errno;
 use nix::libc;
@@ -229,7 +231,7 @@ impl File for OsFile {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(self.failed(Operation::Read, e)),
+                Err(e) => wait_for_retry(self.failed(Operation::Read, e))?,
             }
         }
         Ok(filled)

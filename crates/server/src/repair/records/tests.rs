@@ -386,3 +386,18 @@ fn a_store_does_not_return_to_an_index_whose_records_are_removed() {
     subject.repair(Some(&peer));
     subject.assert_intact(&peer, "");
 }
+
+#[test]
+fn a_record_that_can_be_read_again_needs_no_other_copy() {
+    let mut subject = Subject::new();
+    let (path, _) = subject.find("7");
+    let intact = subject.disk.read(&path).unwrap();
+    subject.destroy("7");
+    assert!(subject.get("k7").is_err());
+    subject.round(None, true);
+    assert_eq!(subject.parts(), [Part::Records, Part::Store]);
+    subject.write(&path, 0, &intact);
+    subject.repair(None);
+    assert_eq!(subject.parts(), []);
+    assert!(subject.get("k7").unwrap().is_some());
+}
