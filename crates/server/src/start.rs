@@ -11,6 +11,7 @@ use crate::boot::bootstrap::{Booted, check_for_log, has_log};
 use crate::boot::dirs::Dirs;
 use crate::boot::join::{self, JoinedCluster};
 use crate::boot::quorum_check;
+use crate::boot::read_retries::read_retries;
 use crate::corruption::{self, InitialCheck};
 use crate::leases::batches;
 use crate::leases::expiry::expire_leases;
@@ -90,21 +91,25 @@ impl Server {
         let is_restart = tokio::task::spawn_blocking({
             let (config, dirs) = (config.clone(), dirs.clone());
             move || {
-                journal::load(&dirs);
-                if dirs.repairs.status().plan.is_admitted() {
-                    Ok(true)
-                } else {
-                    check_for_log(&config, &dirs)
-                }
+                let mut retries = read_retries();
+                let is_restart = retries.run(|| {
+                    journal::load(&dirs);
+                    Ok::<_, Fatal>(
+                        dirs.repairs.status().plan.is_admitted() || check_for_log(&config, &dirs)?,
+                    )
+                });
+                is_restart.map(|is_restart| (is_restart, retries))
             }
         });
         // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
-        let is_restart = is_restart.await.map_err(Fatal::ended("start"))??;
+        let (is_restart, retries) = is_restart.await.map_err(Fatal::ended("start"))??;
         // `Some` if this member starts for the first time and joins an existing cluster: its identity in that cluster.
         let joined = match (is_restart, config.new_cluster) {
             (true, _) => None,
             (false, true) if config.auto_join => match &empty {
-                Some(empty) => auto_join::find_cluster(&config, &dialer, empty).await,
+                Some(empty) => {
+                    auto_join::find_cluster(&config, &dialer, empty, ports == Ports::Served).await
+                }
                 // The member has a store without a log.
                 None => None,
             },
@@ -121,7 +126,8 @@ impl Server {
             quorum_check::check_force(&config, &dirs, &dialer, random).await?;
         }
         let opening = Opening::new(config.clone(), dirs, joined, random);
-        let (booted, record) = repair::network::open(opening, &config, &dialer, ports).await?;
+        let (booted, record) =
+            repair::network::open(opening, retries, &config, &dialer, ports).await?;
         if is_restart && booted.durable > 0 && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;

@@ -13,6 +13,11 @@ pub(crate) fn saved_record(dirs: &Dirs) -> Result<Option<Record>, Fatal> {
     if has_log(dirs)? { history_file::read(&*dirs.history_fs, &dirs.history) } else { Ok(None) }
 }
 
+/// Returns true if `--force-new-cluster` is set, and takes effect.
+pub(crate) fn is_forced(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
+    Ok(config.force_new_cluster && Start { config }.forces(saved_record(dirs)?.as_ref()))
+}
+
 /// Like [`bootstrap::open`], and also returns the record for the member's guard. `random` identifies this process.
 pub(crate) fn boot(
     config: &Config,

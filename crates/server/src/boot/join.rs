@@ -17,10 +17,11 @@ use crate::{Config, Fatal};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use member::{InitialCluster, Member, Version};
-use net::Dialer;
+use net::{Address, Dialer, Endpoint};
 use peer::PeerUrl;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+use tokio::net::lookup_host;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -32,9 +33,14 @@ limits::limit! {
     const NEW_CLUSTER_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
     /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: some
     /// members do not reply and the other replies do not match its flags, or the replies contain different ids for it.
-    /// If no member replies, the start fails without a retry.
+    /// If no member replies, only [`OWN_NAME_TIME`] applies.
     const JOIN_RETRY_TIME: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }
+
+/// Time for which a joining member repeats requests without any reply, if its own name did not resolve at its start. etcd
+/// waits equally long for the names of members.
+const OWN_NAME_TIME: Duration = Duration::from_secs(30);
+const OWN_NAME_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time before the requests are repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -132,9 +138,13 @@ impl JoinedCluster {
     pub(crate) async fn request(config: &Config, dialer: &Dialer) -> Result<JoinedCluster, Fatal> {
         let others = config.initial_cluster.urls.iter().filter(|(name, _)| **name != config.name);
         let others: Vec<&String> = others.flat_map(|(_, urls)| urls).collect();
-        let start = Instant::now();
+        let (start, has_late_name) = (Instant::now(), has_unknown_name(config).await);
         loop {
             let replies = Replies::gather(config, dialer, &others).await;
+            if replies.clusters.is_empty() && has_late_name && start.elapsed() < OWN_NAME_TIME {
+                sleep(OWN_NAME_PAUSE).await;
+                continue;
+            }
             if let Some(joined) = replies.evaluate(config, start.elapsed())? {
                 return Ok(joined);
             }
@@ -275,6 +285,19 @@ impl Replies {
             ))),
         }
     }
+}
+
+/// Returns true if the host of one of this member's peer URLs with TLS does not resolve. Until it does, the other members
+/// reject a certificate with that name.
+async fn has_unknown_name(config: &Config) -> bool {
+    for url in config.advertise_peer_urls.iter().filter_map(|url| Address::parse(url).ok()) {
+        if let (true, Endpoint::Tcp(authority)) = (url.secure, &url.endpoint)
+            && lookup_host(authority).await.is_err()
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns the names and ids of the members that the flags list. They are matched by their peer URLs, because a member

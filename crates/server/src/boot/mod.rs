@@ -2,6 +2,7 @@
 
 pub mod auto_join;
 pub(crate) mod bootstrap;
+pub(crate) mod callers;
 pub(crate) mod checked;
 pub(crate) mod decisions;
 pub(crate) mod dirs;
@@ -15,6 +16,7 @@ pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod peer_urls;
 pub(crate) mod quorum_check;
+pub(crate) mod read_retries;
 pub(crate) mod received_stores;
 pub(crate) mod recover;
 // Renames the directories of a member that was removed from its cluster.

@@ -6,6 +6,7 @@ use crate::boot::decisions::{ClusterIdentity, KnownCluster, Start};
 use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::join::{MEMBERS_REPLY_BYTES_MAX, request_members, request_version};
+use crate::boot::read_retries::read_retries;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
 use crate::{Config, Fatal};
@@ -59,7 +60,7 @@ pub(crate) async fn check_force(
 ) -> Result<(), Fatal> {
     let former = spawn_blocking({
         let (config, dirs) = (config.clone(), dirs.clone());
-        move || FormerCluster::read(&config, dirs, random)
+        move || read_retries().run(|| FormerCluster::read(&config, dirs, random))
     });
     let Some(former) = former.await.map_err(Fatal::ended("start"))?? else { return Ok(()) };
     // This member may have been the leader a moment ago, so leave time for an election.

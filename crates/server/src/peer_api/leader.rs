@@ -127,6 +127,8 @@ pub(super) async fn promote(server: &Server, request: &Parts, id: &str) -> Respo
 /// members. If this member is not the leader, the status is 421, and the body has the id of the leader if it is known.
 /// Only members that run Quorate send this request (`boot/auto_join/admission.rs`).
 pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
+    let ticket =
+        request.uri().query().and_then(|query| member::parse_id(query.strip_prefix("ticket=")?));
     let body = match read_body(request).await {
         Ok(body) => body,
         Err(failure) => return failure,
@@ -135,7 +137,7 @@ pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Respon
         Ok(new) if !new.peer_urls.is_empty() => new,
         _ => return http_error(StatusCode::BAD_REQUEST, "the body must be a member with peerURLs"),
     };
-    match server.admit_member(&new).await {
+    match server.admit_member(&new, ticket).await {
         Ok(cluster) => http_response(StatusCode::OK, JSON, member::members_json(cluster.members())),
         Err(Error::Api(api::Error::NotLeader)) => {
             let leader = *server.shared.lead.borrow();

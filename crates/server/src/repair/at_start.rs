@@ -10,10 +10,10 @@
 use super::findings::{Part, Replacement};
 use super::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 use super::new_id::{self, Obstacle};
-use super::own_files::OwnFiles;
+use super::own_files::{OwnFiles, store_verifies};
 use super::{journal, whole_store};
 use crate::boot::bootstrap::{Booted, has_log};
-use crate::boot::checked::{boot, saved_record};
+use crate::boot::checked::{boot, is_forced, saved_record};
 use crate::boot::decisions::{KnownCluster, Start};
 use crate::boot::dirs::Dirs;
 use crate::boot::history_file;
@@ -99,6 +99,15 @@ impl Opening {
         }
     }
 
+    pub(crate) fn ticket(&self) -> u64 {
+        self.dirs.repairs.ticket
+    }
+
+    /// Makes the next attempt read the files again, and not rely on the damage that an earlier one has found.
+    pub(crate) fn read_again(&mut self) {
+        self.need = None;
+    }
+
     /// Returns the error for a caller that cannot wait.
     pub(crate) fn into_error(self) -> Fatal {
         let reason = self.dirs.repairs.status().waits_for.unwrap_or_default();
@@ -107,13 +116,17 @@ impl Opening {
 
     /// Opens the directory with the repairs that need no peer. Sets `need` if these are not enough.
     fn open(&mut self) -> Result<Option<(Booted, Record)>, Fatal> {
+        if self.need.is_none() && !self.tolerates_findings {
+            self.withdraw_disproved_finding();
+        }
         while self.need.is_none() {
             if let Some((part, error)) = self.earlier_finding()? {
                 self.repair_from_own_files(Some(part), error)?;
                 continue;
             }
+            let is_forced = is_forced(&self.config, &self.dirs)?;
             match boot(&self.config, self.dirs.clone(), self.joined.take(), self.random) {
-                Ok(opened) => return self.finish(opened).map(Some),
+                Ok(opened) => return self.finish(opened, is_forced).map(Some),
                 Err(error) if error.is_damage() => self.repair_from_own_files(None, error)?,
                 Err(error) => return Err(error),
             }
@@ -121,8 +134,19 @@ impl Opening {
         Ok(None)
     }
 
-    fn finish(&self, opened: (Booted, Record)) -> Result<(Booted, Record), Fatal> {
-        if self.config.force_new_cluster && opened.1.peers.is_empty() {
+    /// Withdraws a finding about the store if all of it can be read now. Its cause was an error that has passed.
+    fn withdraw_disproved_finding(&self) {
+        let repairs = &self.dirs.repairs;
+        if repairs.has(Part::Store) && store_verifies(&self.config, &self.dirs) {
+            repairs.update(|status| status.plan.is_store_unusable = false);
+            for part in [Part::Records, Part::Store] {
+                repairs.repaired(part, "the store, which is readable again");
+            }
+        }
+    }
+
+    fn finish(&self, opened: (Booted, Record), is_forced: bool) -> Result<(Booted, Record), Fatal> {
+        if is_forced {
             self.dirs.repairs.repaired(Part::State, "--force-new-cluster");
             self.dirs.repairs.update(|status| status.plan.replacement = None);
         }
@@ -194,6 +218,12 @@ impl Opening {
             return Err(error);
         }
         let Some(files) = OwnFiles::read(config, dirs)? else { return Err(error) };
+        if let Some(record) =
+            files.record.clone().filter(|record| record.had_force_flag && !config.force_new_cluster)
+        {
+            // A start without the flag arms it again, also if the member cannot start.
+            history_file::write(dirs, &Record { had_force_flag: false, ..record })?;
+        }
         let part = files.damaged_part().max(earlier.unwrap_or(Part::Log));
         dirs.repairs.report(part, &error.finding());
         if part == Part::Promises && !files.is_alone {
@@ -240,6 +270,13 @@ impl Opening {
             ));
         }
         let reports = self.reports(&need.files, neighbours);
+        let start = Start { config: &self.config };
+        if reports.is_empty()
+            && need.files.peers.is_empty()
+            && start.other_members().next().is_none()
+        {
+            return Err(Obstacle::Temporary(NO_ADDRESS.to_owned()));
+        }
         if need.part != Part::Promises && self.fetch_store(need, &reports, neighbours, now)? {
             return Ok(());
         }
@@ -304,7 +341,12 @@ impl Opening {
             .collect();
         let mut asked: BTreeSet<String> = self.config.advertise_peer_urls.iter().cloned().collect();
         let mut reports = Vec::new();
-        while let Some(url) = urls.pop_first() {
+        // The founder of a cluster that has grown lists no other member in its flags.
+        let mut callers =
+            self.dirs.repairs.callers.recent().into_iter().flat_map(|caller| caller.urls);
+        while let Some(url) =
+            urls.pop_first().or_else(|| callers.next().filter(|_| reports.is_empty()))
+        {
             if asked.insert(url.clone())
                 && let Some(report) = neighbours.report(&url).filter(is_own)
             {
@@ -392,6 +434,9 @@ impl Opening {
         Ok(())
     }
 }
+
+const NO_ADDRESS: &str = "this member needs the other members, and neither its files nor its flags name them: start \
+    them, so that they connect. If they are lost, restore a backup, or use `quorateutl salvage`";
 
 const NO_QUORUM: &str = "this member needs the other members, and they have no quorum: start them. If they are damaged \
     too, restart an intact one with --force-new-cluster, restore a backup, or use `quorateutl salvage`";

@@ -1,5 +1,6 @@
 //! [`Repairs`], the one place that receives "this is damaged". It has no I/O, so any thread can report to it.
 
+use crate::boot::callers::Callers;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
@@ -112,12 +113,19 @@ pub struct Repairs {
     /// A secret in this member's requests for data. The peer has it confirmed at the member's stored URL, so other
     /// programs that reach a peer port cannot read keys.
     pub(crate) ticket: u64,
+    /// The members that have tried to connect while the start waits.
+    pub(crate) callers: Callers,
 }
 
 impl Default for Repairs {
     fn default() -> Self {
         let ticket = getrandom::u64().expect("the system has a source of random numbers");
-        Self { status: Mutex::default(), changed: Notify::new(), ticket }
+        Self {
+            status: Mutex::default(),
+            changed: Notify::new(),
+            ticket,
+            callers: Callers::default(),
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
+use vfs::ReadRetries;
 
 /// The first and the longest pause between two attempts. Each pause is a quarter longer than the previous one.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -43,21 +44,28 @@ pub(crate) enum Ports {
 /// Opens the data directory, and waits for its repair if that is possible.
 pub(crate) async fn open(
     mut opening: Opening,
+    mut retries: ReadRetries,
     config: &Config,
     dialer: &Dialer,
     ports: Ports,
 ) -> Result<(Booted, Record), Fatal> {
     let (_start, start) = watch::channel(());
     let runtime = Runtime { handle: Handle::current(), start };
-    let network = Network { config: Arc::new(config.clone()), dialer: dialer.clone(), runtime };
+    let ticket = (ports == Ports::Served).then(|| opening.ticket());
+    let network =
+        Network { config: Arc::new(config.clone()), dialer: dialer.clone(), runtime, ticket };
     let mut pause = PAUSE_MIN;
     loop {
         let mut network = network.clone();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let attempt =
-            tokio::task::spawn_blocking(move || (opening.advance(&mut network, now), opening));
+        let attempt = tokio::task::spawn_blocking(move || {
+            if retries.has_given_up() {
+                opening.read_again();
+            }
+            (retries.run(|| opening.advance(&mut network, now)), opening, retries)
+        });
         let opened;
-        (opened, opening) = attempt.await.map_err(Fatal::ended("start"))?;
+        (opened, opening, retries) = attempt.await.map_err(Fatal::ended("start"))?;
         match opened? {
             Some(opened) => return Ok(opened),
             None if ports == Ports::Closed => return Err(opening.into_error()),
@@ -72,6 +80,7 @@ impl Repairs {
     pub fn respond(self: Arc<Self>, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
             serve_one_request(incoming, |request| {
+                self.callers.record(request.headers());
                 let body = match Path::parse(request.uri().path())? {
                     Path::Ticket(ticket) => (ticket == self.ticket).to_string(),
                     Path::LostId => member::format_id(self.status().lost_id?),
@@ -117,6 +126,8 @@ struct Network {
     config: Arc<Config>,
     dialer: Dialer,
     runtime: Runtime,
+    /// `None` if the peer port is not served, so that the ticket cannot be confirmed.
+    ticket: Option<u64>,
 }
 
 impl Network {
@@ -187,10 +198,9 @@ impl Neighbours for Network {
     }
 
     fn admit(&mut self, reports: &[KnownCluster]) -> Result<(u64, KnownCluster), String> {
-        let (config, dialer, reports) =
-            (Arc::clone(&self.config), self.dialer.clone(), reports.to_vec());
+        let (Self { config, dialer, ticket, .. }, reports) = (self.clone(), reports.to_vec());
         self.runtime
-            .run(async move { request_admission(&config, &dialer, &reports).await })
+            .run(async move { request_admission(&config, &dialer, &reports, ticket).await })
             .ok_or(CANCELED)?
     }
 }

@@ -5,6 +5,7 @@
 
 use super::findings::Part;
 use super::rewind;
+use crate::boot::checked::is_forced;
 use crate::boot::decisions::Start;
 use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
@@ -17,6 +18,7 @@ use prost::Message as _;
 use raftpb::wal::Metadata;
 use raftpb::{ConfChange, ConfChangeType, EntryType, HardState};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use wal::Remains;
 use wal::snap::Snapshotter;
@@ -82,7 +84,8 @@ impl OwnFiles {
         if is_only_log || record.as_ref().is_some_and(|record| record.id != id) {
             return Ok(None);
         }
-        if !config.force_new_cluster {
+        let is_forced = is_forced(config, dirs)?;
+        if !is_forced {
             Start { config }.check_directory(
                 &record.clone().unwrap_or(Record { id, ..Record::default() }),
                 &cluster,
@@ -93,8 +96,7 @@ impl OwnFiles {
         let has_met_peers = record.as_ref().is_some_and(|record| !record.peers.is_empty());
         let has_listed_peers = !is_member
             && (!config.new_cluster || Start { config }.other_members().next().is_some());
-        let is_alone =
-            config.force_new_cluster || (peers.is_empty() && !has_met_peers && !has_listed_peers);
+        let is_alone = is_forced || (peers.is_empty() && !has_met_peers && !has_listed_peers);
         let mut cluster_id = metadata.and_then(|log| log.cluster_id);
         if is_alone && cluster_id.is_none() {
             cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
@@ -194,6 +196,20 @@ impl OwnFiles {
             Metadata { node_id: Some(self.id), cluster_id: self.cluster_id }.encode_to_vec();
         Ok(wal::replace(&*dirs.fs, &dirs.wal, &metadata, &snapshot, entries, &state)?)
     }
+}
+
+/// Returns true if the store exists, all its bytes on the disk are intact, and all its revisions can be read.
+pub(super) fn store_verifies(config: &Config, dirs: &Dirs) -> bool {
+    let verify = || {
+        let store = install::open_store(dirs).ok()?;
+        for segment in store.reader.written_segments() {
+            let file = dirs.store_fs.open_uncached(&segment.path).ok()?;
+            let damage = segment.find_damage(&*file, &mut |_| ControlFlow::Continue(()));
+            damage.ok()?.is_none().then_some(())?;
+        }
+        bootstrap::restore(config, store).ok()?.machine.image().hash().ok()
+    };
+    dirs.has_store() && verify().is_some()
 }
 
 /// Renames the store to `store.damaged`. Call this only if all its data is available again, because it replaces the

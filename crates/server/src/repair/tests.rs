@@ -1,9 +1,10 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
 use super::findings::Part;
+use crate::boot::history_file;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{
-    Disk, ImageRefusal, ImageRequest, KnownCluster, Launch, Neighbours, Starting,
+    Change, Disk, ImageRefusal, ImageRequest, KnownCluster, Launch, Neighbours, Starting,
 };
 use crate::{Config, Fatal};
 use mvcc::{RangeQuery, Read as _};
@@ -130,4 +131,47 @@ fn a_process_with_the_last_copy_does_not_restart() {
     assert!(shared.survives_restart());
     fs.damage(&first_file(&fs, "wal"), 1024, &[0; 512]);
     assert!(!shared.survives_restart());
+}
+
+#[test]
+fn a_finding_is_withdrawn_only_if_the_store_verifies() {
+    for is_damaged in [false, true] {
+        let fs = MemFs::new();
+        let single = filled(&fs);
+        let failure = backend::Error::MissingSegment { dir: "/data".into(), expected: 0, found: 1 };
+        single.member.shared().prepare_repair(Some(&failure.into()));
+        drop(single);
+        let segment = first_file(&fs, "store");
+        if is_damaged {
+            fs.damage(&segment, 1024, b"?");
+        }
+        assert_eq!(keys_after_start(&fs).unwrap(), KEYS);
+        let kept = [segment.with_added_extension("broken"), "/data/member/store.damaged".into()];
+        assert_eq!(kept.iter().any(|path| fs.exists(path).unwrap()), is_damaged);
+    }
+}
+
+#[test]
+fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
+    let fs = MemFs::new();
+    let mut single = filled(&fs);
+    let peer = member::Member::new("", vec!["http://h:1".to_owned()], "", None);
+    single
+        .member
+        .propose_change(&Change::Add(member::Member { is_learner: true, ..peer }), Box::new(drop));
+    single.settle();
+    single.sync_store();
+    let dirs = single.member.shared().dirs.clone();
+    drop(single);
+    let record = history_file::read(&fs, &dirs.history).unwrap().unwrap();
+    history_file::write(&dirs, &lineage::Record { had_force_flag: true, ..record }).unwrap();
+    fs.open(&first_file(&fs, "wal"), OpenMode::Write).unwrap().set_len(1024).unwrap();
+    let starts = |force_new_cluster| {
+        let launch = Launch { clock: Arc::default(), unix_millis: 1, random: 2 };
+        let mut starting =
+            Starting::new(Config { force_new_cluster, ..config() }, &disk(&fs), None, 2).unwrap();
+        starting.advance(&mut Nobody, 0, launch).unwrap().is_some()
+    };
+    // A start without the flag arms it again, although that start waits.
+    assert_eq!([true, true, false, true].map(starts), [false, false, false, true]);
 }

@@ -6,7 +6,7 @@
 //! after it has lost its data.
 //!
 //! ```text
-//! POST /quorate/join {"id":0,"peerURLs":[...],"clientURLs":[...]}
+//! POST /quorate/join?ticket=<hex> {"id":0,"peerURLs":[...],"clientURLs":[...]}
 //!   200  all members, one of which has at least one of these peer URLs and has never been active
 //!   421  the receiver is not the leader: the id of the leader, or an empty body if it knows none
 //! ```
@@ -119,11 +119,12 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
         client_urls: config.advertise_client_urls.clone(),
         ..Member::default()
     };
+    let query = search.ticket.map(|ticket| format!("?ticket={ticket:x}")).unwrap_or_default();
     // The body is JSON, so replace the content type that `post_protobuf` sets.
     let request = PeerRequest {
         content_type: Some("application/json"),
         ..PeerRequest::post_protobuf(
-            &Path::Join.to_string(),
+            &format!("{}{query}", Path::Join),
             own.to_json().into(),
             MEMBERS_REPLY_BYTES_MAX.get(),
         )
@@ -151,8 +152,13 @@ impl Server {
     ///
     /// # Errors
     /// [`api::Error::NotLeader`], `TooManyLearners`, and those of [`Server::add_member`] and [`Server::remove_member`].
-    /// `Error::Other` if the existing member still runs.
-    pub(crate) async fn admit_member(&self, new: &Member) -> Result<Arc<Cluster>, Error> {
+    /// `Error::Other` if the existing member still runs, or if the process at its URL does not confirm `ticket`.
+    /// Compat: earlier releases send no ticket.
+    pub(crate) async fn admit_member(
+        &self,
+        new: &Member,
+        ticket: Option<u64>,
+    ) -> Result<Arc<Cluster>, Error> {
         if !self.leads() {
             return Err(api::Error::NotLeader.into());
         }
@@ -174,6 +180,15 @@ impl Server {
             let learners = cluster.members().filter(|other| other.is_learner && other.id != old.id);
             if learners.count() >= self.config().max_learners {
                 return Err(api::Error::TooManyLearners.into());
+            }
+            // Silence at the URL is no proof: the member may be restarting, and the sender may be an old copy elsewhere.
+            if let Some(ticket) = ticket
+                && !self.is_ticket_of(old.id, ticket).await
+            {
+                return Err(Error::Other(format!(
+                    "the leader does not reach this process at the peer URL of member {id}: if that member has moved \
+                     to another machine, stop this process. Otherwise, make the URL lead here"
+                )));
             }
             tracing::warn!(
                 member_id = id,

@@ -1,10 +1,11 @@
 //! Serves the peer port of a member without data until the member starts (`--initial-cluster-state auto`).
 //!
-//! The only supported request is `GET /quorate/new-cluster`. From the response, the other members learn that this
-//! member has no data. The body is the id of the cluster that this member would create, or empty if it may create
-//! none. Other requests show that a cluster counts on this member, even if its flags do not list their senders.
+//! From the response to `GET /quorate/new-cluster`, the other members learn that this member has no data. The body is the
+//! id of the cluster that this member would create, or empty if it may create none. The member also confirms its ticket,
+//! and records the senders of all other requests.
 
 use crate::boot::bootstrap::is_empty;
+use crate::boot::callers::Callers;
 use crate::boot::decisions::Findings;
 use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
@@ -15,19 +16,17 @@ use crate::{Config, Fatal};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use net::{Boxed, boxed};
-use parking_lot::Mutex;
 use peer::{ResponseBody, http_response};
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// Time limit for a request to a member that has no data yet. The response is short, and needs no computation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,20 +34,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections that a member without data serves at the same time.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Maximum number of callers that a member without data sends requests to.
-const CALLERS_MAX: usize = 16;
-
-/// Time after which a member without data stops waiting for a caller that is silent.
-const CALLER_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// A member that has no data yet, and has not decided whether to create a cluster or to join one.
 #[derive(Debug, Clone)]
 pub struct EmptyMember {
     /// The id of the cluster that the member would create, if `--initial-cluster` lists the member.
     new_cluster_id: Option<u64>,
     has_set_aside_data: bool,
-    /// The members that have sent requests of the peer protocol, each with the time of its last request.
-    callers: Arc<Mutex<BTreeMap<Caller, Instant>>>,
+    pub(super) callers: Arc<Callers>,
+    /// The secret with which this member proves that it responds at its peer URL.
+    pub(super) ticket: u64,
     /// Limits the number of concurrent connections to `CONNECTIONS_MAX`.
     pub(super) connections: Arc<Semaphore>,
 }
@@ -76,6 +70,7 @@ impl EmptyMember {
             new_cluster_id,
             has_set_aside_data,
             callers: Arc::default(),
+            ticket: getrandom::u64().expect("the system has a source of random numbers"),
             connections,
         }))
     }
@@ -84,24 +79,6 @@ impl EmptyMember {
     pub(super) fn findings(&self) -> Findings {
         let &Self { new_cluster_id, has_set_aside_data, .. } = self;
         Findings { new_cluster_id, has_set_aside_data, ..Findings::default() }
-    }
-
-    /// Returns the members that have recently tried to connect.
-    pub(super) fn callers(&self) -> Vec<Caller> {
-        let mut callers = self.callers.lock();
-        callers.retain(|_, time| time.elapsed() < CALLER_TIMEOUT);
-        callers.keys().cloned().collect()
-    }
-
-    fn record_caller(&self, headers: &HeaderMap) {
-        let header = |name| headers.get(name)?.to_str().ok();
-        let cluster_id = header("x-etcd-cluster-id").and_then(member::parse_id);
-        let Some((cluster_id, urls)) = cluster_id.zip(header("x-peerurls")) else { return };
-        let caller = Caller { cluster_id, urls: urls.split(',').map(str::to_owned).collect() };
-        let mut callers = self.callers.lock();
-        if callers.len() < CALLERS_MAX || callers.contains_key(&caller) {
-            callers.insert(caller, Instant::now());
-        }
     }
 
     /// Responds to the request on a connection to the peer port, and closes the connection. Requests for other paths
@@ -115,14 +92,18 @@ impl EmptyMember {
     }
 
     fn response(&self, request: &Request<Incoming>) -> Option<Response<ResponseBody>> {
-        if request.method() != Method::GET
-            || Path::parse(request.uri().path()) != Some(Path::NewCluster)
-        {
-            self.record_caller(request.headers());
-            return None;
-        }
-        let id = self.findings().offer().map(member::format_id).unwrap_or_default();
-        Some(http_response(StatusCode::OK, "text/plain", id))
+        let body =
+            match Path::parse(request.uri().path()).filter(|_| request.method() == Method::GET) {
+                Some(Path::NewCluster) => {
+                    self.findings().offer().map(member::format_id).unwrap_or_default()
+                }
+                Some(Path::Ticket(ticket)) => (ticket == self.ticket).to_string(),
+                _ => {
+                    self.callers.record(request.headers());
+                    return None;
+                }
+            };
+        Some(http_response(StatusCode::OK, "text/plain", body))
     }
 }
 
@@ -144,13 +125,6 @@ pub(crate) async fn serve_one_request(
     };
     // Errors are normal: running members also connect to send raft messages, and those requests fail.
     let _ = timeout(REQUEST_TIMEOUT, served).await;
-}
-
-/// A running member that has tried to connect to this one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Caller {
-    pub cluster_id: u64,
-    pub urls: Vec<String>,
 }
 
 /// Returns the findings that need no request, or `None` if the member has data.

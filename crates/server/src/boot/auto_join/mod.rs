@@ -52,12 +52,14 @@ pub(crate) async fn find_cluster(
     config: &Config,
     dialer: &Dialer,
     empty: &EmptyMember,
+    is_port_served: bool,
 ) -> Option<JoinedCluster> {
-    let (search, started) = (Search { start: Start { config }, dialer }, Instant::now());
+    let ticket = is_port_served.then_some(empty.ticket);
+    let (search, started) = (Search { start: Start { config }, dialer, ticket }, Instant::now());
     let mut log = WaitingLog::default();
     loop {
         let findings = Findings { listened: started.elapsed(), ..empty.findings() };
-        match search.run(findings, &empty.callers()).await {
+        match search.run(findings, &empty.callers.recent()).await {
             Ok(joined) => return joined,
             Err(obstacle) => log.record(&obstacle),
         }
@@ -70,8 +72,9 @@ pub(crate) async fn request_admission(
     config: &Config,
     dialer: &Dialer,
     reports: &[KnownCluster],
+    ticket: Option<u64>,
 ) -> Result<(u64, KnownCluster), String> {
-    let search = Search { start: Start { config }, dialer };
+    let search = Search { start: Start { config }, dialer, ticket };
     let never_started = false;
     match admission::request(&search, &Vec::from_iter(reports), never_started).await {
         Ok(joined) => {

@@ -2,8 +2,8 @@
 //! (those in `--initial-cluster`). `decisions.rs` evaluates the replies.
 
 use super::admission::{self, Refusal};
-use super::empty_member::Caller;
 use super::search::Search;
+use crate::boot::callers::Caller;
 use crate::boot::decisions::{Decision, Findings, Reply};
 use crate::boot::join::JoinedCluster;
 use crate::boot::quorum_check::request_cluster;

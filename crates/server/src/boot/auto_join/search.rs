@@ -7,4 +7,6 @@ use net::Dialer;
 pub(super) struct Search<'a> {
     pub start: Start<'a>,
     pub dialer: &'a Dialer,
+    /// The ticket that this process confirms at its peer port; `None` if it does not serve that port.
+    pub ticket: Option<u64>,
 }

@@ -61,7 +61,9 @@ async fn search_as(
 ) -> Result<Option<JoinedCluster>, Obstacle> {
     let (config, dialer) = (config(others), Dialer::plain());
     let findings = Findings { new_cluster_id, ..Findings::default() };
-    Search { start: Start { config: &config }, dialer: &dialer }.run(findings, &[]).await
+    Search { start: Start { config: &config }, dialer: &dialer, ticket: None }
+        .run(findings, &[])
+        .await
 }
 
 /// Like [`search_as`], for a member that would create the cluster 7. Returns only the reason of a failure.
@@ -253,7 +255,7 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
     let empty =
         EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
-    let joined = find_cluster(&config, &Dialer::plain(), &empty).await;
+    let joined = find_cluster(&config, &Dialer::plain(), &empty, true).await;
     let joined = joined.expect("the cluster exists");
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
@@ -268,13 +270,15 @@ async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let (_dir, server) = learner.start_real_leader().await;
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
     // The learner has an entry and has never been active, so it is admitted without a second entry.
-    let admitted =
-        server.admit_member(&member(&learner.url)).await.expect("the learner is already a member");
+    let admitted = server
+        .admit_member(&member(&learner.url), None)
+        .await
+        .expect("the learner is already a member");
     assert_eq!(admitted.members().len(), 2);
-    let second = server.admit_member(&member("http://h:9")).await;
+    let second = server.admit_member(&member("http://h:9"), None).await;
     assert_eq!(second.map(drop), Err(Error::Api(api::Error::TooManyLearners)));
     let own_url = server.config().advertise_peer_urls[0].clone();
-    let Err(Error::Other(running)) = server.admit_member(&member(&own_url)).await else {
+    let Err(Error::Other(running)) = server.admit_member(&member(&own_url), None).await else {
         panic!("the URL of the running leader must be rejected")
     };
     assert!(running.contains("still runs: use another URL, or stop that member"), "{running}");
@@ -283,7 +287,7 @@ async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let voter = Member::new("voter", vec!["http://h:8".to_owned()], "", None);
     let voter = Member { client_urls: vec!["http://h:9".to_owned()], ..voter };
     set_members(&server, server.cluster().members().cloned().chain([voter]).collect());
-    let second = server.admit_member(&member("http://h:8")).await;
+    let second = server.admit_member(&member("http://h:8"), None).await;
     assert_eq!(second.map(drop), Err(Error::Api(api::Error::TooManyLearners)));
     server.stop().await;
 }
@@ -388,4 +392,23 @@ async fn the_reason_for_waiting_is_logged_on_change_and_periodically() {
     record(Obstacle::NoLeader { cluster: 7 }, 1).await;
     let errors = logs.take(Level::ERROR);
     assert!(errors[0].contains("restore a backup"), "{errors:?}");
+}
+
+#[tokio::test]
+async fn a_member_is_removed_only_for_the_process_at_its_url() {
+    let at_url = mock_with_bodies(&[("/quorate/ticket/7", "true".to_owned())]);
+    let (_dir, server) = at_url.start_real_leader().await;
+    let active =
+        |member: &Member| Member { client_urls: vec!["http://h:9".to_owned()], ..member.clone() };
+    set_members(&server, server.cluster().members().map(active).collect());
+    let new = Member { peer_urls: vec![at_url.url.clone()], ..Member::default() };
+    let before = server.cluster();
+    let Err(Error::Other(reason)) = server.admit_member(&new, Some(8)).await else {
+        panic!("a copy was admitted")
+    };
+    assert!(reason.contains("does not reach this process"), "{reason}");
+    let old = before.members().find(|member| member.is_learner).unwrap().id;
+    assert!(server.cluster().member(old).is_some());
+    assert!(server.admit_member(&new, Some(7)).await.unwrap().member(old).is_none());
+    server.stop().await;
 }

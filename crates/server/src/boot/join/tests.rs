@@ -310,3 +310,17 @@ async fn a_start_waits_for_unresponsive_members_until_the_reply_timeout() {
     assert_takes(founders, check_new(&config, &dialer)).await;
     assert_takes(join, JoinedCluster::request(&config, &dialer)).await;
 }
+
+#[tokio::test]
+async fn a_member_with_tls_waits_for_replies_while_its_own_name_is_unknown() {
+    for (own, waits) in [("https://a.invalid:1", true), ("https://127.0.0.1:1", false)] {
+        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let initial_cluster = InitialCluster::parse(&format!("a={own},b=http://{closed}")).unwrap();
+        let advertise_peer_urls = vec![own.to_owned()];
+        let config =
+            Config { name: "a".into(), initial_cluster, advertise_peer_urls, ..Config::default() };
+        let joined =
+            timeout(2 * OWN_NAME_PAUSE, JoinedCluster::request(&config, &Dialer::plain())).await;
+        assert_eq!(joined.is_err(), waits, "{own}");
+    }
+}
