@@ -41,11 +41,13 @@ pub(crate) async fn expire_leases(shared: Arc<Shared>, mut terms: mpsc::Receiver
     let mut next_check = None;
     let mut pause = LEASE_EXPIRY_PERIOD.get();
     // The loop continues while proposals wait for the log, because a late check counts as a pause of the process.
-    let mut proposals = pin!(Fuse::terminated());
+    // Revocations do not wait for checkpoints: on a slow disk, the next checkpoint is often due before the last one ends.
+    let (mut revocations, mut checkpoints) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
     loop {
         tokio::select! {
             biased;
-            () = &mut proposals => {}
+            () = &mut revocations => {}
+            () = &mut checkpoints => {}
             notification = terms.recv() => {
                 if notification.is_none() {
                     return;
@@ -54,10 +56,13 @@ pub(crate) async fn expire_leases(shared: Arc<Shared>, mut terms: mpsc::Receiver
                 next_check = schedule_check(shared, LEASE_EXPIRY_PERIOD.get());
             }
             () = shared.sleep_until(next_check.unwrap_or_default()), if next_check.is_some() => {
-                if proposals.is_terminated() {
+                if revocations.is_terminated() {
                     let due = due_leases(shared);
                     pause = expiry_pause(due.len());
-                    proposals.set(revoke(shared, due).then(|()| checkpoint(shared)).fuse());
+                    revocations.set(revoke(shared, due).fuse());
+                }
+                if checkpoints.is_terminated() {
+                    checkpoints.set(checkpoint(shared).fuse());
                 }
                 next_check = schedule_check(shared, pause.max(time_to_next_lease(shared)));
             }

@@ -162,3 +162,18 @@ fn only_the_leader_checks_leases_and_only_when_one_can_be_due() {
     shared.expiry().demote();
     assert_eq!(schedule_check(shared, millis(5)), None);
 }
+
+#[test]
+fn a_revocation_does_not_wait_for_a_checkpoint() {
+    let mut single = with_leases([4], Config::default());
+    let mut pending = vec![0];
+    // The driver does not run, so no proposal ends.
+    for _ in 0..60 {
+        single.advance_clock(Duration::from_millis(100));
+        single.member.tick();
+        single.run(Stage::Leases);
+        pending.push(single.member.shared().waiters.pending());
+    }
+    pending.dedup();
+    assert_eq!(pending, [0, 1, 2]);
+}
