@@ -1,13 +1,20 @@
 //! Renews the leases of one client together, so that they share the round trips to the leader and to its quorum.
 //!
 //! A lease that gets no result in this way is renewed individually: that path waits for a leader, works with a leader that
-//! runs etcd, and distinguishes a missing lease from a failure.
+//! runs etcd, and distinguishes a missing lease from a failure. The first missing lease starts a search for all others.
 
+use crate::stages::inputs::ApplyRequest;
 use crate::{Error, Server};
 use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 /// The number of individual renewals that run at the same time. At a follower, each needs a connection to the leader.
 const INDIVIDUAL_RENEWALS_MAX: usize = 8;
+
+/// The longest time for which the search for missing leases delays other renewals. It needs up to four round trips.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Server {
     /// Renews leases, and calls `renewed` in their order with each index and time to live, or with `None` for a missing
@@ -34,8 +41,12 @@ impl Server {
                 let individual = join_all(renewals).await;
                 // A success shows that the batch failed because the leader was new or unknown, and not because of its leases.
                 may_succeed_together = individual.iter().any(Result::is_ok);
+                let has_missing = individual.contains(&Err(api::Error::LeaseNotFound.into()));
                 for (index, result) in indexes.into_iter().zip(individual) {
                     results[index] = Some(result);
+                }
+                if has_missing && unfinished(results).next().is_some() {
+                    self.find_missing(ids, results).await;
                 }
             }
             match results[0].take().expect("the first lease without a result was renewed") {
@@ -45,6 +56,24 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    /// Adds the results of all missing leases. A round trip for each would delay the later renewals of the client until
+    /// those leases expire too. After a failure, they are renewed individually.
+    async fn find_missing(
+        &self,
+        ids: &[i64],
+        results: &mut [Option<Result<i64, Error>>],
+    ) -> Option<()> {
+        // Afterwards, this member has applied every grant that a client can know of.
+        timeout(SEARCH_TIMEOUT, self.linearizable()).await.ok()?.ok()?;
+        let (indexes, (reply, exist)) = (Vec::from_iter(unfinished(results)), oneshot::channel());
+        let ids = indexes.iter().map(|index| ids[*index]).collect();
+        self.send_to_apply(ApplyRequest::LeasesExist { ids, reply }).ok()?;
+        for (index, exists) in indexes.into_iter().zip(exist.await.ok()?) {
+            results[index] = (!exists).then(|| Err(api::Error::LeaseNotFound.into()));
+        }
+        Some(())
     }
 
     /// Adds the results that one confirmation of the leadership, or one batch for the leader, provides.

@@ -521,6 +521,10 @@ impl<O: EventHandler> ApplyStage<O> {
                 let attached = ids.into_iter().filter_map(|id| self.machine.lessor().keys(id));
                 let _ = reply.send(attached.flatten().cloned().collect());
             }
+            ApplyRequest::LeasesExist { ids, reply } => {
+                let lessor = self.machine.lessor();
+                let _ = reply.send(ids.into_iter().map(|id| lessor.contains(id)).collect());
+            }
             ApplyRequest::Leases { reply } => {
                 let deadlines = self.shared.expiry().deadlines();
                 let _ = reply.send(deadlines);

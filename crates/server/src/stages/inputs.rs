@@ -145,6 +145,8 @@ pub(crate) enum ApplyRequest {
     Lease { id: i64, keys: bool, reply: oneshot::Sender<Option<Vec<Bytes>>> },
     /// Requests the keys that are attached to any of these leases.
     LeaseKeys { ids: Vec<i64>, reply: oneshot::Sender<Vec<Bytes>> },
+    /// Requests for each of these leases whether it exists.
+    LeasesExist { ids: Vec<i64>, reply: oneshot::Sender<Vec<bool>> },
     /// Requests the ids of all leases, each with its deadline if this member leads. A deadline is a time on the
     /// member's clock (`Shared::now`), not the remaining time.
     Leases { reply: oneshot::Sender<Vec<(Option<Duration>, i64)>> },

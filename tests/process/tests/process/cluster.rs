@@ -125,7 +125,7 @@ async fn a_follower_forwards_many_renewals_in_one_request() {
     assert!(program.name != "quorate" || requests < renewals / 2, "{requests} requests");
 }
 
-/// With a round trip for each renewal, the stream would need minutes.
+/// With a round trip for each renewal, or for each missing lease, the stream would need minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewals_of_one_stream_share_round_trips_and_keep_their_order() {
     let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options()).await;
@@ -136,8 +136,8 @@ async fn renewals_of_one_stream_share_round_trips_and_keep_their_order() {
     }
     cluster.set_fault(leader, Some(MemberFault::Delayed(Duration::from_millis(50))));
     // The lease 10 does not exist.
-    let id_at = |number: i64| if number % 500 == 7 { 10 } else { 1 + number % 9 };
-    let ids: Vec<i64> = (0..5000).map(id_at).collect();
+    let id_at = |number: i64| if number % 2 == 1 { 10 } else { 1 + number % 9 };
+    let ids: Vec<i64> = (0..20_000).map(id_at).collect();
     let expected = Vec::from_iter(ids.iter().map(|id| (*id, if *id == 10 { 0 } else { 500 + id })));
     for member in [leader, (leader + 1) % 3] {
         let requests = stream::iter(ids.clone()).map(|id| pb::LeaseKeepAliveRequest { id });
