@@ -199,7 +199,8 @@ impl Guard {
         if own.lacks_promises(peer) || is_rewound {
             self.enter_quarantine(peer.from, now);
         }
-        if peer.lead == peer.from {
+        // A copy on a machine from which the member has moved must not have itself replaced, or advise that.
+        if peer.lead == peer.from && peer.responder == Some(own.run.process) {
             self.leader_seen(now);
         }
         // Copied facts make two histories look the same. So without a common entry, only a member that has no

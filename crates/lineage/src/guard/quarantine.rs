@@ -109,6 +109,16 @@ impl Guard {
         }
         if now >= self.next_report {
             self.next_report = now + REPORT_PERIOD;
+            let is_elsewhere = |peer: &Greeting| {
+                peer.lead == peer.from && peer.responder != Some(self.record.run.process)
+            };
+            if self.record.has_forgotten && self.reports().any(is_elsewhere) {
+                tracing::error!(
+                    "this process has an old copy of a member, and the leader does not reach it at that member's peer \
+                     URL: if the member has moved to another machine, stop this process. Otherwise, make the URL lead here"
+                );
+                return true;
+            }
             let is_present = |id: &u64| {
                 let contact = self.contacts.get(id).filter(|_| self.accepts(*id));
                 contact.is_some_and(|contact| {

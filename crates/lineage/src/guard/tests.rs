@@ -245,3 +245,14 @@ fn an_expelled_member_stays_stopped_unless_its_own_cluster_has_a_leader() {
         assert_eq!(exit(&mut restart(&b)).is_none(), has_own_leader);
     }
 }
+
+#[test]
+fn an_old_copy_that_no_peer_reaches_only_waits() {
+    let mut members = founded("x");
+    let mut old = restart(&members[1]);
+    commit(&mut members, 20);
+    for seconds in 0..10 {
+        assert!(!request(&mut old, &mut members[0], false, seconds));
+        assert_eq!((exit(&mut old), considers_vote(&mut old, 3, 20)), (None, false));
+    }
+}
