@@ -35,9 +35,13 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
 /// Runs `lease-survival`. Like a client library, it sends its renewals without waiting for their responses.
 pub(crate) fn run_survival(mut bench: Bench, flags: &LeaseSurvival) -> Result<()> {
     let mut grants = Grants { ttl: flags.ttl.into(), ids: Vec::new() };
-    bench.prepare(&mut grants, bench.common.clients, flags.leases).context("granting leases")?;
+    // With few clients, the first leases would expire before the last ones are granted.
+    let clients = bench.common.clients.max(1000);
+    bench.prepare(&mut grants, clients, flags.leases).context("granting leases")?;
     let ttl = Duration::from_secs(flags.ttl.into());
-    let end = Instant::now() + bench.common.seconds.unwrap_or(2 * ttl);
+    let time = bench.common.seconds.unwrap_or(2 * ttl);
+    println!("Renewing {} leases for {time:?}", flags.leases);
+    let end = Instant::now() + time;
     let (pool, mut events, mut stream) = (&mut bench.pool, Events::default(), None::<StreamRef>);
     while Instant::now() < end {
         let round_end = end.min(Instant::now() + ttl / 3);
