@@ -1,4 +1,4 @@
-//! Tells the segment files of a store from those of an earlier one.
+//! Distinguishes the segment files of a store from those of an earlier one.
 //!
 //! A directory that is copied twice to the same place keeps the files of the first copy. If the member got a new store in
 //! between, these have valid names, and can look newer than the current files. So each store has a random id in the file
@@ -91,8 +91,8 @@ pub(crate) fn set_foreign_aside(fs: &dyn Fs, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Gives each segment file the label of the current store, and removes all other labels. The files of other stores must be
-/// gone. After an error, the next call continues.
+/// Labels each segment file with the current store, and removes all other labels. The files of other stores must be set
+/// aside first. After an error, the next call continues.
 pub(crate) fn update_labels(fs: &dyn Fs, dir: &Path) {
     let update = || -> Result<()> {
         let owners = Owners::read(fs, dir)?;
@@ -116,7 +116,7 @@ pub(crate) fn update_labels(fs: &dyn Fs, dir: &Path) {
         Ok(())
     };
     if let Err(error) = update() {
-        tracing::debug!(%error, "failed to label the files of the store");
+        tracing::debug!(error = go::error_text(&error), "failed to label the files of the store");
     }
 }
 

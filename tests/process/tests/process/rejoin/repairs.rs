@@ -88,13 +88,14 @@ async fn a_member_without_the_end_of_its_log_gets_a_new_id_only_if_that_is_permi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_knows_no_address_is_repaired_by_the_peers_that_connect() {
     let mut members = cluster().await;
-    let (only_itself, old_id) = (initial_cluster(&members[2..]), id(&members[2]).await);
+    let only_itself = initial_cluster(&members[2..]);
     damage_log(&mut members[2], |bytes, at| bytes[at] ^= 1);
     fs::remove_dir_all(members[2].data_dir().join("member/store")).unwrap();
     members[2].add_flag(&only_itself);
+    // If the damaged entry is the last one, the repair is a new id.
     start(&mut members[2..]);
-    assert_eq!(id(&members[2]).await, old_id);
-    assert_eq!(client(&members[2..]).get("old").await.unwrap().kvs[0].value, "marked value");
+    equal_hashes(&members.iter().map(Server::channel).collect::<Vec<_>>()).await;
+    assert_eq!(client(&members).get("old").await.unwrap().kvs[0].value, "marked value");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
