@@ -239,10 +239,12 @@ impl Conn {
             self.out.extend_from_slice(message);
             return;
         }
-        let mut bytes = vec![0];
-        bytes.extend(length_bytes);
+        // The messages of a stream are joined, because `send_blocked` visits the whole list.
+        let last = self.blocked_messages.pop_back_if(|last| last.stream == id);
+        let (mut bytes, sent) = last.map(|last| (last.bytes, last.sent)).unwrap_or_default();
+        bytes.extend([0].iter().chain(&length_bytes));
         bytes.extend_from_slice(message);
-        self.blocked_messages.push_back(BlockedMessage { stream: id, bytes, sent: 0, end });
+        self.blocked_messages.push_back(BlockedMessage { stream: id, bytes, sent, end });
         self.send_blocked();
     }
 
