@@ -16,3 +16,10 @@ fn writes_and_leases_meet_their_deadlines() {
         format!("seeds {seeds:?}: {count} seeds, {steps} steps, 0 violations"),
     );
 }
+
+/// In this seed, a fast voter waits for an election timeout until the slow vote has arrived too.
+#[test]
+fn a_new_leader_does_not_resign_because_an_early_voter_has_been_silent() {
+    let failure = run_all_in_surroundings(3626..3627).failure;
+    assert!(failure.is_none(), "{}", failure.unwrap());
+}

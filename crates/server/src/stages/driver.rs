@@ -508,6 +508,11 @@ impl Driver {
     fn leader_changed(&mut self, lead: u64, out: &mut Outbox) {
         let is_replaced = lead != self.lead && lead != raft::NONE && self.lead != raft::NONE;
         let was_leaderless = self.lead == raft::NONE && lead != raft::NONE;
+        if lead == self.id && self.lead != lead {
+            // A voter is silent from its vote until the first heartbeat, which takes long if another one has a slow disk.
+            self.peer_activity.restart(self.ticks);
+            self.fast_election.has_lost_peer = false;
+        }
         self.lead = lead;
         self.record_leader();
         if let Some(context) = self.read_index.context().filter(|_| was_leaderless) {

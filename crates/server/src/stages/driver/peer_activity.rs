@@ -26,6 +26,11 @@ impl PeerActivity {
         self.last_message.insert(from, now);
     }
 
+    /// Gives each active member the whole timeout again.
+    pub(super) fn restart(&mut self, now: u64) {
+        self.last_message.values_mut().for_each(|last| *last = now);
+    }
+
     pub(super) fn is_active(&self, id: u64) -> bool {
         self.last_message.contains_key(&id)
     }
