@@ -14,6 +14,7 @@ use crate::{START_FAILED_MESSAGE, exit_with_error, prepare_process, print_to_std
 use anyhow::{Result, bail};
 use serve::config::{Action, Flag, RawSettings, parse, redact_args, without_user_info};
 use serve::log;
+use server::Layout;
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
@@ -46,7 +47,7 @@ pub fn run() -> Option<ExitCode> {
     // passes the path of the script as the first argument, which is skipped.
     let args: Vec<OsString> = args.skip(1).collect();
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let data = default_data_dir(Path::new(DATA).join("member").exists(), &mounts);
+    let data = default_data_dir(Layout::new(Path::new(DATA), None).member.exists(), &mounts);
     if let Some((program, rest)) = args.split_first()
         && !is_flag(program)
     {
@@ -155,7 +156,7 @@ fn data_dir(raw: &RawSettings) -> String {
 }
 
 fn has_data(raw: &RawSettings) -> bool {
-    PathBuf::from(data_dir(raw)).join("member").exists()
+    Layout::new(Path::new(&data_dir(raw)), None).member.exists()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 use serve::config::{Flag, Note, RawSettings, ServerSettings, Url};
 use serve::log::{self, Severity};
-use server::Server;
+use server::{Layout, Server};
 use std::path::Path;
 use tokio::signal::unix::SignalKind;
 
@@ -143,7 +143,7 @@ pub fn log_data_directory(raw: &RawSettings, settings: &ServerSettings) {
     let mut has_member = false;
     // If the directory does not exist, it is created later.
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name() == "member" {
+        if entry.path() == Layout::new(folder, None).member {
             has_member = true;
         } else {
             let filename = entry.file_name().to_string_lossy().into_owned();
@@ -207,7 +207,7 @@ impl SettingsLine {
             ("data-dir", json!(data_dir)),
             ("wal-dir", text(Flag::WalDir)),
             ("wal-dir-dedicated", text(Flag::WalDir)),
-            ("member-dir", json!(config.data_dir.join("member").display().to_string())),
+            ("member-dir", json!(Layout::of(config).member.display().to_string())),
             ("force-new-cluster", is_on(Flag::ForceNewCluster)),
             ("heartbeat-interval", duration(config.heartbeat_interval)),
             ("election-timeout", duration(config.election_timeout())),

@@ -18,6 +18,7 @@ mod boot;
 mod config;
 mod container;
 mod corruption;
+mod data_dir;
 pub mod describe;
 mod error;
 mod guard;
@@ -48,6 +49,8 @@ mod watches;
 // A member without data, before it decides whether to create a cluster or to join one.
 pub use boot::auto_join::EmptyMember;
 pub use config::{Config, RepairMode};
+#[doc(hidden)]
+pub use data_dir::Layout;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
 pub use leases::audit::{ExpiredLease, Revocation};

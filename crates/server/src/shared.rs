@@ -3,7 +3,7 @@
 
 use crate::Config;
 use crate::boot::bootstrap::Booted;
-use crate::boot::dirs::Dirs;
+use crate::data_dir::Dirs;
 use crate::leases::audit::LeaseAudit;
 use crate::metrics::Metrics;
 use crate::repair::records::RecordRepair;

@@ -7,12 +7,12 @@ use crate::assemble::{Parts, assemble};
 use crate::backup::continuous::open_target;
 use crate::backup::thread::BackupThread;
 use crate::boot::auto_join::{self, EmptyMember};
-use crate::boot::bootstrap::{Booted, check_for_log, has_log};
-use crate::boot::dirs::Dirs;
+use crate::boot::bootstrap::{Booted, check_for_log};
 use crate::boot::join::{self, JoinedCluster};
 use crate::boot::quorum_check;
 use crate::boot::read_retries::read_retries;
 use crate::corruption::{self, InitialCheck};
+use crate::data_dir::Dirs;
 use crate::leases::batches;
 use crate::leases::expiry::expire_leases;
 use crate::leases::renewal_queue::RenewalQueue;
@@ -148,7 +148,7 @@ impl Server {
     /// # Errors
     /// [`Fatal`].
     pub fn is_initialized(config: &Config) -> Result<bool, Fatal> {
-        has_log(&Dirs::new(config, &Arc::default()))
+        Dirs::new(config, &Arc::default()).has_log()
     }
 
     /// Starts the threads and tasks of a member. `joined_version` is the version of the cluster, if this member has
@@ -182,7 +182,7 @@ impl Server {
             task_channels,
             ..
         } = parts;
-        shared.times.open(&*shared.dirs.history_fs, shared.dirs.member(), shared.views.revision());
+        shared.times.open(&*shared.dirs.history_fs, &shared.dirs.times(), shared.views.revision());
         let transport = peers.transport;
         let (failure_tx, failure) = watch::channel(None);
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);

@@ -7,8 +7,8 @@
 
 use bolt::{ItemCallback, Reader, Source};
 use cli::{Call, Exit};
-use server::Fatal;
 use server::offline::{StoppedMember, not_a_database};
+use server::{Fatal, Layout};
 use std::error::Error;
 use std::fs::{File, Metadata};
 use std::io;
@@ -34,12 +34,16 @@ enum Content {
 
 /// Returns the path of the database in a data directory of etcd.
 pub(crate) fn etcd_database_path(data_dir: &Path) -> PathBuf {
-    data_dir.join("member").join("snap").join("db")
+    Layout::new(data_dir, None).database()
+}
+
+fn is_member_database(path: &Path) -> bool {
+    path.ends_with(etcd_database_path(Path::new("")))
 }
 
 /// Returns true if a data directory belongs to Quorate.
 pub(crate) fn is_quorate_dir(data_dir: &Path) -> bool {
-    data_dir.join("member").join("store").exists()
+    Layout::new(data_dir, None).store.exists()
 }
 
 /// Checks that a file exists. Returns etcdutl's error if `stat` fails, also for another reason such as a permission.
@@ -62,7 +66,7 @@ pub(crate) fn remedy(path: &Path) -> &'static str {
     if is_quorate_dir(path) {
         "Start the member: it repairs itself from its own files or from other members, or logs what to do. \
          If it is the only member and cannot, restore a snapshot, or use `quorateutl salvage`."
-    } else if path.is_dir() || path.ends_with("member/snap/db") {
+    } else if path.is_dir() || is_member_database(path) {
         "Remove the member, delete its directory, and add it again: the other members send it the data. \
          If there are no other members, restore a snapshot."
     } else {
@@ -259,7 +263,7 @@ pub(crate) fn open_file(
     match not_a_database(path) {
         // If a snapshot is empty, it was not copied correctly. If the database of a member is
         // empty, its data is lost, which needs another remedy.
-        Ok(Some(_)) if path.ends_with("member/snap/db") && is_empty(path) => {
+        Ok(Some(_)) if is_member_database(path) && is_empty(path) => {
             return Err(damage(&format!("{} is empty", path.display())));
         }
         Ok(Some(message)) => return Err(Exit::error(message).into()),
@@ -300,7 +304,7 @@ impl Database {
             });
         }
         let is_dir = path.is_dir();
-        if is_dir && matches!(path.join("member").try_exists(), Ok(false)) {
+        if is_dir && matches!(Layout::new(path, None).member.try_exists(), Ok(false)) {
             let text = "contains no data of a member: specify a snapshot file or a data directory";
             return Err(Exit::error(format!("{} {text}", path.display())).into());
         }

@@ -8,6 +8,7 @@ use cli::{Call, Exit, path};
 use prost::Message as _;
 use raftpb::wal::{Metadata, Snapshot};
 use raftpb::{ConfChange, ConfChangeV2, Entry, EntryType};
+use server::Layout;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -77,7 +78,7 @@ fn read_log(call: &mut Call, data_dir: &Path) -> Result<Contents, Exit> {
         return Err(Exit::error("start-snap and start-index flags cannot be used together."));
     }
     let wal_dir = match call.text("wal-dir") {
-        "" => data_dir.join("member").join("wal"),
+        "" => Layout::new(data_dir, None).wal,
         dir => PathBuf::from(dir),
     };
     let contents = if by_index {
@@ -149,7 +150,7 @@ fn parse_filters(types: &str) -> Result<Vec<Filter>, Exit> {
 
 /// Returns the snapshot from which to start, and the text that describes it.
 fn start_snapshot(call: &Call, data_dir: &Path) -> Result<(Snapshot, String), Exit> {
-    let snap_dir = data_dir.join("member").join("snap");
+    let snap_dir = Layout::new(data_dir, None).snap;
     // `load` renames unreadable files. The overlay keeps such changes in memory, so the files on disk stay unchanged.
     let overlay = Arc::new(OverlayFs::new(Arc::new(OsFs)));
     let found = match call.text("start-snap") {

@@ -14,6 +14,7 @@ use crate::log::{log, quoted};
 use crate::restore::progress_logger;
 use bolt::{ItemCallback, Reader, Source};
 use cli::{Call, Exit, path};
+use server::Layout;
 use server::offline::{Version, clean_up_on_signals, first_release};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -129,7 +130,7 @@ fn stored_version(reader: &mut Reader<File>) -> bolt::Result<Option<Version>> {
 /// Checks that the data can be migrated to `target`. The major version must stay the same, and `target` must not be
 /// newer than `NEWEST`. For a downgrade, `target` must know all fields of the log entries after the last snapshot.
 fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit> {
-    let wal_dir = data_dir.join("member").join("wal");
+    let wal_dir = Layout::new(data_dir, None).wal;
     let wal_error =
         |error: wal::Error| error_exit(&error).map_text(|why| format!("failed to read wal: {why}"));
     let last_snapshot = wal::valid_snapshot_entries(&OsFs, &wal_dir).map_err(wal_error)?.pop();

@@ -4,6 +4,7 @@ use crate::database::{error_exit, system_call_error};
 use crate::log::{log, quoted};
 use cli::{Call, Exit, path};
 use member::InitialCluster;
+use server::Layout;
 use server::offline::{
     Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals,
     restore as restore_member,
@@ -50,11 +51,17 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         "" => None,
         dir => Some(dir.to_owned()),
     };
-    let paths = [
-        ("path", quoted(snapshot.to_string_lossy())),
-        ("wal-dir", quoted(wal_dir.clone().unwrap_or_else(|| format!("{data_dir}/member/wal")))),
-        ("data-dir", quoted(&data_dir)),
-    ];
+    let paths =
+        [
+            ("path", quoted(snapshot.to_string_lossy())),
+            (
+                "wal-dir",
+                quoted(wal_dir.clone().unwrap_or_else(|| {
+                    Layout::new(data_dir.as_ref(), None).wal.display().to_string()
+                })),
+            ),
+            ("data-dir", quoted(&data_dir)),
+        ];
     log(call, "info", "restoring snapshot", &paths);
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
     let request = Restore {
@@ -95,7 +102,7 @@ fn data_dir(call: &Call) -> String {
 #[must_use]
 pub fn skipped_restore_warning(call: &Call) -> Option<String> {
     let dir = data_dir(call);
-    let exists = std::path::Path::new(&dir).join("member/snap").exists();
+    let exists = Layout::new(dir.as_ref(), None).snap.exists();
     (call.switch("skip-if-exists") && exists)
         .then(|| format!("nothing was restored, because {dir} already has a member's data"))
 }

@@ -7,6 +7,7 @@ use crate::status;
 use cli::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
+use server::Layout;
 use server::offline::{has_hash, hash_error, not_a_database};
 use std::path::{Path, PathBuf};
 use vfs::OsFs;
@@ -42,10 +43,10 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     });
     report(call, "database", summary)?;
     if path.is_dir() {
-        let dir = path.join("member").join("wal");
-        if dir.is_dir() {
-            report(call, "log", check_log(&dir, index))?;
-            if let Some(file) = pending_database(&dir, index) {
+        let layout = Layout::new(&path, None);
+        if layout.wal.is_dir() {
+            report(call, "log", check_log(&layout, index))?;
+            if let Some(file) = pending_database(&layout, index) {
                 let result = check_received(call, &file);
                 report(call, "received database", result)?;
             }
@@ -67,19 +68,22 @@ fn summarize(status: &status::Status) -> String {
     format!("revision {}, {} keys, {bytes}", status.revision, status.keys)
 }
 
-/// Returns the path at which a member saves the store or database of a leader's `snapshot`. `dir` contains the log.
-fn received_path(dir: &Path, snapshot: &Snapshot) -> PathBuf {
-    let name = format!("{:016x}", snapshot.index());
-    let store = dir.with_file_name(format!("store.received.{name}"));
-    if store.exists() { store } else { dir.with_file_name("snap").join(name + ".snap.db") }
+/// Returns the path at which a member saves the store or database of a leader's `snapshot`.
+fn received_path(layout: &Layout, snapshot: &Snapshot) -> PathBuf {
+    let store = layout.received_store(snapshot.index());
+    if store.exists() {
+        store
+    } else {
+        layout.snap.join(format!("{:016x}.snap.db", snapshot.index()))
+    }
 }
 
-/// Returns the received database that the next start imports, if there is one. `dir` contains the log, and `index` is
+/// Returns the received database that the next start imports, if there is one. `index` is
 /// the index of the last entry that the member's database includes, if it is known.
-fn pending_database(dir: &Path, index: Option<u64>) -> Option<PathBuf> {
+fn pending_database(layout: &Layout, index: Option<u64>) -> Option<PathBuf> {
     // `check_log` reports a log that cannot be read.
-    let newest = wal::valid_snapshot_entries(&OsFs, dir).ok()?.pop()?;
-    let file = received_path(dir, &newest);
+    let newest = wal::valid_snapshot_entries(&OsFs, &layout.wal).ok()?.pop()?;
+    let file = received_path(layout, &newest);
     (index.is_none_or(|index| index < newest.index()) && file.exists()).then_some(file)
 }
 
@@ -108,12 +112,13 @@ fn check_hash(path: &Path) -> Result<(), FileError> {
 ///
 /// `index` is the index of the last entry that the database includes. It is `None` if the database cannot be read; the
 /// index of the newest snapshot is then used instead.
-fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
+fn check_log(layout: &Layout, index: Option<u64>) -> Result<String, FileError> {
+    let dir = &*layout.wal;
     let snapshots =
         wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| wal_read_error(&error))?;
     let index = index.unwrap_or(snapshots.last().map_or(0, Snapshot::index));
     let newest = snapshots.last().cloned().unwrap_or_default();
-    let start = if received_path(dir, &newest).exists() {
+    let start = if received_path(layout, &newest).exists() {
         // A leader has sent the database of the newest snapshot. The next start imports that file, and reads the log
         // from this snapshot on.
         newest

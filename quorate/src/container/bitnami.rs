@@ -7,6 +7,7 @@
 use super::{SERVER, data_dir, has_data, set, settings_of, with_defaults};
 use anyhow::{Context as _, Result, ensure};
 use serve::config::{Flag, FlagError, RawSettings, parse};
+use server::Layout;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -160,7 +161,7 @@ fn keep_data(plain: &RawSettings, raw: &mut RawSettings) -> Result<()> {
         set(raw, Flag::DataDir, &old)?;
     }
     let old_log = plain.get(Flag::WalDir);
-    let has_log = Path::new(old_log).exists() || Path::new(&old).join("member/wal").exists();
+    let has_log = Path::new(old_log).exists() || Layout::new(Path::new(&old), None).wal.exists();
     if has_data(plain) && has_log && raw.get(Flag::WalDir) != old_log {
         warn("wal-dir", "the member already has a log in another directory");
         set(raw, Flag::WalDir, old_log)?;

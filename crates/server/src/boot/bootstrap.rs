@@ -17,16 +17,18 @@
 //! - if the log has no hard state, the member has neither voted nor acknowledged an entry. Its first start was
 //!   interrupted, and can safely be repeated.
 
-use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory;
 use crate::boot::force_new_cluster;
 use crate::boot::initial_members::InitialMembers;
-use crate::boot::install;
 use crate::boot::join::JoinedCluster;
 use crate::boot::recover;
-use crate::boot::removed_data;
+use crate::data_dir::Dirs;
+use crate::data_dir::install;
+use crate::data_dir::log::{self, log_behind_store_error, only_member};
+use crate::data_dir::removed_data;
+use crate::data_dir::store::{self, restore};
 use crate::{Config, Fatal};
-use apply::{RestoredMachine, Settings, StateMachine};
+use apply::{RestoredMachine, StateMachine};
 use bytes::Bytes;
 use member::Member;
 use prost::Message as _;
@@ -60,12 +62,7 @@ pub(crate) struct Booted {
     pub durable: u64,
 }
 
-/// Returns true if the member has a log, because it has been started before.
-pub(crate) fn has_log(dirs: &Dirs) -> Result<bool, Fatal> {
-    Ok(wal::exists(&*dirs.fs, &dirs.wal)?)
-}
-
-/// Like [`has_log`], but if there is no log, also checks that no other data exists. So if a user has lost the log or
+/// Like [`Dirs::has_log`], but if there is no log, also checks that no other data exists. So if a user has lost the log or
 /// has specified the wrong directory, the start fails before this member sends requests to other members.
 ///
 /// With `config.new_cluster`, other data is not an error yet, because the member may be able to continue from its store
@@ -73,12 +70,12 @@ pub(crate) fn has_log(dirs: &Dirs) -> Result<bool, Fatal> {
 ///
 /// If a removed member was killed while it renamed its directories (`removed_data.rs`), completes the renaming.
 pub(crate) fn check_for_log(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
-    let has_log = has_log(dirs)?;
+    let has_log = dirs.has_log()?;
     if !has_log {
         removed_data::complete(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
         without_log::check_directories(config, dirs)?;
         if !config.new_cluster {
-            without_log::check_no_data(config, dirs)?;
+            without_log::check_no_data(dirs)?;
         }
     }
     Ok(has_log)
@@ -96,7 +93,7 @@ pub(crate) fn open(
     dirs: Dirs,
     joined: Option<JoinedCluster>,
 ) -> Result<Booted, Fatal> {
-    let is_restart = has_log(&dirs)?;
+    let is_restart = dirs.has_log()?;
     if !is_restart {
         without_log::check_directories(config, &dirs)?;
     }
@@ -121,29 +118,6 @@ struct Disk {
     snapshotter: Snapshotter,
 }
 
-/// Loads the state machine from an open store.
-pub(crate) fn restore(config: &Config, opened: backend::Opened) -> Result<RestoredMachine, Fatal> {
-    let settings = Settings {
-        min_lease_ttl: config.min_lease_ttl(),
-        max_learners: config.max_learners,
-        persist_checkpoints: true,
-        quota_bytes: config.quota_bytes,
-    };
-    let restored = StateMachine::restore(opened, settings)?;
-    if let Some(threshold) = config.defragment_at_start {
-        let usage = restored.reader.usage();
-        // Compat: etcd logs this line if it does not defragment at the start, and users search for it. Quorate never
-        // defragments at the start, because the store reclaims space continuously, one segment at a time.
-        info!(
-            current_db_size_bytes = usage.file_bytes,
-            current_db_size_in_use_bytes = usage.in_use_bytes().min(usage.file_bytes),
-            bootstrap_defrag_threshold_bytes = threshold,
-            "Skipping defragmentation"
-        );
-    }
-    Ok(restored)
-}
-
 /// Starts a member of a new cluster. If the store already has data, calls `start_without_log` instead.
 fn start_new_cluster(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
     let initial = InitialMembers::of_config(config)?;
@@ -154,7 +128,7 @@ fn start_new_cluster(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
         // The store has applied entries, so the member is not new.
         return start_without_log(config, disk, restored, metadata);
     }
-    without_log::check_no_data(config, &disk.dirs)?;
+    without_log::check_no_data(&disk.dirs)?;
     let Disk { dirs, snapshotter } = disk;
     let wal = create_log(&dirs, &metadata)?;
     let mut raw = RawNode::new(raft_config(config, id, 0), MemoryStorage::new())?;
@@ -190,9 +164,9 @@ fn start_without_log(
         let dirs = &disk.dirs;
         let error = recover::other_member_error(config, dirs, &dirs.store, cluster);
         let (id, log_end) = (identity_in_flags.node_id(), 0);
-        return Err(error.unwrap_or_else(|| {
-            recover::log_behind_store_error(config, dirs, machine, id, log_end)
-        }));
+        return Err(
+            error.unwrap_or_else(|| log_behind_store_error(config, dirs, machine, id, log_end))
+        );
     };
     drop(restored);
     warn!(
@@ -209,7 +183,7 @@ fn start_without_log(
 fn join(config: &Config, disk: Disk, joined: &JoinedCluster) -> Result<Booted, Fatal> {
     let Disk { dirs, snapshotter } = disk;
     let &JoinedCluster { id, cluster_id, .. } = joined;
-    let restored = restore(config, install::open_store(&dirs)?)?;
+    let restored = restore(config, store::open(&dirs)?)?;
     if restored.machine.consistent_index() > 0 {
         let reason = format!(
             "{} has the data of an earlier member, whose log is missing: a new member needs an empty \
@@ -218,7 +192,7 @@ fn join(config: &Config, disk: Disk, joined: &JoinedCluster) -> Result<Booted, F
         );
         return Err(Fatal::Config { field: "data-dir", reason });
     }
-    without_log::check_no_data(config, &dirs)?;
+    without_log::check_no_data(&dirs)?;
     let metadata = Metadata { node_id: Some(id), cluster_id: Some(cluster_id) };
     let wal = create_log(&dirs, &metadata)?;
     let raw = RawNode::new(raft_config(config, id, 0), MemoryStorage::new())?;
@@ -266,13 +240,13 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     }
     if store_end < snapshot.restored_at {
         let reason = "it lacks the data of the backup from which it was restored".to_owned();
-        return Err(Fatal::Lost { path: disk.dirs.store, reason });
+        return Err(Fatal::Lost { path: disk.dirs.store.clone(), reason });
     }
     let log_end = contents.entries.last().map_or(start.index(), Entry::index);
     if store_end > log_end {
         // The log lacks entries that the store has: it was lost, or replaced by an older copy.
         let (log, machine) = ((wal, log_end), &restored.machine);
-        recover::continue_log(config, &disk.dirs, &disk.snapshotter, machine, log, id)?;
+        recover::continue_log(config, &disk.dirs, machine, log, metadata)?;
         drop(restored);
         return restart(config, disk);
     }
@@ -290,7 +264,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop(restored);
         return restart(config, disk);
     }
-    // To save memory, `read_log` omits the data of entries up to `data_missing_to`, which the store has applied. Raft
+    // To save memory, `log::read` omits the data of entries up to `data_missing_to`, which the store has applied. Raft
     // must not send entries without their data to a follower, so its log starts after them.
     let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start.index() };
     fill_storage(&mut storage, &contents, &restored.machine, start.index(), raft_applied);
@@ -399,12 +373,12 @@ fn open_log_and_store(
     // Every process locks the log before the store. So once the log is locked here, no other process uses the store.
     let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
     recover::check_log_without_store(dirs)?;
-    let mut store = install::open_store(dirs)?;
+    let mut store = store::open(dirs)?;
     let store_index = store.store.consistent_index();
     let newer = etcd_directory::find_newer(dirs, store_index, start.index())?;
     let store_end = newer.as_ref().map_or(store_index, |database| database.index);
     let (wal, contents, data_missing_to) =
-        read_log(dirs, start, locked.synced_to(store_index), store_end)?;
+        log::read(dirs, start, locked.synced_to(store_index), store_end)?;
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
         let log = etcd_directory::Log { start: start.index(), members, entries: &contents.entries };
@@ -415,7 +389,7 @@ fn open_log_and_store(
     let mut restored = restore(config, store)?;
     let machine = &mut restored.machine;
     if machine.may_lack_permission_checks()
-        && recover::only_member(machine.cluster()) == Some(metadata.node_id())
+        && only_member(machine.cluster()) == Some(metadata.node_id())
     {
         // The first version of Quorate did not check permissions, so it may have applied writes that other members
         // rejected. A cluster of one has no other member whose keys could differ, so its store is marked as checked at
@@ -467,35 +441,6 @@ fn fill_storage(
         hard_state.commit = Some(hard_state.commit().max(applied));
     }
     storage.set_hard_state(hard_state);
-}
-
-/// Opens the log of a stopped member, for an export. To save memory, entries up to `applied` can lack their data.
-pub(crate) fn open_log(
-    dirs: &Dirs,
-    start: &raftpb::wal::Snapshot,
-    applied: u64,
-) -> Result<(Wal, wal::Contents), Fatal> {
-    let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
-    let (wal, contents, _) = read_log(dirs, start, locked, applied)?;
-    Ok((wal, contents))
-}
-
-/// Like [`wal::Locked::read`], but repairs a torn tail. Also returns the index up to which entries can lack their data.
-fn read_log(
-    dirs: &Dirs,
-    start: &raftpb::wal::Snapshot,
-    locked: wal::Locked,
-    applied: u64,
-) -> Result<(Wal, wal::Contents, u64), Fatal> {
-    match locked.read(dirs.wal_options, applied) {
-        Err(error @ wal::Error::Torn { .. }) => {
-            warn!(error = go::error_text(&error), "repairing the end of the log");
-            wal::repair(&*dirs.fs, &dirs.wal)?;
-            let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
-            Ok(locked.read(dirs.wal_options, applied)?)
-        }
-        opened => Ok(opened?),
-    }
 }
 
 /// Starts a member whose store ends at entry `store_end`, because a part of the store could not be read. The log's

@@ -1,16 +1,18 @@
 //! Opens a member's data directory together with its history, and checks that the member may run on it.
 
-use crate::boot::bootstrap::{self, Booted, has_log};
+use crate::boot::bootstrap::{self, Booted};
 use crate::boot::decisions::Start;
-use crate::boot::dirs::Dirs;
+use crate::boot::force_new_cluster;
 use crate::boot::join::JoinedCluster;
-use crate::boot::{force_new_cluster, history_file, recover};
+use crate::data_dir::Dirs;
+use crate::data_dir::history_file;
+use crate::data_dir::log::only_member;
 use crate::{Config, Fatal};
 use lineage::{EMPTY_ORIGIN, Position, Record};
 
 /// Returns the record of the member's previous start. A record without its log is not used.
 pub(crate) fn saved_record(dirs: &Dirs) -> Result<Option<Record>, Fatal> {
-    if has_log(dirs)? { history_file::read(&*dirs.history_fs, &dirs.history) } else { Ok(None) }
+    if dirs.has_log()? { history_file::read(&*dirs.history_fs, &dirs.history) } else { Ok(None) }
 }
 
 /// Returns true if `--force-new-cluster` is set, and takes effect.
@@ -37,8 +39,7 @@ pub(crate) fn boot(
     let (raw, machine) = (&booted.raw, &booted.restored.machine);
     let mut record =
         Record::for_start(saved, booted.id, raw.basic_status().hard_state.term(), random);
-    let is_alone =
-        recover::only_member(machine.cluster()) == Some(booted.id) && record.peers.is_empty();
+    let is_alone = only_member(machine.cluster()) == Some(booted.id) && record.peers.is_empty();
     if force_new_cluster || is_alone {
         // The log may have lost its end. The guard reads the remaining entries after the store's last one again.
         record.continue_after(Position { term: machine.term(), index: machine.consistent_index() });

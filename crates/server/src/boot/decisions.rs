@@ -5,6 +5,7 @@
 //! because a proxy or an outdated record can produce it.
 
 use crate::boot::join::was_active;
+use crate::data_dir::Layout;
 use crate::{Config, Fatal};
 use lineage::{Exit, History, Record, Relation};
 use member::{Cluster, Member, Version};
@@ -189,7 +190,7 @@ impl Start<'_> {
             return wait(format!(
                 "no other member has data, so {} may be the last copy: rename it to `member` to use it, or move it \
                  away to create an empty cluster",
-                self.config.data_dir.join("member.removed").display()
+                Layout::of(self.config).set_aside().member.display()
             ));
         }
         if new_cluster_id.is_none() {

@@ -17,8 +17,10 @@
 mod origin;
 
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
-use crate::boot::install::{self, Database};
+use crate::data_dir::Dirs;
+use crate::data_dir::install::{self, Database};
+use crate::data_dir::layout::IMPORTED;
+use crate::data_dir::store::{self, OldStore};
 use apply::StateMachine;
 use backend::{Bucket, Opened};
 use bytes::Bytes;
@@ -35,12 +37,6 @@ pub(crate) struct Log<'a> {
     /// The entries after the snapshot.
     pub entries: &'a [Entry],
 }
-
-/// The name of etcd's database.
-const DATABASE: &str = "db";
-
-/// The name of the database after its import. If this name is in use, a number is appended, as in `db.imported-2`.
-const IMPORTED: &str = "db.imported";
 
 /// An etcd database that is open for reading.
 pub(crate) struct EtcdDatabase {
@@ -75,7 +71,7 @@ pub(crate) fn find_newer(
     }
     let mut best: Option<EtcdDatabase> = None;
     for path in databases(dirs)? {
-        let is_imported = !path.ends_with(DATABASE);
+        let is_imported = path != dirs.database();
         let database = match EtcdDatabase::open(dirs, path.clone()) {
             Err(error) if is_imported => {
                 // Users may truncate or replace this copy. If it is needed, the caller reports the missing entries.
@@ -100,7 +96,7 @@ pub(crate) fn find_newer(
 /// Returns etcd's database for a member without a log. Ignores the empty database that etcd's first
 /// start creates before the log.
 pub(crate) fn database_with_data(dirs: &Dirs) -> Result<Option<EtcdDatabase>, Fatal> {
-    let path = dirs.snap.join(DATABASE);
+    let path = dirs.database();
     if !dirs.fs.exists(&path).map_err(Fatal::disk(&path))? {
         return Ok(None);
     }
@@ -118,7 +114,7 @@ pub(crate) fn database_with_data(dirs: &Dirs) -> Result<Option<EtcdDatabase>, Fa
 fn databases(dirs: &Dirs) -> Result<Vec<PathBuf>, Fatal> {
     let names = dirs.fs.read_dir(&dirs.snap);
     let names = names.map_err(Fatal::disk(&dirs.snap))?;
-    let is_database = |name: &String| name == DATABASE || name.starts_with(IMPORTED);
+    let is_database = |name: &String| dirs.database().ends_with(name) || name.starts_with(IMPORTED);
     Ok(names.into_iter().filter(is_database).map(|name| dirs.snap.join(name)).collect())
 }
 
@@ -141,8 +137,8 @@ pub(crate) fn import(
         return Err(Fatal::Lost { path: database.path.clone(), reason: reason.to_owned() });
     }
     drop(new);
-    install::replace_store(dirs, &dirs.new_store)?;
-    let opened = install::open_store(dirs)?;
+    store::replace(dirs, Some(&dirs.new_store()), OldStore::Delete)?;
+    let opened = store::open(dirs)?;
     let revision = opened.store.last_revision().main;
     info!(path = %database.path.display(), revision, "imported the database of etcd");
     Ok(opened)
@@ -152,7 +148,7 @@ pub(crate) fn import(
 pub(crate) fn fill_new_store(dirs: &Dirs, database: &EtcdDatabase) -> Result<Opened, Fatal> {
     let (path, bytes) = (database.path.display(), database.reader.used_bytes());
     info!(%path, bytes, "importing the database of etcd");
-    let mut new = install::create_new_store(dirs)?;
+    let mut new = store::create_new(dirs)?;
     apply::import_at_start(&database.reader, &mut new).map_err(Fatal::image(&database.path))?;
     Ok(new)
 }
@@ -162,7 +158,7 @@ pub(crate) fn fill_new_store(dirs: &Dirs, database: &EtcdDatabase) -> Result<Ope
 ///
 /// A failure is only logged: the member itself does not need the file.
 pub(crate) fn rename_imported(dirs: &Dirs, machine: &StateMachine, last_index: u64) {
-    let path = dirs.snap.join(DATABASE);
+    let path = dirs.database();
     match try_rename(dirs, &path, machine, last_index) {
         Ok(None) => {}
         Ok(Some(renamed)) => info!(
@@ -237,7 +233,7 @@ mod tests {
                 // The first page after the two meta pages has the first keys.
                 bytes[2 * 4096..3 * 4096].fill(0);
             }
-            std::fs::write(dirs.snap.join(DATABASE), bytes).expect("the directory is writable");
+            std::fs::write(dirs.database(), bytes).expect("the directory is writable");
             database_with_data(&dirs)
         };
         assert!(matches!(read("other", false), Ok(None)));

@@ -1,12 +1,11 @@
 //! Requests the state of a running cluster, and finds out before `--force-new-cluster` whether it still has a quorum.
 
-use crate::boot::bootstrap::has_log;
 use crate::boot::checked::{boot, saved_record};
 use crate::boot::decisions::{ClusterIdentity, KnownCluster, Start};
-use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::join::{MEMBERS_REPLY_BYTES_MAX, request_members, request_version};
 use crate::boot::read_retries::read_retries;
+use crate::data_dir::Dirs;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
 use crate::{Config, Fatal};
@@ -37,7 +36,7 @@ impl FormerCluster {
             start.other_members().flat_map(|(_, urls)| urls.clone()).collect();
         let unforced = Config { force_new_cluster: false, ..config.clone() };
         // A directory that has lost a part of its log opens only with the flag. The flags then describe the cluster.
-        let opened = has_log(&dirs)?.then(|| boot(&unforced, dirs, None, random).ok()).flatten();
+        let opened = dirs.has_log()?.then(|| boot(&unforced, dirs, None, random).ok()).flatten();
         let Some((booted, record)) = opened else {
             let id = InitialMembers::of_config(config)
                 .ok()

@@ -8,70 +8,43 @@
 //! - If it is the only member, no other copy has more than its store, which lacks at most the last writes before the
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
 
-use crate::boot::dirs::Dirs;
 use crate::boot::peer_urls::is_same_text;
+use crate::data_dir::Dirs;
+use crate::data_dir::log::{
+    self, SKIPPED_TERMS, StoreState, Tail, log_behind_store_error, only_member,
+};
 use crate::{Config, Fatal};
 use apply::StateMachine;
-use lineage::Position;
 use member::{Cluster, Member};
-use raftpb::{HardState, Snapshot, SnapshotMetadata};
+use raftpb::wal::Metadata;
 use std::path::Path;
 use wal::Wal;
-use wal::snap::Snapshotter;
 
 /// Continues a log that ends at entry `log_end` from the state of the store, if no other member can have more entries.
-/// `--force-new-cluster` skips this check. `id` is this member. The order of durable steps is the same as for a
-/// received snapshot.
+/// `--force-new-cluster` skips this check.
 ///
 /// # Errors
 /// [`Fatal::LogBehindStore`] if the cluster has other members, and `--force-new-cluster` is not set.
 pub(crate) fn continue_log(
     config: &Config,
     dirs: &Dirs,
-    snapshotter: &Snapshotter,
     machine: &StateMachine,
-    (mut wal, log_end): (Wal, u64),
-    id: u64,
+    (wal, log_end): (Wal, u64),
+    metadata: Metadata,
 ) -> Result<(), Fatal> {
+    let id = metadata.node_id();
     if only_member(machine.cluster()) != Some(id) && !config.force_new_cluster {
         return Err(log_behind_store_error(config, dirs, machine, id, log_end));
     }
-    let index = machine.consistent_index();
     tracing::warn!(
         log_end,
-        store_end = index,
+        store_end = machine.consistent_index(),
         "the log lacks entries that the store has: continuing from the store; writes that were \
          acknowledged just before the member stopped may be lost"
     );
-    let term = machine.term().max(wal.hard_state().term()).max(1) + SKIPPED_TERMS;
-    let applied = Position { term: machine.term(), index };
-    wal.save_snapshot(&save_snapshot_file(snapshotter, machine.cluster(), applied)?)?;
-    wal.save(&HardState { term: Some(term), vote: None, commit: Some(index) }, &[])?;
-    Ok(wal.close()?)
-}
-
-/// Writes the snapshot file for a store with these members, and returns the snapshot's record for the log.
-pub(crate) fn save_snapshot_file(
-    snapshotter: &Snapshotter,
-    cluster: &Cluster,
-    applied: Position,
-) -> Result<raftpb::wal::Snapshot, Fatal> {
-    let (index, term, conf_state) =
-        (Some(applied.index), Some(applied.term), Some(cluster.conf_state()));
-    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
-    let data = Some(member::v2_store_json(cluster).into());
-    snapshotter.save_snap(&Snapshot { data, metadata: Some(metadata) })?;
-    Ok(raftpb::wal::Snapshot { index, term, conf_state })
-}
-
-/// Number of terms that a member skips when it continues without its log. If the lost log is put back, its
-/// entries then cannot be mistaken for those that the store has applied since.
-pub(crate) const SKIPPED_TERMS: u64 = 1000;
-
-/// Returns true if the terms of two consecutive entries show that the member lost its log after the first of them, and
-/// continued without it.
-pub(crate) fn is_log_lost_between(previous: u64, term: u64) -> bool {
-    term > previous + SKIPPED_TERMS
+    let tail = Tail { state: *wal.hard_state(), ..Tail::default() };
+    wal.close()?;
+    log::restart(dirs, metadata, &StoreState::of(machine), tail)
 }
 
 /// Rejects a log that was put back after the store had continued without it. `log_term` is the term of the log's
@@ -92,14 +65,6 @@ pub(crate) fn check_same_history(
          to this log instead, move {store} away"
     );
     Err(Fatal::Config { field: "wal-dir", reason })
-}
-
-/// Returns the id of the cluster's only member, if it is a voter. Returns `None` for a voter with a learner, because
-/// the learner can have entries that the voter has lost.
-pub(crate) fn only_member(cluster: &Cluster) -> Option<u64> {
-    let mut members = cluster.members();
-    let first = members.next().filter(|member| !member.is_learner)?;
-    members.next().is_none().then_some(first.id)
 }
 
 /// Returns the member that may continue from this store without its log: the only one, or with `--force-new-cluster`
@@ -156,29 +121,9 @@ pub(crate) fn other_member_error(
         data.display(),
         only.name,
         only.peer_urls.join(","),
-        config.data_dir.join("member").display()
+        dirs.member.display()
     );
     Some(Fatal::Config { field: "wal-dir", reason })
-}
-
-/// Returns the error for a member that cannot continue because the cluster has others.
-pub(crate) fn log_behind_store_error(
-    config: &Config,
-    dirs: &Dirs,
-    machine: &StateMachine,
-    id: u64,
-    log_end: u64,
-) -> Fatal {
-    let own = machine.cluster().member(id);
-    let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);
-    Fatal::LogBehindStore {
-        id,
-        name: config.name.clone(),
-        peer_urls: urls.join(","),
-        log: dirs.wal.clone(),
-        log_end,
-        store_end: machine.consistent_index(),
-    }
 }
 
 /// Fails if a member has lost its store, and its log has a gap. Only the store would show whether the gap is an

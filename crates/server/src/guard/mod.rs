@@ -6,7 +6,7 @@ pub(crate) mod task;
 
 use crate::Fatal;
 use crate::boot::decisions::{ClusterIdentity, Start};
-use crate::boot::{history_file, removed_data};
+use crate::data_dir::{history_file, removed_data};
 use crate::shared::Shared;
 use crate::sync::{MutexGuard, lock};
 use lineage::{Channel, Greeting, Guard, Record};

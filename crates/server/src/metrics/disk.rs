@@ -3,10 +3,11 @@
 //! offline defragmentation reports.
 //!
 //! [`MeasuredFs`] forwards all calls unchanged to the machine's disk. The log, the snapshots and the store use it as
-//! their file system (`boot/dirs.rs`), so they need no code for these metrics.
+//! their file system (`data_dir/mod.rs`), so they need no code for these metrics.
 
 use super::{Counter, Histogram, Metrics, from_millis};
-use crate::boot::failpoint_fs;
+use crate::data_dir::failpoint_fs;
+use crate::data_dir::layout::RECEIVED;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -37,9 +38,6 @@ impl Disk {
     }
 }
 
-/// The start of the names of the directories with the stores that a leader has sent.
-pub(crate) const RECEIVED: &str = "store.received.";
-
 /// The part of a member to which files belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
@@ -51,7 +49,7 @@ pub(crate) enum Part {
 }
 
 /// Returns the machine's disk as a file system that records metrics for one part of a member. Tests can inject errors
-/// into this disk with fail points (`boot/failpoint_fs.rs`).
+/// into this disk with fail points (`data_dir/failpoint_fs.rs`).
 pub(crate) fn measured(metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
     measured_disk(failpoint_fs::disk(), metrics, part)
 }

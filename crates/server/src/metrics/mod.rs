@@ -17,7 +17,7 @@ mod watches;
 pub use disk::Disk;
 #[cfg(test)]
 pub(crate) use disk::measured_disk;
-pub(crate) use disk::{Part, RECEIVED, measured};
+pub(crate) use disk::{Part, measured};
 pub use instruments::{Counter, Gauge, Histogram, HistogramSnapshot};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{ByOp, Keys, Outcomes, PeerNumbers, Reading, Watching};

@@ -1,9 +1,8 @@
 //! Defragmentation of a stopped member's store.
 
 use super::{Progress, ProgressCallback};
-use crate::boot::bootstrap::restore;
-use crate::boot::dirs::Dirs;
-use crate::boot::install;
+use crate::data_dir::Dirs;
+use crate::data_dir::store::{self, restore};
 use crate::metrics::Metrics;
 use crate::{Config, Fatal};
 use apply::RestoredMachine;
@@ -39,7 +38,7 @@ fn defragment_store(
     metrics: &Metrics,
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(u64, u64), Fatal> {
-    let restored = restore(config, install::open_store(dirs)?)?;
+    let restored = restore(config, store::open(dirs)?)?;
     let RestoredMachine { mut machine, views, reader, mut flusher, mut compactor } = restored;
     let usage = reader.usage();
     let total = usage.file_bytes;
@@ -174,7 +173,7 @@ mod tests {
         let (before, after) = defragment(dir.path(), &mut |_| ()).expect("the store is intact");
         assert!(after < before - 4000, "{before} {after}");
         let dirs = Dirs::new(&config, &Arc::<Metrics>::default());
-        let store = install::open_store(&dirs).expect("the store is intact");
+        let store = store::open(&dirs).expect("the store is intact");
         let restored = restore(&config, store).expect("the store is intact");
         assert!(!restored.machine.mvcc().is_compacting());
     }

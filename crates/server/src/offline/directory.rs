@@ -11,7 +11,8 @@
 use super::unfinished::Unfinished;
 use super::{Progress, ProgressCallback};
 use crate::Fatal;
-use crate::boot::install::remove_dir;
+use crate::data_dir::layout::{Layout, PARTIAL};
+use crate::data_dir::remove_dir;
 use bolt::{ItemCallback, PageBytes, Source};
 use raftpb::{Entry, HardState, Snapshot};
 use std::io;
@@ -37,10 +38,6 @@ pub(super) struct NewMember<'a> {
 }
 
 type WriteData<'a> = dyn FnMut(&Path) -> Result<(), Fatal> + 'a;
-
-/// Name of the directory `member` until it is complete. A separate log directory has a temporary subdirectory with the
-/// same name.
-pub(crate) const PARTIAL: &str = "member.partial";
 
 /// Number of bytes of bbolt's meta data, at the start of each of the first two pages of a database.
 const META_BYTES: usize = 80;
@@ -119,8 +116,8 @@ impl NewMember<'_> {
     /// the result is the corresponding path below `partial`, so that a single rename moves the log and all other files.
     /// Any other `wal_dir` gets a temporary subdirectory, from which the segments are moved later.
     fn partial_log(&self, partial: &Path) -> PathBuf {
-        let Some(wal_dir) = self.wal_dir else { return partial.join("wal") };
-        match absolute(wal_dir).strip_prefix(absolute(self.data_dir).join("member")) {
+        let Some(wal_dir) = self.wal_dir else { return Layout::inside(partial).wal };
+        match absolute(wal_dir).strip_prefix(Layout::new(&absolute(self.data_dir), None).member) {
             Ok(in_member) => partial.join(in_member),
             Err(_) => wal_dir.join(PARTIAL),
         }
@@ -135,7 +132,7 @@ impl NewMember<'_> {
         log: &Path,
         write_data: &mut WriteData<'_>,
     ) -> Result<(), Fatal> {
-        let snap = partial.join("snap");
+        let snap = Layout::inside(partial).snap;
         fs.create_dir_all(&snap).map_err(Fatal::disk(&snap))?;
         write_data(partial)?;
         Snapshotter::new(Arc::clone(fs), &snap).save_snap(&self.snapshot)?;
@@ -177,7 +174,7 @@ impl NewMember<'_> {
 
     /// Renames `partial` to `member`. After that, a signal no longer removes the paths in `unfinished`.
     fn finish(&self, fs: &dyn Fs, partial: &Path, unfinished: Unfinished) -> Result<(), Fatal> {
-        let member = self.data_dir.join("member");
+        let member = Layout::new(self.data_dir, None).member;
         unfinished.finish(|| fs.rename(partial, &member).map_err(Fatal::disk(partial)))
     }
 }
@@ -368,11 +365,6 @@ impl io::Write for SyncingWriter<'_, '_> {
     }
 }
 
-/// Returns the directory of a member's log. `custom_dir` is the directory that the user has specified for it, if any.
-pub(super) fn wal_dir(data_dir: &Path, custom_dir: Option<&Path>) -> PathBuf {
-    custom_dir.map_or_else(|| data_dir.join("member").join("wal"), Path::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -464,7 +456,7 @@ mod tests {
         }
         replace_database(&path, &mut Failing(2), 9, &mut |_| ()).expect("the source is complete");
         let reader =
-            crate::boot::install::open_database(&OsFs, &path).expect("the database is valid");
+            crate::data_dir::install::open_database(&OsFs, &path).expect("the database is valid");
         assert!(reader.bucket(b"key").expect("the database is readable").is_some());
         assert_eq!(names(), ["db"]);
         // `waiting` stands for a server that has opened the old file, and waits for its lock. The old file must become
@@ -478,7 +470,7 @@ mod tests {
             replace_database(&path, &mut Failing(2), 9, &mut |_| ())
                 .expect("the source is complete");
             assert_eq!(bolt::Reader::open(waiting).is_ok(), has_backup);
-            crate::boot::install::open_database(&OsFs, &path).expect("the database is valid");
+            crate::data_dir::install::open_database(&OsFs, &path).expect("the database is valid");
         }
     }
 

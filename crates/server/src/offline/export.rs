@@ -4,12 +4,11 @@
 //! and the vote. So the etcd process that replaces this member keeps the entries and the vote on which the other
 //! members rely. If the store lags behind the log, etcd applies the remaining entries.
 
-use super::directory::{NewMember, check_new, wal_dir};
+use super::directory::{NewMember, check_new};
 use super::{ProgressCallback, Version, entries};
-use crate::boot::bootstrap::{open_log, restore as load_state_machine};
-use crate::boot::dirs::Dirs;
-use crate::boot::install;
-use crate::boot::recover;
+use crate::data_dir::Dirs;
+use crate::data_dir::log::{self, log_behind_store_error, only_member};
+use crate::data_dir::store;
 use crate::metrics::Metrics;
 use crate::{Config, Fatal};
 use apply::StateMachine;
@@ -75,7 +74,7 @@ pub fn export(
     check_source(&dirs, export)?;
     // Open the store before the log, because the store's lock shows whether a member is running. Keep all of
     // `restored` until the end, because its fields `flusher` and `compactor` own that lock.
-    let mut restored = load_state_machine(&config, install::open_store(&dirs)?)?;
+    let mut restored = store::restore(&config, store::open(&dirs)?)?;
     let machine = &mut restored.machine;
     let index = machine.consistent_index();
     let log = read_log(&config, &dirs, machine)?;
@@ -153,10 +152,9 @@ pub(super) fn source_dirs(config: &Config) -> Dirs {
 
 /// Rejects a source that lacks a Quorate store or a log.
 fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
-    let exists = |path: &Path| dirs.fs.exists(path).map_err(Fatal::disk(path));
     let data_dir = export.data_dir.display();
-    if !exists(&dirs.store)? {
-        let reason = if exists(&dirs.snap.join("db"))? {
+    if !dirs.exists(&dirs.store)? {
+        let reason = if dirs.exists(&dirs.database())? {
             format!("{data_dir} is already in etcd's format: no export is needed")
         } else {
             format!(
@@ -166,10 +164,9 @@ fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
         };
         return Err(Fatal::Config { field: "data-dir", reason });
     }
-    if !wal::exists(&*dirs.fs, &dirs.wal)? {
-        let wal = wal_dir(export.data_dir, export.wal_dir);
+    if !dirs.has_log()? {
         let reason =
-            format!("there is no log in {}: name its directory with --wal-dir", wal.display());
+            format!("there is no log in {}: name its directory with --wal-dir", dirs.wal.display());
         return Err(Fatal::Config { field: "wal-dir", reason });
     }
     Ok(())
@@ -205,12 +202,12 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
         );
         Fatal::Lost { path: dirs.store.clone(), reason }
     })?;
-    let (wal, contents) = open_log(dirs, &start, index)?;
+    let (wal, contents) = log::open(dirs, &start, index)?;
     let log_end = contents.entries.last().map_or(start.index(), Entry::index);
     let id = Metadata::decode(contents.metadata.clone()).map(|metadata| metadata.node_id());
     let id = id.map_err(Fatal::lost(&dirs.wal))?;
-    if index > log_end && recover::only_member(machine.cluster()) != Some(id) {
-        return Err(recover::log_behind_store_error(config, dirs, machine, id, log_end));
+    if index > log_end && only_member(machine.cluster()) != Some(id) {
+        return Err(log_behind_store_error(config, dirs, machine, id, log_end));
     }
     let mut entries = contents.entries;
     let applied_count = entries.partition_point(|entry| entry.index() <= index);

@@ -15,7 +15,6 @@ mod stopped;
 mod unfinished;
 
 pub use defragment::defragment;
-pub(crate) use directory::PARTIAL;
 pub use directory::replace_database;
 // Returns the oldest etcd release that knows all fields of a log entry.
 pub use entries::first_release;

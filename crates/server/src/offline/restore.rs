@@ -9,7 +9,8 @@
 use super::directory::{NewMember, check_new};
 use super::{Progress, ProgressCallback, not_a_database};
 use crate::boot::initial_members::InitialMembers;
-use crate::boot::install::open_database;
+use crate::data_dir::Layout;
+use crate::data_dir::install::open_database;
 use crate::{Config, Fatal};
 use aws_lc_rs::digest::{Context, SHA256};
 use backend::{Bucket, Revision, RevisionKey};
@@ -162,7 +163,7 @@ pub fn restore_replayed(
     let (new, mut revision) = (new_member(restore, &cluster, &metadata), 0);
     new.write_with(&(Arc::new(OsFs) as _), wal::Options::default(), &mut |member| {
         let mut replayed;
-        (replayed, revision) = replay(&member.join("store")).map_err(invalid)?;
+        (replayed, revision) = replay(&Layout::inside(member).store).map_err(invalid)?;
         if !(replayed.position.revision + 1..=REVISION_MAX).contains(&revision) {
             return Err(invalid(format!("the cluster cannot continue at revision {revision}: check --point and --bump-revision")));
         }

@@ -1,8 +1,7 @@
 //! Read access to the data of a stopped member.
 
 use super::export::source_dirs;
-use crate::boot::bootstrap::restore;
-use crate::boot::install;
+use crate::data_dir::store::{self, restore};
 use crate::{Config, Fatal};
 use apply::{Image, RestoredMachine};
 use bolt::{ItemCallback, Source};
@@ -31,9 +30,9 @@ impl StoppedMember {
             wal_dir: wal_dir.map(Path::to_owned),
             ..Config::default()
         };
-        // `source_dirs` provides an overlay file system, which keeps all writes of `open_store` and `restore` in
+        // `source_dirs` provides an overlay file system, which keeps all writes of `store::open` and `restore` in
         // memory.
-        Self::of(install::open_store(&source_dirs(&config))?)
+        Self::of(store::open(&source_dirs(&config))?)
     }
 
     /// Opens a store that the member has received, but not installed.

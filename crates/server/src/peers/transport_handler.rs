@@ -2,7 +2,7 @@
 //! databases of received snapshots.
 
 use crate::background;
-use crate::boot::install;
+use crate::data_dir::install;
 use crate::shared::Shared;
 use crate::stages::driver::Input;
 use bytes::Bytes;

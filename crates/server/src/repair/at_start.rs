@@ -12,12 +12,12 @@ use super::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 use super::new_id::{self, Obstacle};
 use super::own_files::{OwnFiles, store_verifies};
 use super::{journal, whole_store};
-use crate::boot::bootstrap::{Booted, has_log};
+use crate::boot::bootstrap::Booted;
 use crate::boot::checked::{boot, is_forced, saved_record};
 use crate::boot::decisions::{KnownCluster, Start};
-use crate::boot::dirs::Dirs;
-use crate::boot::history_file;
 use crate::boot::join::JoinedCluster;
+use crate::data_dir::Dirs;
+use crate::data_dir::history_file;
 use crate::{Config, Fatal, RepairMode};
 use lineage::{Exit, Record, Relation};
 use std::collections::BTreeSet;
@@ -172,7 +172,7 @@ impl Opening {
         }
         let lost = |reason| Fatal::Lost { path: self.config.data_dir.clone(), reason };
         let plan = self.dirs.repairs.status().plan;
-        if !has_log(&self.dirs)? {
+        if !self.dirs.has_log()? {
             // The flags would give the member its first id again.
             let error = plan
                 .must_promote
@@ -212,7 +212,7 @@ impl Opening {
     fn repair_from_own_files(&mut self, earlier: Option<Part>, error: Fatal) -> Result<(), Fatal> {
         let (config, dirs) = (&self.config, &self.dirs);
         // A missing log may be a wrong mount, and an intact but short one a wrong --wal-dir.
-        let may_be_elsewhere = !has_log(dirs)?
+        let may_be_elsewhere = !dirs.has_log()?
             || (config.wal_dir.is_some() && matches!(error, Fatal::LogBehindStore { .. }));
         if config.repair == RepairMode::Off || (may_be_elsewhere && !config.auto_join) {
             return Err(error);

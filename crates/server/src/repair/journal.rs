@@ -2,13 +2,11 @@
 
 use super::findings::{Part, Plan};
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
-use crate::boot::history_file::replace_file;
+use crate::data_dir::Dirs;
+use crate::data_dir::replace_file;
 use prost::Message as _;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
-const NAME: &str = "repair";
+use std::path::Path;
 
 /// The keys of both maps are the numbers of parts.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -28,9 +26,9 @@ pub(crate) fn load(dirs: &Dirs) {
     // A member that gets a new id can be killed after it has set its data aside, and before it has a new journal.
     let interrupted = || {
         let is_empty = matches!(wal::exists(&*dirs.fs, &dirs.wal), Ok(false));
-        read(dirs, &set_aside_path(dirs)).filter(|old| is_empty && old.plan.is_admitted())
+        read(dirs, &dirs.set_aside().journal()).filter(|old| is_empty && old.plan.is_admitted())
     };
-    let Some(journal) = read(dirs, &path(dirs)).or_else(interrupted) else { return };
+    let Some(journal) = read(dirs, &dirs.journal()).or_else(interrupted) else { return };
     dirs.repairs.update(|status| {
         (status.damage, status.repaired) = (by_part(journal.damage), by_part(journal.repaired));
         (status.majority, status.plan) = (journal.majority, journal.plan);
@@ -46,20 +44,20 @@ pub(crate) fn save(dirs: &Dirs) -> Result<(), Fatal> {
         majority: status.majority,
         plan: status.plan,
     };
-    if read(dirs, &path(dirs)).unwrap_or_default() == journal {
+    if read(dirs, &dirs.journal()).unwrap_or_default() == journal {
         return Ok(());
     }
     let mut bytes = journal.encode_to_vec();
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-    replace_file(&*dirs.history_fs, &path(dirs), &bytes)
+    replace_file(&*dirs.history_fs, &dirs.journal(), &bytes)
 }
 
 /// Moves the journal from the data that was set aside to a new directory.
 pub(super) fn carry_over(dirs: &Dirs) -> Result<(), Fatal> {
-    let (fs, member, old) = (&dirs.history_fs, dirs.member(), set_aside_path(dirs));
+    let (fs, member, old) = (&dirs.history_fs, &dirs.member, dirs.set_aside().journal());
     let carry = || {
         fs.create_dir_all(member)?;
-        if fs.exists(&old)? { fs.rename(&old, &path(dirs)) } else { Ok(()) }
+        if fs.exists(&old)? { fs.rename(&old, &dirs.journal()) } else { Ok(()) }
     };
     carry().map_err(Fatal::disk(member))
 }
@@ -72,12 +70,4 @@ fn read(dirs: &Dirs, path: &Path) -> Option<Journal> {
 
 fn by_part<T>(map: BTreeMap<i32, T>) -> BTreeMap<Part, T> {
     map.into_iter().filter_map(|(part, value)| Some((part.try_into().ok()?, value))).collect()
-}
-
-fn path(dirs: &Dirs) -> PathBuf {
-    dirs.member().join(NAME)
-}
-
-fn set_aside_path(dirs: &Dirs) -> PathBuf {
-    dirs.member().with_added_extension("removed").join(NAME)
 }

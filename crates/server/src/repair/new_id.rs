@@ -6,9 +6,9 @@ use super::findings::Replacement;
 use super::journal;
 use super::neighbours::Neighbours;
 use crate::boot::decisions::{KnownCluster, Start};
-use crate::boot::dirs::Dirs;
 use crate::boot::join::JoinedCluster;
-use crate::boot::removed_data;
+use crate::data_dir::Dirs;
+use crate::data_dir::removed_data;
 use crate::{Config, Fatal};
 use member::Member;
 
@@ -97,7 +97,7 @@ pub(super) fn join(
 ) -> Result<JoinedCluster, Obstacle> {
     let save = |replacement: &Replacement| {
         dirs.repairs.update(|status| status.plan.replacement = Some(replacement.clone()));
-        dirs.fs.create_dir_all(dirs.member()).map_err(Fatal::disk(dirs.member()))?;
+        dirs.fs.create_dir_all(&dirs.member).map_err(Fatal::disk(&dirs.member))?;
         journal::save(dirs)
     };
     // Without this record, the next start would take the removal for the decision of an operator.
@@ -117,7 +117,7 @@ pub(super) fn join(
     }
     if dirs.fs.exists(&dirs.snap).map_err(Fatal::disk(&dirs.snap))? {
         let config = Config { wal_dir: None, ..config.clone() };
-        removed_data::try_set_aside(&*dirs.fs, &config).map_err(Fatal::disk(dirs.member()))?;
+        removed_data::try_set_aside(&*dirs.fs, &config).map_err(Fatal::disk(&dirs.member))?;
     }
     journal::carry_over(dirs)?;
     Ok(JoinedCluster::new(id, cluster.id, cluster.version, cluster.members)?)

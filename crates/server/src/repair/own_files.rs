@@ -7,21 +7,20 @@ use super::findings::Part;
 use super::rewind;
 use crate::boot::checked::is_forced;
 use crate::boot::decisions::Start;
-use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
-use crate::boot::recover::{SKIPPED_TERMS, only_member, save_snapshot_file};
-use crate::boot::{bootstrap, history_file, install};
+use crate::data_dir::Dirs;
+use crate::data_dir::history_file;
+use crate::data_dir::log::{self, StoreState, Tail, only_member};
+use crate::data_dir::store::{self, OldStore};
 use crate::{Config, Fatal};
 use lineage::{Position, Progress, Record};
 use member::{Cluster, Member};
 use prost::Message as _;
 use raftpb::wal::Metadata;
-use raftpb::{ConfChange, ConfChangeType, EntryType, HardState};
+use raftpb::{ConfChange, ConfChangeType, EntryType};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use wal::Remains;
-use wal::snap::Snapshotter;
 
 /// The readable content of a data directory.
 pub(super) struct OwnFiles {
@@ -38,31 +37,15 @@ pub(super) struct OwnFiles {
     pub is_alone: bool,
 }
 
-/// The last entry of a store, and the members at that entry.
-pub(super) struct StoreState {
-    pub applied: Position,
-    cluster: Cluster,
-}
-
-impl StoreState {
-    pub(super) fn of(config: &Config, store: backend::Opened) -> Result<Self, Fatal> {
-        let machine = bootstrap::restore(config, store)?.machine;
-        let applied = Position { term: machine.term(), index: machine.consistent_index() };
-        Ok(Self { applied, cluster: machine.cluster().clone() })
-    }
-}
-
 impl OwnFiles {
     /// Reads the files. Returns `None` unless they are certain to be the files of this member.
     pub(super) fn read(config: &Config, dirs: &Dirs) -> Result<Option<Self>, Fatal> {
         // This also fails if another process uses the directory.
-        let store = match install::open_store(dirs).and_then(|store| StoreState::of(config, store))
-        {
+        let store = match store::open(dirs).and_then(|store| store::restore(config, store)) {
             Err(error) if error.is_damage() => None,
-            store => Some(store?),
+            store => Some(StoreState::of(&store?.machine)),
         };
-        let snapshot =
-            Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap).load().unwrap_or_default();
+        let snapshot = dirs.snapshotter().load().unwrap_or_default();
         // A store that ends before a snapshot has lost a part, and does not show how far the log was synced.
         let complete =
             store.as_ref().filter(|store| store.applied.index >= snapshot.index().max(1));
@@ -157,7 +140,7 @@ impl OwnFiles {
             return Ok(true);
         }
         if self.log.start == 0 {
-            set_store_aside(dirs)?;
+            store::replace(dirs, None, OldStore::Keep)?;
         }
         Ok(self.log.start == 0)
     }
@@ -174,54 +157,31 @@ impl OwnFiles {
     pub(super) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
         let Position { term, index } = store.applied;
         assert!(index >= self.log.data_start(), "the store has the data that the log lacks");
-        let (entries, mut state) = (self.log.entries_after(index, term), self.log.state);
-        let last_term = entries.last().map_or(term, raftpb::Entry::term);
-        if last_term > state.term() {
-            state = HardState { term: Some(last_term), vote: None, ..state };
-        }
-        let last_index = index + entries.len() as u64;
-        if !self.has_promises() {
+        let (entries, is_complete) = (self.log.entries_after(index, term), self.has_promises());
+        if !is_complete {
             tracing::warn!(
-                last_index,
+                last_index = index + entries.len() as u64,
                 "the end of the log is damaged, and no other member has it: continuing with all that can be read; writes \
                  that were acknowledged just before the member stopped may be lost"
             );
-            state =
-                HardState { term: Some(state.term().max(1) + SKIPPED_TERMS), vote: None, ..state };
         }
-        state.commit = Some(state.commit().clamp(index, last_index));
-        let snapshotter = Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap);
-        let snapshot = save_snapshot_file(&snapshotter, &store.cluster, store.applied)?;
-        let metadata =
-            Metadata { node_id: Some(self.id), cluster_id: self.cluster_id }.encode_to_vec();
-        Ok(wal::replace(&*dirs.fs, &dirs.wal, &metadata, &snapshot, entries, &state)?)
+        let metadata = Metadata { node_id: Some(self.id), cluster_id: self.cluster_id };
+        log::restart(dirs, metadata, store, Tail { entries, state: self.log.state, is_complete })
     }
 }
 
 /// Returns true if the store exists, all its bytes on the disk are intact, and all its revisions can be read.
 pub(super) fn store_verifies(config: &Config, dirs: &Dirs) -> bool {
     let verify = || {
-        let store = install::open_store(dirs).ok()?;
+        let store = store::open(dirs).ok()?;
         for segment in store.reader.written_segments() {
             let file = dirs.store_fs.open_uncached(&segment.path).ok()?;
             let damage = segment.find_damage(&*file, &mut |_| ControlFlow::Continue(()));
             damage.ok()?.is_none().then_some(())?;
         }
-        bootstrap::restore(config, store).ok()?.machine.image().hash().ok()
+        store::restore(config, store).ok()?.machine.image().hash().ok()
     };
     dirs.has_store() && verify().is_some()
-}
-
-/// Renames the store to `store.damaged`. Call this only if all its data is available again, because it replaces the
-/// store of the previous repair.
-pub(super) fn set_store_aside(dirs: &Dirs) -> Result<(), Fatal> {
-    if !dirs.has_store() {
-        // An interrupted repair has set the store aside already.
-        return install::remove_dir(&*dirs.fs, &dirs.store);
-    }
-    let aside = dirs.store.with_added_extension("damaged");
-    install::remove_dir(&*dirs.fs, &aside)?;
-    dirs.fs.rename(&dirs.store, &aside).map_err(Fatal::disk(&dirs.store))
 }
 
 /// Returns the peer URLs of the members, with the changes in the log. Only committed removals count.

@@ -1,7 +1,7 @@
 //! Makes a store that does not open usable again, with the entries that the log still has.
 
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
+use crate::data_dir::Dirs;
 use crate::shared::Shared;
 use crate::stages::inputs::ApplyRequest;
 

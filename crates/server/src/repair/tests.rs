@@ -1,7 +1,7 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
 use super::findings::Part;
-use crate::boot::history_file;
+use crate::data_dir::history_file;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{
     Change, Disk, ImageRefusal, ImageRequest, KnownCluster, Launch, Neighbours, Starting,

@@ -5,12 +5,13 @@
 
 use super::findings::Part;
 use super::neighbours::{ImageRefusal, ImageRequest};
-use super::own_files::{OwnFiles, StoreState, set_store_aside};
-use crate::boot::dirs::Dirs;
-use crate::boot::install;
+use super::own_files::OwnFiles;
+use crate::data_dir::Dirs;
+use crate::data_dir::log::StoreState;
+use crate::data_dir::remove_dir;
+use crate::data_dir::store::{self, OldStore};
 use crate::shared::Shared;
 use crate::{Config, Fatal};
-use apply::stream::Head;
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -40,27 +41,27 @@ pub(super) fn receive(
     dirs: &Dirs,
     response: &mut dyn Read,
 ) -> io::Result<StoreState> {
-    let head = Head::read(response)?;
-    let store = install::create_new_store(dirs).map_err(io::Error::other)?;
-    let fill = || {
-        if dirs.history_fs.free_bytes(dirs.member()).is_some_and(|free| free < head.estimated_bytes)
-        {
-            let needed = head.estimated_bytes.div_ceil(1 << 20);
-            return Err(io::Error::other(format!(
-                "the new store needs {needed} MiB: free space on this member's disk"
-            )));
-        }
-        head.import(response, store)?;
-        let store = backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store, dirs.store_options);
-        StoreState::of(config, store.map_err(io::Error::other)?).map_err(io::Error::other)
+    let new = dirs.new_store();
+    let mut fill = || {
+        store::receive(dirs, &new, response, |head| {
+            match dirs.history_fs.free_bytes(&dirs.member) {
+                Some(free) if free < head.estimated_bytes => Err(format!(
+                    "the new store needs {} MiB: free space on this member's disk",
+                    head.estimated_bytes.div_ceil(1 << 20)
+                )),
+                _ => Ok(()),
+            }
+        })?;
+        let store = backend::open(Arc::clone(&dirs.store_fs), &new, dirs.store_options);
+        let restored = store::restore(config, store.map_err(io::Error::other)?);
+        Ok(StoreState::of(&restored.map_err(io::Error::other)?.machine))
     };
     // The next start also removes it.
-    fill().inspect_err(|_| drop(install::remove_dir(&*dirs.fs, &dirs.new_store)))
+    fill().inspect_err(|_| drop(remove_dir(&*dirs.fs, &new)))
 }
 
 /// Puts `store.new` into service.
 pub(super) fn install(dirs: &Dirs, files: &OwnFiles, new: &StoreState) -> Result<(), Fatal> {
     files.restart_log(dirs, new)?;
-    set_store_aside(dirs)?;
-    dirs.fs.rename(&dirs.new_store, &dirs.store).map_err(Fatal::disk(&dirs.store))
+    store::replace(dirs, Some(&dirs.new_store()), OldStore::Keep)
 }

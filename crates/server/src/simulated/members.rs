@@ -7,9 +7,8 @@
 //! that are not in `MailboxState::peers`.
 
 use super::Member;
-use crate::boot::bootstrap::has_log;
-use crate::boot::dirs::Dirs;
 use crate::boot::join::JoinedCluster;
+use crate::data_dir::Dirs;
 use crate::peers::Peers;
 use crate::requests::members;
 use crate::stages::driver::Input;
@@ -95,7 +94,7 @@ impl Member {
         dirs: &Dirs,
         join_response: Option<JoinResponse>,
     ) -> Result<Option<JoinedCluster>, Fatal> {
-        if has_log(dirs)? || config.new_cluster {
+        if dirs.has_log()? || config.new_cluster {
             return Ok(None);
         }
         let reason = || "a member that joins needs the member list of the cluster".to_owned();

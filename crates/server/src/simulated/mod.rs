@@ -5,7 +5,7 @@
 
 use crate::assemble::Parts;
 use crate::backup::image;
-use crate::boot::install;
+use crate::data_dir::install;
 use crate::leases::expiry::expire_leases;
 use crate::shared::Shared;
 use crate::stages::apply::ApplyStage;

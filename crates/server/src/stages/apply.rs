@@ -12,7 +12,9 @@ mod change_log;
 mod compaction;
 mod stall;
 
-use crate::boot::{install, recover};
+use crate::data_dir::install;
+use crate::data_dir::log::is_log_lost_between;
+use crate::data_dir::store::{self, OldStore};
 use crate::requests::members::is_removal_of;
 use crate::shared::Shared;
 use crate::stages::driver::{Applied, Input};
@@ -448,8 +450,8 @@ impl<O: EventHandler> ApplyStage<O> {
         let before = self.machine.cluster().clone();
         let (machine, shared) = (&mut self.machine, &self.shared);
         self.store.replace(&mut || {
-            install::replace_store(dirs, &new_store)?;
-            let replaced = machine.replace_and_publish_auth(install::open_store(dirs)?, |auth| {
+            store::replace(dirs, Some(&new_store), OldStore::Delete)?;
+            let replaced = machine.replace_and_publish_auth(store::open(dirs)?, |auth| {
                 shared.users.publish(auth);
                 // The snapshot does not show which users were deleted or have new passwords, so all must log in again.
                 shared.users.tokens.revoke_all();
@@ -578,7 +580,7 @@ impl<O: EventHandler> ApplyStage<O> {
 /// continued from its store alone, such renewals may be lost, and leases would expire too early. In that case, this
 /// function returns 0 as the previous term, which invalidates the previous leader's checkpoints.
 fn lease_terms(previous: u64, current: u64) -> lease::Terms {
-    let previous = if recover::is_log_lost_between(previous, current) { 0 } else { previous };
+    let previous = if is_log_lost_between(previous, current) { 0 } else { previous };
     lease::Terms { current, previous }
 }
 

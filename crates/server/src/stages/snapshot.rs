@@ -124,7 +124,7 @@ impl SnapshotWriter {
         // store already contains that state.
         let last = self.shared.last_snapshot.index.load(Ordering::Relaxed);
         self.snapshotter.release_snap_dbs(last)?;
-        crate::boot::received_stores::remove_before(dirs, last)?;
+        crate::data_dir::received_stores::remove_before(dirs, last)?;
         wal::purge(&*dirs.fs, &dirs.wal, config.max_wals.max(self.shared.log_files_for_backup()))?;
         crate::repair::rewind::keep_possible(&self.shared);
         Ok(())

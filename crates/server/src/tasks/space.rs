@@ -4,13 +4,12 @@
 //! `member/no-space`, with the free bytes at that time as a decimal number.
 
 use crate::Server;
-use crate::boot::history_file::replace_file;
+use crate::data_dir::replace_file;
 use crate::requests::no_space::is_active;
 use crate::shared::Shared;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmType, CompactionRequest};
 use mvcc::{Read as _, SizeQuery};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,10 +36,6 @@ impl Shared {
 
     fn free_bytes(&self, file_bytes: u64) -> u64 {
         self.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
-    }
-
-    fn alarm_note_path(&self) -> PathBuf {
-        self.dirs.member().join("no-space")
     }
 }
 
@@ -108,7 +103,7 @@ pub(crate) fn restored_alarms(machine: &apply::StateMachine) -> Vec<u64> {
 /// Raises and clears alarms. One task does both, so that they cannot overtake each other.
 pub(crate) async fn manage_alarms(server: Server, restored: Vec<u64>) {
     let shared = &server.shared;
-    let note = shared.dirs.history_fs.read(&shared.alarm_note_path()).ok();
+    let note = shared.dirs.history_fs.read(&shared.dirs.alarm_note()).ok();
     let free_at_alarm = note.and_then(|note| str::from_utf8(&note).ok()?.parse().ok());
     let mut alarms = Alarms { server: &server, free_at_alarm, has_room_since: None, restored };
     if alarms.restored.contains(&shared.id) {
@@ -198,7 +193,7 @@ impl Alarms<'_> {
     async fn note(&mut self, free_bytes: Option<u64>) {
         (self.free_at_alarm, self.has_room_since) = (free_bytes, None);
         let (fs, path) =
-            (Arc::clone(&self.server.shared.dirs.history_fs), self.server.shared.alarm_note_path());
+            (Arc::clone(&self.server.shared.dirs.history_fs), self.server.shared.dirs.alarm_note());
         let _ = spawn_blocking(move || match free_bytes {
             Some(bytes) => drop(replace_file(&*fs, &path, bytes.to_string().as_bytes())),
             None => drop(fs.remove(&path)),

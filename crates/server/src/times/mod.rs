@@ -58,11 +58,10 @@ impl Times {
     }
 
     /// Reads the file. Drops the notes after the store's `revision`, because other changes can get these revisions.
-    pub(crate) fn open(&self, fs: &dyn Fs, member_dir: &Path, revision: i64) {
-        let path = member_dir.join("times");
-        self.notes().merge(&fs.read(&path).unwrap_or_default(), revision);
+    pub(crate) fn open(&self, fs: &dyn Fs, path: &Path, revision: i64) {
+        self.notes().merge(&fs.read(path).unwrap_or_default(), revision);
         self.caught_up(revision);
-        match fs.open(&path, OpenMode::Create) {
+        match fs.open(path, OpenMode::Create) {
             Ok(file) => *self.file.lock() = Some(NotesFile { file, revision: 0 }),
             Err(error) => warn_unsaved(&error),
         }

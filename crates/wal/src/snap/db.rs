@@ -1,5 +1,5 @@
 //! Databases that were received from a leader: `<index>.snap.db`. The member then imports them into its store
-//! (`crates/server/src/boot/install.rs`).
+//! (`crates/server/src/data_dir/install.rs`).
 //!
 //! Invariant: a file with such a name is complete and durable. It is received under a temporary name, synced, and then
 //! renamed; [`vfs::Fs::rename`] syncs the directory. Each transfer has its own temporary name, because two leaders can

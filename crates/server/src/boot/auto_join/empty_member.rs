@@ -7,9 +7,9 @@
 use crate::boot::bootstrap::is_empty;
 use crate::boot::callers::Callers;
 use crate::boot::decisions::Findings;
-use crate::boot::dirs::Dirs;
 use crate::boot::initial_members::InitialMembers;
-use crate::boot::removed_data;
+use crate::data_dir::Dirs;
+use crate::data_dir::removed_data;
 use crate::peer_api::Path;
 use crate::repair::journal;
 use crate::{Config, Fatal};

@@ -5,8 +5,8 @@
 //! *database* (`snap/db`) instead of the store, which the first start imports. A *young* member has not taken a
 //! snapshot yet, so its log still has all entries.
 
-use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory::{database_with_data, find_newer};
+use crate::data_dir::Dirs;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, JoinResponse, Member, Stage};
 use crate::{Config, Fatal};

@@ -9,11 +9,12 @@
 //!   without the other members;
 //! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
-use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory;
-use crate::boot::install;
 use crate::boot::recover;
-use crate::offline::PARTIAL;
+use crate::data_dir::Dirs;
+use crate::data_dir::layout::{IMPORTED, PARTIAL};
+use crate::data_dir::store::{self, OldStore};
+use crate::data_dir::{Layout, remove_dir};
 use crate::{Config, Fatal};
 use backend::Opened;
 use member::Cluster;
@@ -25,7 +26,7 @@ use std::path::{Path, PathBuf};
 /// - a `--data-dir` that is the folder `member` of a data directory.
 pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let data_dir = &config.data_dir;
-    let default_log = data_dir.join("member").join("wal");
+    let default_log = Layout::new(data_dir, None).wal;
     if config.wal_dir.is_some() && wal::exists(&*dirs.fs, &default_log)? {
         let (wal_dir, log) = (dirs.wal.display(), default_log.display());
         let reason = format!(
@@ -34,11 +35,11 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
         );
         return Err(Fatal::Config { field: "wal-dir", reason });
     }
-    if exists(dirs, &data_dir.join("member"))? {
+    if dirs.exists(&dirs.member)? {
         return Ok(());
     }
     let partial = data_dir.join(PARTIAL);
-    if exists(dirs, &partial)? {
+    if dirs.exists(&partial)? {
         let reason = format!(
             "--data-dir: {} is from a `restore` or `export` that did not finish: run it again, or remove \
              this directory",
@@ -47,15 +48,16 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
         return Err(Fatal::Config { field: "data-dir", reason });
     }
     // These files belong in `<data-dir>/member`. If they are directly in `--data-dir`, the flag is one level too deep.
-    let has_member_files = wal::exists(&*dirs.fs, &data_dir.join("wal"))?
-        || exists(dirs, &data_dir.join("snap").join("db"))?
-        || exists(dirs, &data_dir.join("store").join("lock"))?;
+    let deeper = Layout::inside(data_dir);
+    let has_member_files = wal::exists(&*dirs.fs, &deeper.wal)?
+        || dirs.exists(&deeper.database())?
+        || dirs.exists(&deeper.store_lock())?;
     if !has_member_files {
         return Ok(());
     }
     let data_dir_text = data_dir.display();
     let remedy = match (data_dir.file_name(), data_dir.parent()) {
-        (Some(name), Some(parent)) if name == "member" && parent != Path::new("") => {
+        (Some(name), Some(parent)) if dirs.member.ends_with(name) && parent != Path::new("") => {
             format!("specify its parent directory, {}", parent.display())
         }
         _ => format!("move its content into {data_dir_text}/member"),
@@ -72,7 +74,7 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
 /// [`Fatal::Config`] if other members may have entries that the database lacks, or if the database has keys but no
 /// applied index. No existing file has changed.
 pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> {
-    let opened = install::open_store(dirs)?;
+    let opened = store::open(dirs)?;
     let applied = opened.store.consistent_index();
     let database = etcd_directory::database_with_data(dirs)?;
     // After an import, etcd may have run on the directory again and applied more entries.
@@ -89,14 +91,14 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
     // `member_to_continue` returns this member's id if it is the only member, or if `--force-new-cluster` selects it. A
     // database without an applied index is always rejected.
     if database.index == 0 || recover::member_to_continue(config, &cluster).is_none() {
-        install::remove_dir(&*dirs.fs, &dirs.new_store)?;
+        remove_dir(&*dirs.fs, &dirs.new_store())?;
         // This error applies if the database lists a single member, and the flags describe a different one.
         let error = recover::other_member_error(config, dirs, &database.path, &cluster);
         let error = error.filter(|_| database.index > 0);
         return Err(error.unwrap_or_else(|| missing_log_error(dirs, &database, &cluster)));
     }
-    install::replace_store(dirs, &dirs.new_store)?;
-    install::open_store(dirs)
+    store::replace(dirs, Some(&dirs.new_store()), OldStore::Delete)?;
+    store::open(dirs)
 }
 
 fn missing_log_error(
@@ -120,15 +122,14 @@ fn missing_log_error(
 
 /// Rejects a directory with files of an earlier member. Call this only if the member will not continue from these
 /// files: it joins a cluster, or its store is empty.
-pub(super) fn check_no_data(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
     let Some(path) = leftover_file(dirs)? else { return Ok(()) };
-    let member = config.data_dir.join("member");
     let reason = format!(
         "{} is from an earlier member, whose log is not in {}. If the log is in another directory, name \
          it with --wal-dir. If it is lost, restore a backup. To start without the old data, move {} away",
         path.display(),
         dirs.wal.display(),
-        member.display()
+        dirs.member.display()
     );
     Err(Fatal::Config { field: "data-dir", reason })
 }
@@ -140,9 +141,9 @@ pub(super) fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
         return Ok(Some(database.path));
     }
     let is_data = |name: &String| {
-        name.contains(".seg") || name.contains(".snap") || name.starts_with("db.imported")
+        name.contains(".seg") || name.contains(".snap") || name.starts_with(IMPORTED)
     };
-    for dir in [&dirs.store, &dirs.old_store, &dirs.snap] {
+    for dir in [&dirs.store, &dirs.old_store(), &dirs.snap] {
         let names = match dirs.fs.read_dir(dir) {
             Err(error) if error.is_not_found() => continue,
             names => names.map_err(Fatal::disk(dir))?,
@@ -152,8 +153,4 @@ pub(super) fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
         }
     }
     Ok(None)
-}
-
-fn exists(dirs: &Dirs, path: &Path) -> Result<bool, Fatal> {
-    dirs.fs.exists(path).map_err(Fatal::disk(path))
 }

@@ -5,7 +5,7 @@
 
 use super::EtcdDatabase;
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
+use crate::data_dir::Dirs;
 use apply::StateMachine;
 use backend::{Bucket, Revision, RevisionKey};
 use bolt::Source as _;

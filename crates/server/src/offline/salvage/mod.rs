@@ -14,9 +14,10 @@ mod replay;
 mod state;
 
 use super::ProgressCallback;
-use super::directory::{check_new, wal_dir};
+use super::directory::check_new;
 use crate::Fatal;
-use crate::boot::received_stores::index_in;
+use crate::data_dir::layout::{IMPORTED, Layout};
+use crate::data_dir::received_stores::index_in;
 use crate::offline::restore::FIRST_TERM;
 use backend::salvage::Files;
 use bytes::Bytes;
@@ -106,10 +107,10 @@ fn salvage_on(
 ) -> Result<Salvaged, Fatal> {
     check_new(&*disk, options.into, None)?;
     let fs: Arc<dyn Fs> = Arc::new(OverlayFs::new(Arc::clone(&disk)));
-    let (member, wal) =
-        (options.data_dir.join("member"), wal_dir(options.data_dir, options.wal_dir));
-    let _locks = lock_source(&*fs, &member, &wal)?;
-    let snap_files = list(&*fs, &member.join("snap"))?;
+    let layout = Layout::new(options.data_dir, options.wal_dir);
+    let _locks = lock_source(&*fs, &layout)?;
+    let Layout { member, wal, snap, store, .. } = layout;
+    let snap_files = list(&*fs, &snap)?;
     let snapshots =
         snap_files.iter().filter(|path| path.extension().is_some_and(|suffix| suffix == "snap"));
     let snapshots: Vec<_> = snapshots.filter_map(|path| wal::snap::read(&*fs, path).ok()).collect();
@@ -117,7 +118,7 @@ fn salvage_on(
     let mut log =
         Log::read(&fs, &wal, restored.map_or(0, raftpb::Snapshot::index), report_progress)?;
     log.last_index = log.last_index.max(snapshots.last().map_or(0, raftpb::Snapshot::index));
-    let sources = Sources::new(log, Files::open(&*fs, &member.join("store"))?)?;
+    let sources = Sources::new(log, Files::open(&*fs, &store)?)?;
     let mut warnings = Vec::new();
     let mut received = list(&*fs, &member)?;
     received.retain(|dir| dir.file_name().and_then(|name| index_in(name.to_str()?)).is_some());
@@ -150,7 +151,7 @@ fn best_state(
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     // Beside a store, `db` can be any backup that an operator has copied there.
     let imported = snap_files.iter().rfind(|path| {
-        name(path).starts_with("db.imported") || (name(path) == "db" && sources.store.bytes == 0)
+        name(path).starts_with(IMPORTED) || (name(path) == "db" && sources.store.bytes == 0)
     });
     let databases =
         snap_files.iter().filter(|path| name(path).ends_with(".snap.db")).chain(imported);
@@ -204,7 +205,8 @@ fn best_state(
 }
 
 /// Checks that the directories exist, and keeps a server from using them.
-fn lock_source(fs: &dyn Fs, member: &Path, wal: &Path) -> Result<Vec<Box<dyn File>>, Fatal> {
+fn lock_source(fs: &dyn Fs, layout: &Layout) -> Result<Vec<Box<dyn File>>, Fatal> {
+    let Layout { member, wal, store, .. } = layout;
     for (field, dir, remedy) in [
         ("data-dir", member, "specify the data directory of a member"),
         (
@@ -224,11 +226,11 @@ fn lock_source(fs: &dyn Fs, member: &Path, wal: &Path) -> Result<Vec<Box<dyn Fil
         .into_iter()
         .rfind(|path| path.extension().is_some_and(|suffix| suffix == "wal"));
     let mut locks = Vec::new();
-    for path in tail.into_iter().chain([member.join("store/lock")]) {
+    for path in tail.into_iter().chain([layout.store_lock()]) {
         match fs.open(&path, OpenMode::Write).and_then(|file| file.try_lock().map(|()| file)) {
             Err(error) if error.is_not_found() => {}
             Err(error) if error.is_locked() => {
-                return Err(backend::Error::Locked { dir: member.join("store") }.into());
+                return Err(backend::Error::Locked { dir: store.clone() }.into());
             }
             file => locks.push(file.map_err(Fatal::disk(&path))?),
         }

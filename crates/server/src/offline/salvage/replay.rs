@@ -3,7 +3,7 @@
 
 use super::log::{Access, Keys, request_of};
 use super::state::{SmallBuckets, State, in_revision_order};
-use crate::boot::bootstrap::restore;
+use crate::data_dir::store::restore;
 use crate::offline::ProgressCallback;
 use crate::offline::directory::Meter;
 use crate::{Config, Fatal};

@@ -2,7 +2,7 @@
 
 use super::KeyLoss;
 use crate::Fatal;
-use crate::boot::install::open_database;
+use crate::data_dir::install::open_database;
 use crate::offline::stopped::StoppedMember;
 use backend::salvage::Version;
 use backend::{Bucket, Revision, RevisionKey};

@@ -4,7 +4,7 @@
 //! candidate, which the remains of the record must confirm.
 
 use super::Round;
-use crate::boot::dirs::Dirs;
+use crate::data_dir::Dirs;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
 use prost::Message as _;

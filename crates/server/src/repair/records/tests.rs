@@ -340,7 +340,7 @@ fn invalid_messages_patch_nothing() {
 fn start_after_rewind(peer: &Subject, disk: MemFs, log_start: u64) -> Option<Subject> {
     let mut dirs = peer.single.member.shared().dirs.clone();
     dirs.store_fs = Arc::new(disk.clone());
-    let opens = crate::boot::install::open_store(&dirs).is_ok();
+    let opens = crate::data_dir::store::open(&dirs).is_ok();
     (opens || make_openable(&dirs, log_start).unwrap())
         .then(|| Subject::start_on(disk, RepairMode::All))
 }

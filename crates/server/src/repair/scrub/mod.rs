@@ -123,13 +123,9 @@ impl Shared {
         damaged
     }
 
-    fn scrub_progress_path(&self) -> PathBuf {
-        self.dirs.history.with_file_name("scrub")
-    }
-
     /// Restores the time of the last pass, and returns the name after which an interrupted pass continues.
     fn load_scrub_progress(&self) -> String {
-        let bytes = self.dirs.history_fs.read(&self.scrub_progress_path()).unwrap_or_default();
+        let bytes = self.dirs.history_fs.read(&self.dirs.scrub_progress()).unwrap_or_default();
         let mut lines = str::from_utf8(&bytes).unwrap_or_default().lines();
         let Some(time) = lines.next().and_then(|time| time.parse().ok()) else {
             return String::new();
@@ -143,7 +139,7 @@ impl Shared {
         let text = format!("{}\n{checked}\n", self.metrics.scrub.last_pass.get());
         let is_closed = lock(&self.is_directory_closed);
         if !*is_closed {
-            let file = self.dirs.history_fs.open(&self.scrub_progress_path(), OpenMode::Truncate);
+            let file = self.dirs.history_fs.open(&self.dirs.scrub_progress(), OpenMode::Truncate);
             let _ = file.and_then(|file| file.write_at(text.as_bytes(), 0));
         }
     }

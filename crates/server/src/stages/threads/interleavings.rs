@@ -6,7 +6,7 @@
 use super::{FailureReporter, run_driver, start};
 use crate::assemble::Parts;
 use crate::background::thread;
-use crate::boot::install;
+use crate::data_dir::install;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::simulated::testing::{NoPeers, SingleMember, parts, put};

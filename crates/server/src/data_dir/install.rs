@@ -20,15 +20,16 @@
 //! the place of both the database and `store.new`.
 
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
-use crate::boot::received_stores;
+use crate::data_dir::Dirs;
+use crate::data_dir::received_stores;
+use crate::data_dir::remove_dir;
+use crate::data_dir::store::{self, OldStore};
 use crate::metrics::Metrics;
 use apply::stream::MAGIC;
 use backend::Opened;
 use bolt::ReadAt;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Instant;
 use vfs::{File, Fs, OpenMode};
 use wal::snap::Snapshotter;
@@ -43,7 +44,7 @@ pub(crate) fn receive_database(
     from: &mut dyn io::Read,
     index: u64,
 ) -> Result<(), Fatal> {
-    let snapshotter = Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap);
+    let snapshotter = dirs.snapshotter();
     let started_at = Instant::now();
     let mut start = Vec::new();
     let read = from.take(MAGIC.len() as u64).read_to_end(&mut start);
@@ -84,29 +85,8 @@ pub(crate) fn import_snapshot(
     }
     let path = snapshotter.db_file_path(index)?;
     let database = open_database(&*dirs.fs, &path)?;
-    let imported = apply::import(&database, &mut create_new_store(dirs)?, (index, term));
-    imported.map(|()| dirs.new_store.clone()).map_err(Fatal::image(&path))
-}
-
-/// Creates an empty `store.new`.
-pub(crate) fn create_new_store(dirs: &Dirs) -> Result<Opened, Fatal> {
-    remove_dir(&*dirs.fs, &dirs.new_store)?;
-    Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store, dirs.store_options)?)
-}
-
-/// Replaces the store with the one in `new`. Neither may be open.
-pub(crate) fn replace_store(dirs: &Dirs, new: &Path) -> Result<(), Fatal> {
-    remove_dir(&*dirs.fs, &dirs.old_store)?;
-    // `Fs::rename` also syncs the directory, so each rename is durable when it returns.
-    let rename = |from: &Path, to: &Path| dirs.fs.rename(from, to).map_err(Fatal::disk(from));
-    rename(&dirs.store, &dirs.old_store)?;
-    rename(new, &dirs.store)?;
-    remove_dir(&*dirs.fs, &dirs.old_store)
-}
-
-/// Opens the store.
-pub(crate) fn open_store(dirs: &Dirs) -> Result<Opened, Fatal> {
-    Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.store, dirs.store_options)?)
+    let imported = apply::import(&database, &mut store::create_new(dirs)?, (index, term));
+    imported.map(|()| dirs.new_store()).map_err(Fatal::image(&path))
 }
 
 /// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
@@ -131,8 +111,8 @@ pub(crate) fn complete_replacement(
     // `opened` holds the lock, so no other process receives a store.
     received_stores::remove_leftovers(dirs)?;
     if opened.store.consistent_index() >= index {
-        remove_dir(&*dirs.fs, &dirs.new_store)?;
-        remove_dir(&*dirs.fs, &dirs.old_store)?;
+        remove_dir(&*dirs.fs, &dirs.new_store())?;
+        remove_dir(&*dirs.fs, &dirs.old_store())?;
         remove_databases(dirs, snapshotter, opened.store.consistent_index());
         return Ok(opened);
     }
@@ -143,17 +123,13 @@ pub(crate) fn complete_replacement(
         Err(error) => return Err(error.into()),
     }
     drop(opened);
-    replace_store(dirs, &import_snapshot(dirs, snapshotter, (index, term))?)?;
+    store::replace(
+        dirs,
+        Some(&import_snapshot(dirs, snapshotter, (index, term))?),
+        OldStore::Delete,
+    )?;
     remove_databases(dirs, snapshotter, index);
-    open_store(dirs)
-}
-
-/// Removes a directory, if it exists.
-pub(crate) fn remove_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Fatal> {
-    match fs.remove_dir_all(dir) {
-        Err(error) if !error.is_not_found() => Err(Fatal::disk(dir)(error)),
-        _ => Ok(()),
-    }
+    store::open(dirs)
 }
 
 /// A database file, which a [`bolt::Reader`] reads.
@@ -182,6 +158,7 @@ impl ReadAt for Database {
 mod tests {
     use super::*;
     use crate::simulated::testing::SingleMember;
+    use std::sync::Arc;
 
     #[test]
     fn an_invalid_database_is_deleted() {

@@ -10,8 +10,8 @@
 //! data without a log, and fail.
 
 use crate::Config;
-use crate::boot::dirs::HISTORY;
-use crate::boot::history_file;
+use crate::data_dir::history_file;
+use crate::data_dir::layout::{Layout, number_in, numbered_path, removing_path, set_aside_path};
 use lineage::Record;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,13 +34,13 @@ pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
 /// Like [`set_aside`], but returns the error.
 pub(crate) fn try_set_aside(fs: &dyn Fs, config: &Config) -> Result<()> {
     number_previous(fs, config)?;
-    config.wal_dir.as_deref().map_or(Ok(()), |log| rename(fs, log, &temporary_path(log)))?;
+    config.wal_dir.as_deref().map_or(Ok(()), |log| rename(fs, log, &removing_path(log)))?;
     rename_all(fs, config)
 }
 
 /// Returns true if the member has data that was set aside.
 pub(crate) fn exists(fs: &dyn Fs, config: &Config) -> Result<bool> {
-    fs.exists(&final_path(&config.data_dir.join("member")))
+    fs.exists(&Layout::of(config).set_aside().member)
 }
 
 /// Deletes the numbered directories whose records satisfy `is_superseded`. The latest data always stays.
@@ -50,12 +50,10 @@ pub(crate) fn delete_superseded(
     is_superseded: impl Fn(&Record) -> bool,
 ) -> Result<()> {
     for name in fs.read_dir(&config.data_dir)? {
-        let Some(number) =
-            name.strip_prefix("member.removed-").and_then(|number| number.parse().ok())
-        else {
+        let Some(number) = number_in(&name) else {
             continue;
         };
-        let record = history_file::read(fs, &config.data_dir.join(&name).join(HISTORY));
+        let record = history_file::read(fs, &Layout::inside(config.data_dir.join(&name)).history);
         if !matches!(record, Ok(Some(record)) if is_superseded(&record)) {
             continue;
         }
@@ -76,8 +74,8 @@ fn number_previous(fs: &dyn Fs, config: &Config) -> Result<()> {
     };
     let number = (1..u32::MAX).find(|number| !is_used(*number)).unwrap_or_default();
     for path in directories(config) {
-        if fs.exists(&final_path(&path))? {
-            rename(fs, &final_path(&path), &numbered_path(&path, number))?;
+        if fs.exists(&set_aside_path(&path))? {
+            rename(fs, &set_aside_path(&path), &numbered_path(&path, number))?;
         }
     }
     Ok(())
@@ -86,11 +84,7 @@ fn number_previous(fs: &dyn Fs, config: &Config) -> Result<()> {
 /// Returns the directories of a member. A path without a name at its end cannot get a suffix, and is omitted.
 fn directories(config: &Config) -> impl Iterator<Item = PathBuf> {
     let log = config.wal_dir.clone().filter(|log| log.file_name().is_some());
-    log.into_iter().chain([config.data_dir.join("member")])
-}
-
-fn numbered_path(path: &Path, number: u32) -> PathBuf {
-    path.with_added_extension(format!("removed-{number}"))
+    log.into_iter().chain([Layout::of(config).member])
 }
 
 /// Completes [`set_aside`] if the process was killed during it. Call this only if the member has no log.
@@ -99,16 +93,16 @@ fn numbered_path(path: &Path, number: u32) -> PathBuf {
 /// If a directory cannot be renamed.
 pub(crate) fn complete(fs: &dyn Fs, config: &Config) -> Result<()> {
     let Some(log) = config.wal_dir.as_deref() else { return Ok(()) };
-    let temporary = temporary_path(log);
+    let temporary = removing_path(log);
     let is_incomplete = temporary != log && fs.exists(&temporary)?;
     if is_incomplete { rename_all(fs, config) } else { Ok(()) }
 }
 
 /// Renames the data, and then gives a separate log its final name. The log must already have its temporary name.
 fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
-    let data = config.data_dir.join("member");
-    let log = config.wal_dir.as_deref().map(|log| (temporary_path(log), final_path(log)));
-    for (path, target) in [(data.clone(), final_path(&data))].into_iter().chain(log) {
+    let data = Layout::of(config).member;
+    let log = config.wal_dir.as_deref().map(|log| (removing_path(log), set_aside_path(log)));
+    for (path, target) in [(data.clone(), set_aside_path(&data))].into_iter().chain(log) {
         // A path can be missing: a killed process may have renamed the data already, and a log inside the directory of
         // the data has moved with that directory.
         if fs.exists(&path)? {
@@ -136,22 +130,11 @@ fn rename(fs: &dyn Fs, path: &Path, target: &Path) -> Result<()> {
     fs.rename(path, target)
 }
 
-/// Returns the path beside `path` with the suffix `.removed`. A slash at the end of `path` has no effect. A path
-/// without a name at its end, such as `.` or `..`, is returned unchanged.
-fn final_path(path: &Path) -> PathBuf {
-    path.with_added_extension("removed")
-}
-
-/// Like [`final_path`], with the suffix `.removing`. The log has this path until the data is renamed.
-fn temporary_path(log: &Path) -> PathBuf {
-    log.with_added_extension("removing")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::boot::bootstrap::check_for_log;
-    use crate::boot::dirs::Dirs;
+    use crate::data_dir::Dirs;
     use std::fs;
     use std::sync::Arc;
     use testkit::Logs;
@@ -182,21 +165,21 @@ mod tests {
             assert!(lines.len() == 2 && lines[0].contains("data/member.removed"), "{lines:?}");
             for path in [&data, &log] {
                 assert!(!path.exists(), "{removal}: the member would not join again");
-                let kept = OsFs.read_dir(&final_path(path)).expect("the data is set aside");
+                let kept = OsFs.read_dir(&set_aside_path(path)).expect("the data is set aside");
                 assert_eq!(kept, [removal], "the latest data has no number");
             }
         }
         let first = || [&data, &log].map(|path| numbered_path(path, 1).join("first").exists());
         delete_superseded(&OsFs, &config, |_| true).unwrap();
         assert_eq!(first(), [true; 2], "data without a record has no proof");
-        for path in [numbered_path(&data, 1), final_path(&data)] {
-            fs::write(path.join(HISTORY), Record::default().to_file()).unwrap();
+        for path in [numbered_path(&data, 1), set_aside_path(&data)] {
+            fs::write(path.join("history"), Record::default().to_file()).unwrap();
         }
         for is_superseded in [false, true] {
             delete_superseded(&OsFs, &config, |_| is_superseded).unwrap();
             assert_eq!(first(), [!is_superseded; 2]);
         }
-        assert!(final_path(&data).join("second").exists());
+        assert!(set_aside_path(&data).join("second").exists());
         // The log cannot be renamed, because it does not exist.
         write(&data, "third");
         set_aside(&OsFs, &config);

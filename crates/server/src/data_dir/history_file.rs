@@ -3,13 +3,13 @@
 //! A member also runs without the file: it then remembers nothing about its peers, as after an import from etcd.
 
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
+use crate::data_dir::{Dirs, replace_file};
 use apply::StateMachine;
 use backend::Bucket;
 use bolt::Source as _;
 use lineage::Record;
 use std::path::Path;
-use vfs::{Fs, OpenMode};
+use vfs::Fs;
 
 /// Returns the saved record, or `None` if the file is missing or damaged.
 pub(crate) fn read(fs: &dyn Fs, path: &Path) -> Result<Option<Record>, Fatal> {
@@ -27,18 +27,6 @@ pub(crate) fn read(fs: &dyn Fs, path: &Path) -> Result<Option<Record>, Fatal> {
 
 pub(crate) fn write(dirs: &Dirs, record: &Record) -> Result<(), Fatal> {
     replace_file(&*dirs.history_fs, &dirs.history, &record.to_file())
-}
-
-/// Replaces a small file. A crash leaves the old or the new content.
-pub(crate) fn replace_file(fs: &dyn Fs, path: &Path, content: &[u8]) -> Result<(), Fatal> {
-    let temporary = path.with_added_extension("tmp");
-    let write = || {
-        let file = fs.open(&temporary, OpenMode::Truncate)?;
-        file.write_at(content, 0)?;
-        file.sync_data()?;
-        fs.rename(&temporary, path)
-    };
-    write().map_err(Fatal::disk(path))
 }
 
 /// Returns the origin of a log that starts with this restored store. It omits the buckets that the restore writes,

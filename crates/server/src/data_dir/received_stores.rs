@@ -10,25 +10,27 @@
 //! Removing the leftover would then empty the member's store.
 
 use crate::Fatal;
-use crate::boot::dirs::Dirs;
-use crate::metrics::RECEIVED;
-use apply::stream::Head;
-use std::io::{self, Read};
+use crate::data_dir::Dirs;
+use crate::data_dir::layout::RECEIVED;
+use crate::data_dir::store;
+use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use vfs::OpenMode;
 
 /// Saves a stream as the store of the snapshot at `index`. An existing store of that snapshot is kept, because the log
 /// may already refer to it.
 pub(crate) fn save(dirs: &Dirs, from: &mut dyn Read, index: u64) -> Result<(), Fatal> {
-    let (temporary, path) = (temporary_path(dirs), path(dirs, index));
+    let (temporary, path) = (temporary_path(dirs), dirs.received_store(index));
     let mut save = || {
-        fill(dirs, &temporary, from, index)
-            .map_err(|error| wal::snap::Error::Receive { index, reason: go::error_text(&error) })?;
+        store::receive(dirs, &temporary, from, |head| match head.index {
+            received if received == index => Ok(()),
+            received => Err(format!("the received store is at entry {received}")),
+        })
+        .map_err(|error| wal::snap::Error::Receive { index, reason: go::error_text(&error) })?;
         match find(dirs, index)? {
             // Its rename may have failed before it became durable.
-            Some(_) => dirs.fs.sync_dir(dirs.member()),
+            Some(_) => dirs.fs.sync_dir(&dirs.member),
             None => dirs.fs.rename(&temporary, &path),
         }
         .map_err(Fatal::disk(&path))
@@ -39,19 +41,9 @@ pub(crate) fn save(dirs: &Dirs, from: &mut dyn Read, index: u64) -> Result<(), F
     saved.inspect(|()| tracing::info!(path = %path.display(), "saved received database"))
 }
 
-fn fill(dirs: &Dirs, dir: &Path, from: &mut dyn Read, index: u64) -> io::Result<()> {
-    let head = Head::read(from)?;
-    if head.index != index {
-        return Err(io::Error::other(format!("the received store is at entry {}", head.index)));
-    }
-    // With `store_fs`, an error would count as a failure of the member's own store.
-    let store = backend::open(Arc::clone(&dirs.snap_fs), dir, dirs.store_options);
-    head.import(from, store.map_err(io::Error::other)?)
-}
-
 /// Returns the store of the snapshot at `index`, if it was received.
 pub(crate) fn find(dirs: &Dirs, index: u64) -> Result<Option<PathBuf>, Fatal> {
-    let path = path(dirs, index);
+    let path = dirs.received_store(index);
     Ok(dirs.fs.exists(&path).map_err(Fatal::disk(&path))?.then_some(path))
 }
 
@@ -89,16 +81,16 @@ fn remove_all(
     matches: impl Fn(&str) -> bool,
     remove: impl Fn(&Path) -> vfs::Result<()>,
 ) -> Result<(), Fatal> {
-    let removed = dirs.fs.read_dir(dirs.member()).and_then(|names| {
+    let removed = dirs.fs.read_dir(&dirs.member).and_then(|names| {
         names
             .iter()
             .filter(|name| matches(name))
-            .try_for_each(|name| remove(&dirs.member().join(name)))
+            .try_for_each(|name| remove(&dirs.member.join(name)))
     });
     match removed {
         // Another thread removes the same stores.
         Err(error) if error.is_not_found() => Ok(()),
-        removed => removed.map_err(Fatal::disk(dirs.member())),
+        removed => removed.map_err(Fatal::disk(&dirs.member)),
     }
 }
 
@@ -113,13 +105,9 @@ fn remove_slowly(dirs: &Dirs, store: &Path) -> vfs::Result<()> {
     dirs.snap_fs.remove_dir_all(store)
 }
 
-fn path(dirs: &Dirs, index: u64) -> PathBuf {
-    dirs.member().join(format!("{RECEIVED}{index:016x}"))
-}
-
 fn temporary_path(dirs: &Dirs) -> PathBuf {
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    dirs.member().join(format!("{RECEIVED}tmp.{:016x}", NEXT.fetch_add(1, Ordering::Relaxed)))
+    dirs.member.join(format!("{RECEIVED}tmp.{:016x}", NEXT.fetch_add(1, Ordering::Relaxed)))
 }
 
 #[cfg(test)]
@@ -127,6 +115,7 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::simulated::testing::SingleMember;
+    use std::sync::Arc;
     use vfs::MemFs;
 
     fn start(disk: &MemFs) -> (SingleMember, Dirs) {
@@ -146,7 +135,7 @@ mod tests {
 
     fn indexes(dirs: &Dirs) -> Vec<Option<u64>> {
         dirs.fs
-            .read_dir(dirs.member())
+            .read_dir(&dirs.member)
             .unwrap_or_default()
             .iter()
             .filter(|name| name.starts_with(RECEIVED))
@@ -177,13 +166,13 @@ mod tests {
         let disk = MemFs::new();
         let (_, dirs) = start(&disk);
         save(&dirs, &mut &stream[..], index).unwrap();
-        dirs.fs.rename(&dirs.store, &dirs.old_store).unwrap();
+        dirs.fs.rename(&dirs.store, &dirs.old_store()).unwrap();
         disk.fail_power_after(1);
-        dirs.fs.rename(&path(&dirs, index), &dirs.store).unwrap_err();
+        dirs.fs.rename(&dirs.received_store(index), &dirs.store).unwrap_err();
         for seed in 0..100 {
             let disk = disk.crash(seed);
             let exists = |path: &Path| vfs::Fs::exists(&disk, path).unwrap();
-            assert_ne!(exists(&path(&dirs, index)), exists(&dirs.store), "seed {seed}");
+            assert_ne!(exists(&dirs.received_store(index)), exists(&dirs.store), "seed {seed}");
         }
     }
 
@@ -200,7 +189,7 @@ mod tests {
             if is_saved || !indexes(&dirs).is_empty() {
                 assert_eq!(indexes(&dirs), [Some(index)], "after {operations} operations");
                 let opened =
-                    backend::open(dirs.fs.clone(), &path(&dirs, index), dirs.store_options);
+                    backend::open(dirs.fs.clone(), &dirs.received_store(index), dirs.store_options);
                 assert_eq!(opened.unwrap().store.consistent_index(), index);
             }
             if is_saved {

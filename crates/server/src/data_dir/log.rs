@@ -1,0 +1,130 @@
+//! Reads the log, and starts it again from a store.
+
+use super::Dirs;
+use crate::{Config, Fatal};
+use apply::StateMachine;
+use lineage::Position;
+use member::Cluster;
+use prost::Message as _;
+use raftpb::wal::Metadata;
+use raftpb::{Entry, HardState, Snapshot, SnapshotMetadata};
+use std::sync::Arc;
+use tracing::warn;
+use wal::Wal;
+
+/// Number of terms that a member skips when it continues without its log. If the lost log is put back, its
+/// entries then cannot be mistaken for those that the store has applied since.
+pub(crate) const SKIPPED_TERMS: u64 = 1000;
+
+/// Returns true if the terms of two consecutive entries show that the member lost its log after the first of them, and
+/// continued without it.
+pub(crate) fn is_log_lost_between(previous: u64, term: u64) -> bool {
+    term > previous + SKIPPED_TERMS
+}
+
+/// The last entry of a store, and the members at that entry.
+pub(crate) struct StoreState {
+    pub applied: Position,
+    pub cluster: Cluster,
+}
+
+impl StoreState {
+    pub(crate) fn of(machine: &StateMachine) -> Self {
+        let applied = Position { term: machine.term(), index: machine.consistent_index() };
+        Self { applied, cluster: machine.cluster().clone() }
+    }
+}
+
+/// The part of an old log that a new one keeps.
+#[derive(Default)]
+pub(crate) struct Tail<'a> {
+    /// The entries after the last one of the store.
+    pub entries: &'a [Entry],
+    pub state: HardState,
+    /// Whether these are certain to be the member's last entries and its last vote.
+    pub is_complete: bool,
+}
+
+/// Replaces the log, if there is one, by a log that starts at the last entry of `store`. The old files stay, with the
+/// suffix `.broken`.
+pub(crate) fn restart(
+    dirs: &Dirs,
+    metadata: Metadata,
+    store: &StoreState,
+    Tail { entries, mut state, is_complete }: Tail<'_>,
+) -> Result<(), Fatal> {
+    let Position { term, index } = store.applied;
+    let last_term = entries.last().map_or(term, Entry::term);
+    if last_term > state.term() {
+        state = HardState { term: Some(last_term), vote: None, ..state };
+    }
+    if !is_complete {
+        state = HardState { term: Some(state.term().max(1) + SKIPPED_TERMS), vote: None, ..state };
+    }
+    state.commit = Some(state.commit().clamp(index, index + entries.len() as u64));
+    let (index, term, conf_state) = (Some(index), Some(term), Some(store.cluster.conf_state()));
+    dirs.snapshotter().save_snap(&Snapshot {
+        data: Some(member::v2_store_json(&store.cluster).into()),
+        metadata: Some(SnapshotMetadata { conf_state: conf_state.clone(), index, term }),
+    })?;
+    dirs.fs.create_dir_all(&dirs.wal).map_err(Fatal::disk(&dirs.wal))?;
+    let start = raftpb::wal::Snapshot { index, term, conf_state };
+    Ok(wal::replace(&*dirs.fs, &dirs.wal, &metadata.encode_to_vec(), &start, entries, &state)?)
+}
+
+/// Opens the log of a stopped member, for an export. To save memory, entries up to `applied` can lack their data.
+pub(crate) fn open(
+    dirs: &Dirs,
+    start: &raftpb::wal::Snapshot,
+    applied: u64,
+) -> Result<(Wal, wal::Contents), Fatal> {
+    let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
+    let (wal, contents, _) = read(dirs, start, locked, applied)?;
+    Ok((wal, contents))
+}
+
+/// Like [`wal::Locked::read`], but repairs a torn tail. Also returns the index up to which entries can lack their data.
+pub(crate) fn read(
+    dirs: &Dirs,
+    start: &raftpb::wal::Snapshot,
+    locked: wal::Locked,
+    applied: u64,
+) -> Result<(Wal, wal::Contents, u64), Fatal> {
+    match locked.read(dirs.wal_options, applied) {
+        Err(error @ wal::Error::Torn { .. }) => {
+            warn!(error = go::error_text(&error), "repairing the end of the log");
+            wal::repair(&*dirs.fs, &dirs.wal)?;
+            let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
+            Ok(locked.read(dirs.wal_options, applied)?)
+        }
+        opened => Ok(opened?),
+    }
+}
+
+/// Returns the id of the cluster's only member, if it is a voter. Returns `None` for a voter with a learner, because
+/// the learner can have entries that the voter has lost.
+pub(crate) fn only_member(cluster: &Cluster) -> Option<u64> {
+    let mut members = cluster.members();
+    let first = members.next().filter(|member| !member.is_learner)?;
+    members.next().is_none().then_some(first.id)
+}
+
+/// Returns the error for a member that cannot continue because the cluster has others.
+pub(crate) fn log_behind_store_error(
+    config: &Config,
+    dirs: &Dirs,
+    machine: &StateMachine,
+    id: u64,
+    log_end: u64,
+) -> Fatal {
+    let own = machine.cluster().member(id);
+    let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);
+    Fatal::LogBehindStore {
+        id,
+        name: config.name.clone(),
+        peer_urls: urls.join(","),
+        log: dirs.wal.clone(),
+        log_end,
+        store_end: machine.consistent_index(),
+    }
+}

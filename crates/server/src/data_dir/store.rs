@@ -1,0 +1,89 @@
+//! Opens, receives and replaces the store.
+
+use super::{Dirs, remove_dir};
+use crate::{Config, Fatal};
+use apply::stream::Head;
+use apply::{RestoredMachine, Settings, StateMachine};
+use backend::Opened;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+use tracing::info;
+
+/// The fate of a store that is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldStore {
+    Delete,
+    /// It stays until the next repair, so that an operator can examine it.
+    Keep,
+}
+
+/// Opens the store.
+pub(crate) fn open(dirs: &Dirs) -> Result<Opened, Fatal> {
+    Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.store, dirs.store_options)?)
+}
+
+/// Creates an empty `store.new`.
+pub(crate) fn create_new(dirs: &Dirs) -> Result<Opened, Fatal> {
+    remove_dir(&*dirs.fs, &dirs.new_store())?;
+    Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store(), dirs.store_options)?)
+}
+
+/// Loads the state machine from an open store.
+pub(crate) fn restore(config: &Config, opened: Opened) -> Result<RestoredMachine, Fatal> {
+    let settings = Settings {
+        min_lease_ttl: config.min_lease_ttl(),
+        max_learners: config.max_learners,
+        persist_checkpoints: true,
+        quota_bytes: config.quota_bytes,
+    };
+    let restored = StateMachine::restore(opened, settings)?;
+    if let Some(threshold) = config.defragment_at_start {
+        let usage = restored.reader.usage();
+        // Compat: etcd logs this line if it does not defragment at the start, and users search for it. Quorate never
+        // defragments at the start, because the store reclaims space continuously, one segment at a time.
+        info!(
+            current_db_size_bytes = usage.file_bytes,
+            current_db_size_in_use_bytes = usage.in_use_bytes().min(usage.file_bytes),
+            bootstrap_defrag_threshold_bytes = threshold,
+            "Skipping defragmentation"
+        );
+    }
+    Ok(restored)
+}
+
+/// Fills the directory `into` from the store stream of a peer, if `check` accepts its head. After an error, the caller
+/// removes the directory.
+pub(crate) fn receive(
+    dirs: &Dirs,
+    into: &Path,
+    stream: &mut dyn Read,
+    check: impl FnOnce(&Head) -> Result<(), String>,
+) -> io::Result<()> {
+    let head = Head::read(stream)?;
+    remove_dir(&*dirs.fs, into).map_err(io::Error::other)?;
+    check(&head).map_err(io::Error::other)?;
+    // With `store_fs`, an error would count as a failure of the member's own store.
+    let store = backend::open(Arc::clone(&dirs.snap_fs), into, dirs.store_options);
+    head.import(stream, store.map_err(io::Error::other)?)
+}
+
+/// Replaces the store by the one in `new`, or by none. Neither may be open. The caller must be able to get all data of
+/// the old store back, because a crash can leave the member without a store.
+pub(crate) fn replace(dirs: &Dirs, new: Option<&Path>, old: OldStore) -> Result<(), Fatal> {
+    // `Fs::rename` also syncs the directory, so each rename is durable when it returns.
+    let rename = |from: &Path, to: &Path| dirs.fs.rename(from, to).map_err(Fatal::disk(from));
+    let aside = match old {
+        OldStore::Delete => dirs.old_store(),
+        OldStore::Keep => dirs.damaged_store(),
+    };
+    if dirs.has_store() {
+        remove_dir(&*dirs.fs, &aside)?;
+        rename(&dirs.store, &aside)?;
+    } else {
+        // An interrupted replacement may have set the old store aside, and an empty one must not take its place.
+        remove_dir(&*dirs.fs, &dirs.store)?;
+    }
+    new.map_or(Ok(()), |new| rename(new, &dirs.store))?;
+    remove_dir(&*dirs.fs, &dirs.old_store())
+}
