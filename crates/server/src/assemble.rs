@@ -6,6 +6,7 @@
 
 use crate::Config;
 use crate::boot::bootstrap::Booted;
+use crate::boot::opening::Opened;
 use crate::guard::gate::Gate;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -21,7 +22,6 @@ use crate::stages::snapshot::SnapshotWriter;
 use crate::stages::store::{ClosedStoreStage, StoreStage};
 use crate::sync::Mutex;
 use crate::watches::{self, HubStage, Watches};
-use lineage::Record;
 use member::Member;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +52,7 @@ pub(crate) struct Parts<P: Peers> {
 /// which request ids are derived. `connect` creates the connections to the other members.
 pub(crate) fn assemble<P: Peers>(
     config: Config,
-    (booted, record): (Booted, Record),
+    Opened { booted, record, repairs, .. }: Opened,
     metrics: Arc<Metrics>,
     (clock, unix_millis): (Clock, u64),
     connect: impl FnOnce(&Arc<Shared>) -> P,
@@ -62,7 +62,8 @@ pub(crate) fn assemble<P: Peers>(
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
     let ids = IdGenerator::new(booted.id, unix_millis);
     let (gate, guard) = Gate::open(&config, record, &booted.raw);
-    let shared = Shared::new(config, &booted, guard, metrics, (clock, ids), (inbox, apply));
+    let shared =
+        Shared::new(config, &booted, (guard, repairs), metrics, (clock, ids), (inbox, apply));
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {

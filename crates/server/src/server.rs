@@ -82,7 +82,7 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn repairs(&self) -> &Arc<Repairs> {
-        &self.shared.dirs.repairs
+        &self.shared.repairs
     }
 
     /// The old name of [`Server::failure`].

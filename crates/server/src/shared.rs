@@ -1,7 +1,6 @@
 //! [`Shared`]: the state that all stages and tasks of a member share, and the senders of its queues. `assemble.rs`
 //! creates it.
 
-use crate::Config;
 use crate::boot::bootstrap::Booted;
 use crate::data_dir::Dirs;
 use crate::leases::audit::LeaseAudit;
@@ -19,6 +18,7 @@ use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
 use crate::times::Times;
 use crate::users::state::Users;
+use crate::{Config, Repairs};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use lease::Expiry;
 use lineage::Guard;
@@ -36,6 +36,8 @@ pub(crate) struct Shared {
     pub cluster_id: u64,
     pub config: Config,
     pub dirs: Dirs,
+    /// Receives the damage that is found in the directories.
+    pub repairs: Arc<Repairs>,
     pub metrics: Arc<Metrics>,
     /// Generates the ids of requests and leases.
     pub ids: IdGenerator,
@@ -182,7 +184,7 @@ impl Shared {
     pub(crate) fn new(
         config: Config,
         booted: &Booted,
-        guard: Guard,
+        (guard, repairs): (Guard, Arc<Repairs>),
         metrics: Arc<Metrics>,
         (clock, ids): (Clock, IdGenerator),
         (inbox, apply): (Inbox, WakingSender<ApplyRequest>),
@@ -195,11 +197,12 @@ impl Shared {
         metrics.stages.set_threshold(config.warning_request);
         let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
         expiry.load(machine.lessor().list());
-        let record_repair = Arc::new(RecordRepair::new(&booted.dirs.repairs, config.repair));
+        let record_repair = Arc::new(RecordRepair::new(&repairs, config.repair));
         record_repair.has_peers.store(machine.cluster().members().len() > 1, Ordering::Relaxed);
         record_repair.attach(&booted.restored.reader);
         Self {
             id,
+            repairs,
             record_repair,
             cluster_id: booted.cluster_id,
             ids,

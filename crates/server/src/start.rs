@@ -7,10 +7,9 @@ use crate::assemble::{Parts, assemble};
 use crate::backup::continuous::open_target;
 use crate::backup::thread::BackupThread;
 use crate::boot::auto_join::{self, EmptyMember};
-use crate::boot::bootstrap::{Booted, check_for_log};
-use crate::boot::join::{self, JoinedCluster};
-use crate::boot::quorum_check;
-use crate::boot::read_retries::read_retries;
+use crate::boot::intent::FirstStart;
+use crate::boot::network::Ports;
+use crate::boot::opening::Opened;
 use crate::corruption::{self, InitialCheck};
 use crate::data_dir::Dirs;
 use crate::leases::batches;
@@ -19,7 +18,6 @@ use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
-use crate::repair::{self, at_start::Opening, journal, network::Ports};
 use crate::requests::times::keep_times;
 use crate::server::Running;
 use crate::shared::Clock;
@@ -27,9 +25,7 @@ use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Repairs, Server, guard, tasks, watches};
-use lineage::Record;
-use member::Version;
+use crate::{Config, Fatal, Repairs, Server, boot, guard, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
 use peer::FallbackHandler;
 use std::sync::Arc;
@@ -87,60 +83,13 @@ impl Server {
         })?;
         let dialer = dialer.with_local_address(config.local_address);
         let metrics = Arc::<Metrics>::default();
-        let dirs = Dirs { repairs, ..Dirs::new(&config, &metrics) };
-        let is_restart = tokio::task::spawn_blocking({
-            let (config, dirs) = (config.clone(), dirs.clone());
-            move || {
-                let mut retries = read_retries();
-                let is_restart = retries.run(|| {
-                    journal::load(&dirs);
-                    Ok::<_, Fatal>(
-                        dirs.repairs.status().plan.is_admitted() || check_for_log(&config, &dirs)?,
-                    )
-                });
-                is_restart.map(|is_restart| (is_restart, retries))
-            }
-        });
-        // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
-        let (is_restart, retries) = is_restart.await.map_err(Fatal::ended("start"))??;
-        // `Some` if this member starts for the first time and joins an existing cluster: its identity in that cluster.
-        let joined = match (is_restart, config.new_cluster) {
-            (true, _) => None,
-            (false, true) if config.auto_join => match &empty {
-                Some(empty) => {
-                    auto_join::find_cluster(&config, &dialer, empty, ports == Ports::Served).await
-                }
-                // The member has a store without a log.
-                None => None,
-            },
-            (false, true) => {
-                // Fails if other members report that this member has run before, which means that it has lost its data.
-                join::check_new(&config, &dialer).await?;
-                None
-            }
-            (false, false) => Some(JoinedCluster::request(&config, &dialer).await?),
-        };
-        let joined_version = joined.as_ref().and_then(|joined| joined.version);
-        let random = getrandom::u64().expect("the system has a source of random numbers");
-        if config.force_new_cluster && joined.is_none() && empty.is_none() {
-            quorum_check::check_force(&config, &dirs, &dialer, random).await?;
-        }
-        let opening = Opening::new(config.clone(), dirs, joined, random);
-        let (booted, record) =
-            repair::network::open(opening, retries, &config, &dialer, ports).await?;
-        if is_restart && booted.durable > 0 && config.check_at_start {
+        let dirs = (Dirs::new(&config, &metrics), repairs);
+        let opened = boot::network::open(&config, dirs, &dialer, empty.as_ref(), ports).await?;
+        if opened.is_restart && opened.booted.durable > 0 && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
-            InitialCheck::new(&config, &booted, &dialer).check().await?;
+            InitialCheck::new(&config, &opened.booted, &dialer).check().await?;
         }
-        Ok(Self::run(
-            config,
-            (booted, record),
-            dialer,
-            metrics,
-            joined_version,
-            root_password,
-            backup_target,
-        ))
+        Ok(Self::run(config, opened, dialer, metrics, root_password, backup_target))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -151,14 +100,12 @@ impl Server {
         Dirs::new(config, &Arc::default()).has_log()
     }
 
-    /// Starts the threads and tasks of a member. `joined_version` is the version of the cluster, if this member has
-    /// just joined it and the version is known.
+    /// Starts the threads and tasks of a member.
     fn run(
         config: Config,
-        booted: (Booted, Record),
+        opened: Opened,
         dialer: Dialer,
         metrics: Arc<Metrics>,
-        joined_version: Option<Version>,
         root_password: Option<RootPassword>,
         backup_target: Option<Arc<dyn backup::Target>>,
     ) -> Server {
@@ -166,9 +113,10 @@ impl Server {
         let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
         // The real clock, not a simulated one. It measures the time since the start of the member.
         let clock = Clock::Since(Instant::now());
-        let restored_alarms = tasks::space::restored_alarms(&booted.0.restored.machine);
+        let restored_alarms = tasks::space::restored_alarms(&opened.booted.restored.machine);
+        let joined_version = opened.joined_version;
         let raft_thread = RaftThread::start();
-        let parts = assemble(config, booted, metrics, (clock, unix_millis), |shared| {
+        let parts = assemble(config, opened, metrics, (clock, unix_millis), |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
@@ -260,7 +208,7 @@ impl Server {
         tasks.spawn(boxed(tasks::moved_members::run(server())));
         tasks.spawn(boxed(tasks::cluster_version::decide(server())));
         tasks.spawn(boxed(tasks::cluster_version::end_downgrade(server())));
-        if config.new_cluster && config.auto_join {
+        if FirstStart::of(config) == FirstStart::Search {
             tasks.spawn(boxed(auto_join::promote_itself(server())));
             tasks.spawn(boxed(guard::task::delete_superseded_data(server())));
         }

@@ -19,6 +19,7 @@
 mod disk;
 mod random;
 
+use crate::read_retries::wait_for_retry;
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
 pub use disk::FileAccess;
 use disk::{
@@ -109,6 +110,11 @@ impl MemFs {
         }
     }
 
+    /// Makes the next `count` reads of any file fail with [`Error::is_unreadable`], as while a network volume is away.
+    pub fn fail_next_reads(&self, count: u64) {
+        self.lock().failing_reads = count;
+    }
+
     /// Overwrites the durable and the live content at `offset`, and syncs nothing. Ignores bytes beyond the end.
     ///
     /// # Panics
@@ -163,7 +169,16 @@ impl MemFs {
 
     fn with_nodes(nodes: BTreeMap<NodeId, Node>, next: NodeId, full: bool) -> Self {
         let (operations, fault, supports_locks, recording) = (0, Fault::None, true, None);
-        let disk = Disk { nodes, next, operations, fault, supports_locks, full, recording };
+        let disk = Disk {
+            nodes,
+            next,
+            operations,
+            fault,
+            supports_locks,
+            full,
+            recording,
+            failing_reads: 0,
+        };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
@@ -382,6 +397,11 @@ impl File for MemFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         self.record_access(Operation::Read, to_usize(offset), buffer.len());
         let mut disk = self.fs.lock();
+        let bad_sector = || Error::new(Operation::Read, &self.path, nix::errno::Errno::EIO.into());
+        while disk.failing_reads > 0 {
+            disk.failing_reads -= 1;
+            wait_for_retry(bad_sector())?;
+        }
         let file = disk.file(self.id);
         if file.unreadable {
             let source = io::Error::other("planned read failure");
@@ -390,8 +410,8 @@ impl File for MemFile {
         let live = &file.live;
         let from = to_usize(offset).min(live.len());
         let read = buffer.len().min(live.len() - from);
-        if read > 0 && file.bad_sectors.range(sectors(from, read)).next().is_some() {
-            return Err(Error::new(Operation::Read, &self.path, nix::errno::Errno::EIO.into()));
+        while read > 0 && file.bad_sectors.range(sectors(from, read)).next().is_some() {
+            wait_for_retry(bad_sector())?;
         }
         buffer[..read].copy_from_slice(&live[from..from + read]);
         Ok(read)

@@ -10,11 +10,13 @@ thread_local! {
     static CURRENT: Cell<Option<ReadRetries>> = const { Cell::new(None) };
 }
 
-/// A time for which reads of the real disk are repeated after `EIO`. It starts with the first error, and all later reads
+/// A time for which reads are repeated after `EIO`. It starts with the first error, and all later reads
 /// share it.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadRetries {
     time: Duration,
+    /// The remaining attempts, if they are counted instead of the time.
+    attempts: Option<u32>,
     report: fn(&Error),
     deadline: Option<Instant>,
     has_given_up: bool,
@@ -24,7 +26,13 @@ impl ReadRetries {
     /// `report` receives the first error.
     #[must_use]
     pub fn new(time: Duration, report: fn(&Error)) -> Self {
-        Self { time, report, deadline: None, has_given_up: false }
+        Self { time, attempts: None, report, deadline: None, has_given_up: false }
+    }
+
+    /// Repeats a number of reads without a pause, for simulations.
+    #[must_use]
+    pub fn counted(attempts: u32) -> Self {
+        Self { attempts: Some(attempts), ..Self::new(Duration::ZERO, |_| ()) }
     }
 
     /// Runs `work`, and repeats the reads that it makes on this thread.
@@ -48,6 +56,12 @@ pub(crate) fn wait_for_retry(error: Error) -> Result<(), Error> {
     let Some(mut retries) = CURRENT.get().filter(|_| error.is_unreadable()) else {
         return Err(error);
     };
+    if let Some(attempts) = retries.attempts {
+        (retries.attempts, retries.has_given_up) =
+            (Some(attempts.saturating_sub(1)), attempts == 0);
+        CURRENT.set(Some(retries));
+        return if retries.has_given_up { Err(error) } else { Ok(()) };
+    }
     let deadline = *retries.deadline.get_or_insert_with(|| {
         (retries.report)(&error);
         Instant::now() + retries.time

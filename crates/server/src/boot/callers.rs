@@ -15,8 +15,10 @@ const CALLER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running member, as it describes itself in its requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Caller {
+pub struct Caller {
+    /// The id of its cluster.
     pub cluster_id: u64,
+    /// Its peer URLs.
     pub urls: Vec<String>,
 }
 

@@ -214,12 +214,6 @@ impl Start<'_> {
         Decision::Found
     }
 
-    /// Returns true if `--force-new-cluster` takes effect. `saved` is the record of the previous start.
-    #[must_use]
-    pub fn forces(&self, saved: Option<&Record>) -> bool {
-        self.config.force_new_cluster && !saved.is_some_and(|saved| saved.had_force_flag)
-    }
-
     /// Rejects `--force-new-cluster` if the cluster does not need it. `with_quorum` has the reports of the members that
     /// have completed a linearizable read.
     ///

@@ -14,6 +14,12 @@ pub(crate) struct InitialMembers {
 }
 
 impl InitialMembers {
+    /// Returns the peer URLs of the other members.
+    pub(crate) fn other_urls(&self) -> Vec<String> {
+        let others = self.members.iter().filter(|member| member.id != self.own_member().id);
+        others.flat_map(|member| member.peer_urls.clone()).collect()
+    }
+
     /// Returns the initial members that the flags specify. Blocks if a host name must be looked up.
     ///
     /// # Errors

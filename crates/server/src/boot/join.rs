@@ -51,29 +51,34 @@ limits::limit! {
     pub(super) const MEMBERS_REPLY_BYTES_MAX: usize = 16 << 20, random_min 64 << 10;
 }
 
+/// The members and the version of a cluster, as one of its members reports them.
+pub type MemberList = (Vec<Member>, Option<Version>);
+
+/// Requests the lists of the other initial members, all at the same time. Those that do not reply are assumed to start
+/// for the first time too.
+pub(crate) async fn request_founders(dialer: &Dialer, urls: &[String]) -> Vec<MemberList> {
+    let timeout = NEW_CLUSTER_REPLY_TIMEOUT.get();
+    let replies = join_all_small(urls.iter().map(|url| async move {
+        let (_, members) = request_members(dialer, url, timeout).await.ok()?;
+        Some((members, request_version(dialer, url, timeout).await))
+    }));
+    replies.await.into_iter().flatten().collect()
+}
+
 /// Checks that no other initial member reports this member as having been active. An operator may start a member with
-/// its original command line after its disk was emptied. The request goes to all members at the same time, because a
-/// single member can lag behind. Members that do not reply are assumed to start for the first time too.
+/// its original command line after its disk was emptied. All lists count, because a single member can lag behind.
 ///
 /// # Errors
-/// [`Fatal::Forgotten`] if this member has been active, and so has lost its data. Also the errors of
-/// [`InitialMembers::of_config`].
-pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fatal> {
-    let config_clone = config.clone();
-    let initial = spawn_blocking(move || InitialMembers::of_config(&config_clone)).await;
-    // The outer error is a `JoinError`: the blocking task has panicked or was canceled.
-    let initial = initial.map_err(Fatal::ended("start"))??;
-    let own = initial.own_member();
-    let others = initial.members.iter().filter(|member| member.id != own.id);
-    let timeout = NEW_CLUSTER_REPLY_TIMEOUT.get();
-    let replies =
-        join_all_small(others.flat_map(|member| &member.peer_urls).map(|url| async move {
-            let (_, members) = request_members(dialer, url, timeout).await.ok()?;
-            Some((members, request_version(dialer, url, timeout).await))
-        }));
-    let replies = replies.await;
-    let mut replies = replies.iter().flatten();
-    replies.try_for_each(|(members, version)| check_never_active(config, own.id, members, *version))
+/// [`Fatal::Forgotten`] if this member has been active, and so has lost its data.
+pub(crate) fn check_new(
+    config: &Config,
+    initial: &InitialMembers,
+    lists: &[MemberList],
+) -> Result<(), Fatal> {
+    let id = initial.own_member().id;
+    lists
+        .iter()
+        .try_for_each(|(members, version)| check_never_active(config, id, members, *version))
 }
 
 /// Returns true if a member may have voted or acknowledged entries. Another member has reported `member` and
@@ -118,11 +123,14 @@ pub(crate) fn check_never_active(
 
 /// The identity of this member in the cluster that it joins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct JoinedCluster {
+pub struct JoinedCluster {
+    /// The id of this member.
     pub id: u64,
+    /// The id of the cluster.
     pub cluster_id: u64,
     /// The cluster's version, if it has one.
     pub version: Option<Version>,
+    /// All members.
     pub members: Vec<Member>,
 }
 
@@ -203,7 +211,7 @@ struct Replies {
     /// This member's identity, from each reply that matches the flags.
     matches: Vec<JoinedCluster>,
     /// The members and the version of the cluster, from each reply.
-    clusters: Vec<(Vec<Member>, Option<Version>)>,
+    clusters: Vec<MemberList>,
     /// The error from the last reply that was not accepted, usually because it does not match the flags.
     mismatch: Option<Fatal>,
     /// The URLs without a reply, each with the reason.
@@ -221,7 +229,7 @@ impl Replies {
         loop {
             // Before the first match, wait longer than the timeout of the requests, so that each reports its own error.
             // After a match, the other replies can still show that this member has been active. But wait for each of
-            // them only as long as a running member needs to reply, which is the short timeout that `check_new` uses.
+            // them only as long as a running member needs to reply, which is the short timeout of `request_founders`.
             let reply_timeout = if replies.matches.is_empty() {
                 JOIN_REPLY_TIMEOUT.get() * 2
             } else {

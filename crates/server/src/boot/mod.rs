@@ -1,15 +1,24 @@
-//! Starts a member from its data directory: opens, recovers or imports the data, or joins a cluster.
+//! Starts a member from its data directory.
+//!
+//! `opening.rs` is the loop of a start. It gets the flags from `intent.rs` and the facts from `disk.rs`, lets `table.rs`
+//! choose a step, and has one of the other files carry it out.
 
 pub mod auto_join;
 pub(crate) mod bootstrap;
 pub(crate) mod callers;
-pub(crate) mod checked;
+pub(crate) mod cluster_requests;
 pub(crate) mod decisions;
+mod disk;
 pub(crate) mod etcd_directory;
 pub(crate) mod force_new_cluster;
+mod history_record;
 pub(crate) mod initial_members;
+pub(crate) mod intent;
 pub(crate) mod join;
+pub(crate) mod neighbours;
+pub(crate) mod network;
+pub(crate) mod opening;
 pub(crate) mod peer_urls;
-pub(crate) mod quorum_check;
-pub(crate) mod read_retries;
-pub(crate) mod recover;
+mod recover;
+mod table;
+pub(crate) mod without_log;

@@ -8,43 +8,31 @@
 //! - If it is the only member, no other copy has more than its store, which lacks at most the last writes before the
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
 
+use crate::boot::intent::{FirstStart, Intent};
 use crate::boot::peer_urls::is_same_text;
 use crate::data_dir::Dirs;
-use crate::data_dir::log::{
-    self, SKIPPED_TERMS, StoreState, Tail, log_behind_store_error, only_member,
-};
+use crate::data_dir::log::{self, SKIPPED_TERMS, StoreState, Tail, only_member};
 use crate::{Config, Fatal};
 use apply::StateMachine;
 use member::{Cluster, Member};
+use raftpb::HardState;
 use raftpb::wal::Metadata;
 use std::path::Path;
-use wal::Wal;
 
-/// Continues a log that ends at entry `log_end` from the state of the store, if no other member can have more entries.
-/// `--force-new-cluster` skips this check.
-///
-/// # Errors
-/// [`Fatal::LogBehindStore`] if the cluster has other members, and `--force-new-cluster` is not set.
-pub(crate) fn continue_log(
-    config: &Config,
+/// Continues a log that ends at entry `log_end` from the store. The caller checks that no other member can have more.
+pub(super) fn continue_log(
     dirs: &Dirs,
     machine: &StateMachine,
-    (wal, log_end): (Wal, u64),
     metadata: Metadata,
+    (log_end, state): (u64, HardState),
 ) -> Result<(), Fatal> {
-    let id = metadata.node_id();
-    if only_member(machine.cluster()) != Some(id) && !config.force_new_cluster {
-        return Err(log_behind_store_error(config, dirs, machine, id, log_end));
-    }
     tracing::warn!(
         log_end,
         store_end = machine.consistent_index(),
         "the log lacks entries that the store has: continuing from the store; writes that were \
          acknowledged just before the member stopped may be lost"
     );
-    let tail = Tail { state: *wal.hard_state(), ..Tail::default() };
-    wal.close()?;
-    log::restart(dirs, metadata, &StoreState::of(machine), tail)
+    log::restart(dirs, metadata, &StoreState::of(machine), Tail { state, ..Tail::default() })
 }
 
 /// Rejects a log that was put back after the store had continued without it. `log_term` is the term of the log's
@@ -79,17 +67,21 @@ pub(crate) fn check_same_history(
 ///
 /// Compat: the database of etcd 3.5.1 lacks the names of members that were added. If such a member continues on another
 /// machine with other URLs, the operator sets `--force-new-cluster` to declare that no other member runs.
-pub(crate) fn member_to_continue(config: &Config, cluster: &Cluster) -> Option<u64> {
+pub(crate) fn member_to_continue(
+    config: &Config,
+    intent: Intent,
+    cluster: &Cluster,
+) -> Option<u64> {
     let has_name = |member: &Member| member.name == config.name;
-    let may_have_joined = (!config.new_cluster || config.auto_join) && !config.force_new_cluster;
+    let may_have_joined = intent.first_start != FirstStart::Found && !intent.is_forced();
     let is_this_member = |member: &Member| {
         (cluster.removed().next().is_none() && !may_have_joined)
             || has_name(member)
             || is_same_text(&member.peer_urls, &config.advertise_peer_urls)
-            || (config.force_new_cluster && member.name.is_empty())
+            || (intent.is_forced() && member.name.is_empty())
     };
     let only = only_member(cluster).filter(|id| cluster.member(*id).is_some_and(is_this_member));
-    let named = cluster.members().filter(|member| config.force_new_cluster && has_name(member));
+    let named = cluster.members().filter(|member| intent.is_forced() && has_name(member));
     let named: Vec<u64> = named.map(|member| member.id).collect();
     only.or(if let [id] = named[..] { Some(id) } else { None })
 }
@@ -100,12 +92,7 @@ pub(crate) fn member_to_continue(config: &Config, cluster: &Cluster) -> Option<u
 /// checks this with [`member_to_continue`]. `data` is the path of the store or of etcd's database.
 ///
 /// Returns `None` if the data lists several members, or only a learner.
-pub(crate) fn other_member_error(
-    config: &Config,
-    dirs: &Dirs,
-    data: &Path,
-    cluster: &Cluster,
-) -> Option<Fatal> {
+pub(crate) fn other_member_error(dirs: &Dirs, data: &Path, cluster: &Cluster) -> Option<Fatal> {
     let only = cluster.member(only_member(cluster)?)?;
     let flags = if only.name.is_empty() {
         "--initial-advertise-peer-urls as before, or with --force-new-cluster"
@@ -161,7 +148,11 @@ mod tests {
         ] {
             let config =
                 Config { name: name.to_owned(), new_cluster, auto_join, ..Config::default() };
-            assert_eq!(member_to_continue(&config, &cluster), expected, "{name} {new_cluster}");
+            assert_eq!(
+                member_to_continue(&config, Intent::new(&config, None, false), &cluster),
+                expected,
+                "{name} {new_cluster}"
+            );
         }
     }
 }

@@ -98,8 +98,7 @@ impl Shared {
     /// store is damaged, or a compaction has removed a record of the slice since `state` was taken.
     pub(crate) fn digest(&self, state: &RecentState, from: i64, bytes: u32) -> Option<Digest> {
         let slice = state.keys.hash_slice(from, state.revision, bytes).ok()?;
-        let is_damaged =
-            [Part::Records, Part::Store].iter().any(|part| self.dirs.repairs.has(*part));
+        let is_damaged = [Part::Records, Part::Store].iter().any(|part| self.repairs.has(*part));
         (!is_damaged).then(|| Digest {
             revision: state.revision,
             // Both -1 and 0 mean that all revisions exist.
@@ -134,7 +133,7 @@ impl Shared {
                 let finding = format!(
                     "the {part} at revision {revision} differ from those of the members {ids}"
                 );
-                self.dirs.repairs.report_difference(&finding, majority.clone());
+                self.repairs.report_difference(&finding, majority.clone());
             }
             (Verdict::Disputed(_), Verdict::Disputed(ids)) => {
                 for (id, digest) in others.iter().filter(|(id, _)| ids.contains(id)) {

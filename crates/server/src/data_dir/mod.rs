@@ -35,7 +35,6 @@ pub(crate) struct Dirs {
     pub snap_fs: Arc<dyn Fs>,
     /// File access without metrics, for `history` and the other small files.
     pub history_fs: Arc<dyn Fs>,
-    pub repairs: Arc<crate::Repairs>,
     pub wal_options: wal::Options,
     pub store_options: backend::Options,
 }
@@ -57,7 +56,6 @@ impl Dirs {
             store_fs: measured(metrics, Part::Store),
             snap_fs: measured(metrics, Part::Snapshots),
             history_fs: Arc::new(OsFs),
-            repairs: Arc::default(),
             wal_options: wal::Options { sync: !config.unsafe_no_fsync, ..wal::Options::default() },
             store_options: backend::Options::default(),
         }

@@ -133,7 +133,7 @@ fn rename(fs: &dyn Fs, path: &Path, target: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::boot::bootstrap::check_for_log;
+    use crate::boot::without_log::has_data;
     use crate::data_dir::Dirs;
     use std::fs;
     use std::sync::Arc;
@@ -196,7 +196,7 @@ mod tests {
         let config = Config { data_dir: "/data".into(), wal_dir, ..Config::default() };
         let has_log = |fs: &MemFs| {
             let dirs = Dirs { fs: Arc::new(fs.clone()), ..Dirs::new(&config, &Arc::default()) };
-            check_for_log(&config, &dirs).expect("the disk works")
+            dirs.has_log().unwrap() || has_data(&config, &dirs).unwrap()
         };
         let disk = MemFs::new();
         for file in ["/data/member/store/1.seg", "/log/0000000000000000-0000000000000000.wal"] {
@@ -215,7 +215,7 @@ mod tests {
             let fs = fs.crash(operations);
             let has_data = fs.exists("/data/member".as_ref()).expect("the disk works");
             // If the member still has its log, it starts normally, and learns again that it was removed. Otherwise,
-            // `check_for_log` must have completed the renaming.
+            // `has_data` must have completed the renaming.
             if !has_log(&fs) {
                 interrupted += u32::from(has_data);
                 let names = fs.read_dir("/data".as_ref()).expect("the disk works");

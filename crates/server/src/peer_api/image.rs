@@ -3,7 +3,7 @@
 use super::request_body;
 use crate::Server;
 use crate::backup::image::image_for_repair;
-use crate::repair::neighbours::{ImageRefusal, ImageRequest};
+use crate::boot::neighbours::{ImageRefusal, ImageRequest};
 use futures_util::StreamExt as _;
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};

@@ -3,6 +3,7 @@
 use crate::boot::callers::Callers;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The part of a member's data that is damaged. Later parts need larger repairs.
@@ -114,18 +115,13 @@ pub struct Repairs {
     /// programs that reach a peer port cannot read keys.
     pub(crate) ticket: u64,
     /// The members that have tried to connect while the start waits.
-    pub(crate) callers: Callers,
+    pub(crate) callers: Arc<Callers>,
 }
 
 impl Default for Repairs {
     fn default() -> Self {
         let ticket = getrandom::u64().expect("the system has a source of random numbers");
-        Self {
-            status: Mutex::default(),
-            changed: Notify::new(),
-            ticket,
-            callers: Callers::default(),
-        }
+        Self { status: Mutex::default(), changed: Notify::new(), ticket, callers: Arc::default() }
     }
 }
 
@@ -172,6 +168,43 @@ impl Repairs {
                 tracing::warn!(part = part.name(), source, "repaired the damage");
                 *status.repaired.entry(part).or_default() += 1;
                 (status.waits_for, status.is_exhausted) = (None, false);
+            }
+        });
+    }
+
+    /// Withdraws the findings about the store, because all of it can be read now. Their cause has passed.
+    pub(crate) fn store_verified(&self) {
+        self.update(|status| status.plan.is_store_unusable = false);
+        for part in [Part::Records, Part::Store] {
+            self.repaired(part, "the store, which is readable again");
+        }
+    }
+
+    /// Records that the store has had the entry `index`, and the log has lost it.
+    pub(crate) fn lost_entry(&self, index: u64) {
+        self.update(|status| status.plan.lost_index = status.plan.lost_index.max(index));
+    }
+
+    /// Lets other damaged members know that the member `id` will not vote again.
+    pub(crate) fn needs_new_id(&self, id: u64) {
+        self.update(|status| status.lost_id = Some(id));
+    }
+
+    pub(crate) fn requests_new_id(&self, replacement: Replacement) {
+        self.update(|status| status.plan.replacement = Some(replacement));
+    }
+
+    /// Records that the member has started.
+    pub(crate) fn opened(&self, is_forced: bool) {
+        if is_forced {
+            self.repaired(Part::State, "--force-new-cluster");
+        }
+        self.update(|status| {
+            (status.lost_id, status.plan.is_store_unusable, status.plan.lost_index) =
+                (None, false, 0);
+            let ended = status.plan.replacement.take_if(|started| is_forced || started.is_admitted);
+            if let Some(admitted) = ended.filter(|ended| ended.is_admitted) {
+                status.plan.must_promote = admitted.is_voter;
             }
         });
     }

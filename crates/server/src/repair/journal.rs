@@ -1,6 +1,6 @@
 //! Reads and writes the file `member/repair`, which keeps the findings across restarts (`docs/formats/repair.md`).
 
-use super::findings::{Part, Plan};
+use super::findings::{Part, Plan, Repairs};
 use crate::Fatal;
 use crate::data_dir::Dirs;
 use crate::data_dir::replace_file;
@@ -22,22 +22,22 @@ struct Journal {
 }
 
 /// Restores the findings of the previous process. A damaged file is ignored, because damage is found again.
-pub(crate) fn load(dirs: &Dirs) {
+pub(crate) fn load(dirs: &Dirs, repairs: &Repairs) {
     // A member that gets a new id can be killed after it has set its data aside, and before it has a new journal.
     let interrupted = || {
         let is_empty = matches!(wal::exists(&*dirs.fs, &dirs.wal), Ok(false));
         read(dirs, &dirs.set_aside().journal()).filter(|old| is_empty && old.plan.is_admitted())
     };
     let Some(journal) = read(dirs, &dirs.journal()).or_else(interrupted) else { return };
-    dirs.repairs.update(|status| {
+    repairs.update(|status| {
         (status.damage, status.repaired) = (by_part(journal.damage), by_part(journal.repaired));
         (status.majority, status.plan) = (journal.majority, journal.plan);
     });
 }
 
 /// Saves the findings if they have changed. A member that never had damage has no file.
-pub(crate) fn save(dirs: &Dirs) -> Result<(), Fatal> {
-    let status = dirs.repairs.status();
+pub(crate) fn save(dirs: &Dirs, repairs: &Repairs) -> Result<(), Fatal> {
+    let status = repairs.status();
     let journal = Journal {
         damage: status.damage.into_iter().map(|(part, text)| (part.into(), text)).collect(),
         repaired: status.repaired.into_iter().map(|(part, count)| (part.into(), count)).collect(),

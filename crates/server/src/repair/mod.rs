@@ -1,12 +1,10 @@
 //! Finds damage in a member's files, and repairs it (`docs/repairs.md`).
 
-pub(crate) mod at_start;
 pub(crate) mod findings;
+pub(crate) mod from_peers;
 pub(crate) mod journal;
-pub(crate) mod neighbours;
-pub(crate) mod network;
-mod new_id;
-mod own_files;
+pub(crate) mod new_id;
+pub(crate) mod own_files;
 pub(crate) mod records;
 pub(crate) mod rewind;
 pub(crate) mod running;

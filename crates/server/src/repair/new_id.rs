@@ -2,21 +2,30 @@
 //!
 //! The cluster makes the change first. Only then is the data set aside, so a refusal leaves it as it is.
 
-use super::findings::Replacement;
+use super::findings::{Plan, Repairs, Replacement};
 use super::journal;
-use super::neighbours::Neighbours;
 use crate::boot::decisions::{KnownCluster, Start};
+use crate::boot::intent::Intent;
 use crate::boot::join::JoinedCluster;
+use crate::boot::neighbours::{Neighbours, Refusal};
 use crate::data_dir::Dirs;
 use crate::data_dir::removed_data;
 use crate::{Config, Fatal};
 use member::Member;
 
 /// The reason why a repair cannot proceed.
-pub(super) enum Obstacle {
-    /// The reason can end without an operator.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error(
+        "this member needs the other members, and they have no quorum: start them. If they are damaged too, restart an \
+         intact one with --force-new-cluster, restore a backup, or use `quorateutl salvage`"
+    )]
+    NoQuorum,
+    /// Another reason that can end without an operator.
+    #[error("{0}")]
     Temporary(String),
     /// An operator must decide.
+    #[error("{}", go::error_text(.0))]
     Final(Fatal),
 }
 
@@ -29,12 +38,13 @@ impl From<Fatal> for Obstacle {
 /// Checks that the member `id` may be replaced. `cluster` is the report of a member that has a quorum.
 pub(super) fn check(
     config: &Config,
-    dirs: &Dirs,
+    intent: Intent,
+    plan: Plan,
     id: u64,
     cluster: &KnownCluster,
     neighbours: &mut dyn Neighbours,
 ) -> Result<Replacement, Obstacle> {
-    let (start, plan) = (Start { config }, dirs.repairs.status().plan);
+    let start = Start { config };
     let started = plan.replacement.filter(|started| started.old_id == id);
     let old = cluster.members.iter().find(|member| member.id == id);
     let refusal = |reason: &str| {
@@ -47,7 +57,7 @@ pub(super) fn check(
                 "the cluster has other peer URLs for it than --initial-advertise-peer-urls",
             );
         }
-        None if started.is_none() && !config.auto_join => {
+        None if started.is_none() && !intent.rejoins => {
             return refusal("the member was removed from its cluster");
         }
         _ => {}
@@ -64,7 +74,7 @@ pub(super) fn check(
     }
     // Once the old id is removed, the cluster needs the new member more than before. A learner from an
     // unfinished repair takes the place that another damaged member needs.
-    if old.is_some_and(|old| !(old.is_learner && plan.must_promote)) && !config.auto_join {
+    if old.is_some_and(|old| !(old.is_learner && plan.must_promote)) && !intent.rejoins {
         for voter in others.iter().filter(|member| !member.is_learner) {
             // Two damaged members of five must not wait for each other.
             let is_known = |url: &String| {
@@ -91,20 +101,26 @@ pub(super) fn check(
 pub(super) fn join(
     config: &Config,
     dirs: &Dirs,
+    repairs: &Repairs,
     mut replacement: Replacement,
     reports: &[KnownCluster],
     neighbours: &mut dyn Neighbours,
 ) -> Result<JoinedCluster, Obstacle> {
     let save = |replacement: &Replacement| {
-        dirs.repairs.update(|status| status.plan.replacement = Some(replacement.clone()));
+        repairs.requests_new_id(replacement.clone());
         dirs.fs.create_dir_all(&dirs.member).map_err(Fatal::disk(&dirs.member))?;
-        journal::save(dirs)
+        journal::save(dirs, repairs)
     };
     // Without this record, the next start would take the removal for the decision of an operator.
     save(&replacement)?;
-    let (id, cluster) = neighbours.admit(reports).map_err(Obstacle::Temporary)?;
+    let never_started = false;
+    let joined = neighbours.admit(reports, never_started).map_err(|refusal| match refusal {
+        Refusal::NoLeader => Obstacle::Temporary("the cluster has no leader".to_owned()),
+        Refusal::Other(reason) => Obstacle::Temporary(reason),
+    })?;
     // The leader keeps the entry of a member of which it knows no activity. That is no proof for a voter.
-    if id == replacement.old_id && cluster.members.iter().any(|own| own.id == id && !own.is_learner)
+    if joined.id == replacement.old_id
+        && joined.members.iter().any(|own| own.id == joined.id && !own.is_learner)
     {
         return Err(Obstacle::Temporary(
             "the leader does not know that this member has run before".to_owned(),
@@ -115,10 +131,10 @@ pub(super) fn join(
     if config.wal_dir.is_some() {
         wal::set_aside(&*dirs.fs, &dirs.wal).map_err(Fatal::from)?;
     }
-    if dirs.fs.exists(&dirs.snap).map_err(Fatal::disk(&dirs.snap))? {
+    if dirs.exists(&dirs.snap)? || dirs.has_store() || dirs.has_log()? {
         let config = Config { wal_dir: None, ..config.clone() };
         removed_data::try_set_aside(&*dirs.fs, &config).map_err(Fatal::disk(&dirs.member))?;
     }
     journal::carry_over(dirs)?;
-    Ok(JoinedCluster::new(id, cluster.id, cluster.version, cluster.members)?)
+    Ok(joined)
 }

@@ -3,11 +3,10 @@
 //! Invariant: a member with peers keeps its id only if its last vote and its last entries are certain. Everything before
 //! them is committed, so it can come from the store, or from any peer.
 
-use super::findings::Part;
 use super::rewind;
-use crate::boot::checked::is_forced;
 use crate::boot::decisions::Start;
 use crate::boot::initial_members::InitialMembers;
+use crate::boot::intent::{FirstStart, Intent};
 use crate::data_dir::Dirs;
 use crate::data_dir::history_file;
 use crate::data_dir::log::{self, StoreState, Tail, only_member};
@@ -18,12 +17,12 @@ use member::{Cluster, Member};
 use prost::Message as _;
 use raftpb::wal::Metadata;
 use raftpb::{ConfChange, ConfChangeType, EntryType};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use wal::Remains;
 
 /// The readable content of a data directory.
-pub(super) struct OwnFiles {
+pub(crate) struct OwnFiles {
     pub id: u64,
     /// `None` if no file of the log has its first records.
     pub cluster_id: Option<u64>,
@@ -32,14 +31,18 @@ pub(super) struct OwnFiles {
     /// `None` if the store does not open.
     store: Option<StoreState>,
     /// The peer URLs of the other members that the files name.
-    pub peers: BTreeMap<u64, Vec<String>>,
+    peers: BTreeMap<u64, Vec<String>>,
     /// Whether no other member can have data.
     pub is_alone: bool,
 }
 
 impl OwnFiles {
     /// Reads the files. Returns `None` unless they are certain to be the files of this member.
-    pub(super) fn read(config: &Config, dirs: &Dirs) -> Result<Option<Self>, Fatal> {
+    pub(crate) fn read(
+        config: &Config,
+        dirs: &Dirs,
+        intent: Intent,
+    ) -> Result<Option<Self>, Fatal> {
         // This also fails if another process uses the directory.
         let store = match store::open(dirs).and_then(|store| store::restore(config, store)) {
             Err(error) if error.is_damage() => None,
@@ -67,8 +70,7 @@ impl OwnFiles {
         if is_only_log || record.as_ref().is_some_and(|record| record.id != id) {
             return Ok(None);
         }
-        let is_forced = is_forced(config, dirs)?;
-        if !is_forced {
+        if !intent.is_forced() {
             Start { config }.check_directory(
                 &record.clone().unwrap_or(Record { id, ..Record::default() }),
                 &cluster,
@@ -78,17 +80,18 @@ impl OwnFiles {
         let is_member = peers.remove(&id).is_some();
         let has_met_peers = record.as_ref().is_some_and(|record| !record.peers.is_empty());
         let has_listed_peers = !is_member
-            && (!config.new_cluster || Start { config }.other_members().next().is_some());
-        let is_alone = is_forced || (peers.is_empty() && !has_met_peers && !has_listed_peers);
+            && (intent.first_start == FirstStart::Join
+                || Start { config }.other_members().next().is_some());
+        let is_alone = peers.is_empty() && !has_met_peers && !has_listed_peers;
         let mut cluster_id = metadata.and_then(|log| log.cluster_id);
-        if is_alone && cluster_id.is_none() {
+        if (is_alone || intent.is_forced()) && cluster_id.is_none() {
             cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
         }
         Ok(Some(Self { id, cluster_id, record, log, store, peers, is_alone }))
     }
 
     /// Returns true unless the member may have lost a vote, or an entry that a peer does not have.
-    pub(super) fn has_promises(&self) -> bool {
+    pub(crate) fn has_promises(&self) -> bool {
         let log = &self.log;
         let applied = self.store.as_ref().map(|store| store.applied).unwrap_or_default();
         let has_applied = log.last_index() >= applied.index
@@ -103,7 +106,7 @@ impl OwnFiles {
     }
 
     /// Returns the last entry of the store if the log lacks it, or 0.
-    pub(super) fn lost_index(&self) -> u64 {
+    pub(crate) fn lost_index(&self) -> u64 {
         self.store
             .as_ref()
             .map(|store| store.applied.index)
@@ -112,26 +115,28 @@ impl OwnFiles {
     }
 
     /// Returns the last term and entry of the log.
-    pub(super) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         let (term, index) = (self.log.state.term(), self.log.last_index());
         Progress { term, entry: Position { term: self.log.term_at(index).unwrap_or(term), index } }
     }
 
-    /// Returns the most important part that is damaged.
-    pub(super) fn damaged_part(&self) -> Part {
-        // A read error can be temporary, and nobody else has the entries that it hides.
-        let is_unreadable = self.log.gap.as_ref().is_some_and(|gap| gap.has_read_error);
-        if !self.has_promises() && (!self.is_alone || is_unreadable) {
-            Part::Promises
-        } else if self.store.as_ref().is_some_and(|store| store.applied.index >= self.log.start) {
-            Part::Log
-        } else {
-            Part::Store
-        }
+    /// Returns true if a read error hides a part of the log. It can be temporary.
+    pub(crate) fn has_read_error(&self) -> bool {
+        self.log.gap.as_ref().is_some_and(|gap| gap.has_read_error)
+    }
+
+    /// Returns true if the store opens, and has all entries before the readable end of the log.
+    pub(crate) fn has_usable_store(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.applied.index >= self.log.start)
+    }
+
+    /// Returns the peer URLs of the other members that the files name.
+    pub(crate) fn peer_urls(&self) -> BTreeSet<String> {
+        self.peers.values().flatten().cloned().collect()
     }
 
     /// Takes the store back to a state from which the log restores the rest. Returns false if the log starts too late.
-    pub(super) fn repair_store(&self, dirs: &Dirs) -> Result<bool, Fatal> {
+    pub(crate) fn repair_store(&self, dirs: &Dirs) -> Result<bool, Fatal> {
         // The store may have entries that the log has lost.
         if !self.has_promises() {
             return Ok(false);
@@ -146,7 +151,7 @@ impl OwnFiles {
     }
 
     /// Starts the log again at the member's own store.
-    pub(super) fn repair_log(&self, dirs: &Dirs) -> Result<(), Fatal> {
+    pub(crate) fn repair_log(&self, dirs: &Dirs) -> Result<(), Fatal> {
         self.restart_log(
             dirs,
             self.store.as_ref().expect("otherwise, the damaged part is the store"),
@@ -154,7 +159,7 @@ impl OwnFiles {
     }
 
     /// Replaces the log by one that starts at the last entry of `store`, with the same vote and the same later entries.
-    pub(super) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
+    pub(crate) fn restart_log(&self, dirs: &Dirs, store: &StoreState) -> Result<(), Fatal> {
         let Position { term, index } = store.applied;
         assert!(index >= self.log.data_start(), "the store has the data that the log lacks");
         let (entries, is_complete) = (self.log.entries_after(index, term), self.has_promises());
@@ -171,7 +176,7 @@ impl OwnFiles {
 }
 
 /// Returns true if the store exists, all its bytes on the disk are intact, and all its revisions can be read.
-pub(super) fn store_verifies(config: &Config, dirs: &Dirs) -> bool {
+pub(crate) fn store_verifies(config: &Config, dirs: &Dirs) -> bool {
     let verify = || {
         let store = store::open(dirs).ok()?;
         for segment in store.reader.written_segments() {

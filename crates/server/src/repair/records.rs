@@ -54,7 +54,7 @@ impl Shared {
             return Vec::new();
         }
         view.missing_records().unwrap_or_else(|error| {
-            self.dirs.repairs.waits(&go::error_text(&error));
+            self.repairs.waits(&go::error_text(&error));
             Vec::new()
         })
     }
@@ -62,9 +62,9 @@ impl Shared {
     /// Ends a round: searches the log, starts the rewrites, and reports the result. `gives_up` means that no peer will
     /// have the remaining records. Returns true if records are still missing.
     pub(crate) fn end_round(&self, round: Round, gives_up: bool) -> bool {
-        let (repair, repairs) = (&self.record_repair, &self.dirs.repairs);
+        let (repair, repairs) = (&self.record_repair, &self.repairs);
         // The log gains no old entries, so one search for each finding is enough.
-        if round.started_at.is_repairing() && own_log::patch(&self.dirs, &round) {
+        if round.started_at.is_repairing() && own_log::patch(&self.dirs, repairs, &round) {
             repair.sources.lock().insert("the log");
         }
         let view = self.views.latest();

@@ -3,7 +3,7 @@
 use super::findings::Part;
 use super::journal;
 use crate::boot::auto_join::promote_itself;
-use crate::boot::quorum_check::confirm_quorum;
+use crate::boot::cluster_requests::confirm_quorum;
 use crate::guard::task::delete_superseded_data;
 use crate::shared::Shared;
 use crate::sync::lock;
@@ -137,21 +137,21 @@ async fn complete_new_id(server: &Server) {
 impl Shared {
     /// Records that the member has caught up, and has the role of the one that it replaces.
     pub(crate) fn finish_new_id(&self) {
-        self.dirs.repairs.update(|status| status.plan.must_promote = false);
-        self.dirs.repairs.repaired(Part::Promises, "the leader");
+        self.repairs.update(|status| status.plan.must_promote = false);
+        self.repairs.repaired(Part::Promises, "the leader");
     }
 
     /// Saves the findings, unless the member has stopped. Blocks.
     pub(crate) fn save_findings(&self) {
         let is_closed = lock(&self.is_directory_closed);
-        if !*is_closed && let Err(error) = journal::save(&self.dirs) {
+        if !*is_closed && let Err(error) = journal::save(&self.dirs, &self.repairs) {
             tracing::warn!(error = go::error_text(&error), "failed to save the findings of damage");
         }
     }
 
     /// Records the damage that has stopped the member, and requests a restart if the start repairs it. Blocks.
     pub(crate) fn prepare_repair(&self, failure: Option<&Fatal>) {
-        let (repairs, mode) = (&self.dirs.repairs, self.config.repair);
+        let (repairs, mode) = (&self.repairs, self.config.repair);
         let mut is_damaged = repairs.has(Part::State);
         if let Some(failure) =
             failure.filter(|failure| failure.is_damage() && !matches!(failure, Fatal::Lost { .. }))
@@ -182,14 +182,14 @@ impl Shared {
             self.cluster().voters().any(|voter| voter.id != self.id)
                 || Remains::read(&*dirs.fs, &dirs.wal, Some(u64::MAX)).is_ok_and(is_complete)
         };
-        let has_store = !dirs.repairs.has(Part::Store) && exists(&dirs.store);
+        let has_store = !self.repairs.has(Part::Store) && exists(&dirs.store);
         exists(&dirs.history) && exists(&dirs.wal) && (has_store || has_store_elsewhere())
     }
 
     /// Deletes the damaged snapshot file or file of the log, if the member does not need it. Blocks.
     pub(crate) fn remove_obsolete_damage(&self) {
         let dirs = &self.dirs;
-        let Some(finding) = dirs.repairs.status().damage.remove(&Part::Log) else { return };
+        let Some(finding) = self.repairs.status().damage.remove(&Part::Log) else { return };
         let damaged_file = |dir: &Path, suffix: &str| {
             let names = dirs.fs.read_dir(dir).ok()?;
             let mut newest_first =
@@ -203,7 +203,7 @@ impl Shared {
         }) || damaged_file(&dirs.snap, ".snap")
             .is_some_and(|(path, _)| dirs.fs.remove(&path).is_ok());
         if is_removed {
-            dirs.repairs.repaired(Part::Log, "the file was obsolete");
+            self.repairs.repaired(Part::Log, "the file was obsolete");
         }
     }
 }

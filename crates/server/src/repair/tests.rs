@@ -3,9 +3,7 @@
 use super::findings::Part;
 use crate::data_dir::history_file;
 use crate::simulated::testing::SingleMember;
-use crate::simulated::{
-    Change, Disk, ImageRefusal, ImageRequest, KnownCluster, Launch, Neighbours, Starting,
-};
+use crate::simulated::{Change, Disk, Isolated, Launch, Member, Starting, Time};
 use crate::{Config, Fatal};
 use mvcc::{RangeQuery, Read as _};
 use std::path::{Path, PathBuf};
@@ -13,30 +11,6 @@ use std::sync::Arc;
 use vfs::{Fs as _, MemFs, OpenMode};
 
 const KEYS: usize = 20;
-
-struct Nobody;
-
-impl Neighbours for Nobody {
-    fn report(&mut self, _: &str) -> Option<KnownCluster> {
-        None
-    }
-
-    fn has_quorum(&mut self, _: &str) -> bool {
-        false
-    }
-
-    fn lost_id(&mut self, _: &str) -> Option<u64> {
-        None
-    }
-
-    fn image(&mut self, _: &str, _: &ImageRequest) -> Result<Box<dyn std::io::Read>, ImageRefusal> {
-        Err(ImageRefusal::Unsupported)
-    }
-
-    fn admit(&mut self, _: &[KnownCluster]) -> Result<(u64, KnownCluster), String> {
-        Err(String::new())
-    }
-}
 
 fn config() -> Config {
     Config { data_dir: "/data".into(), ..Config::default() }
@@ -65,9 +39,16 @@ fn first_file(fs: &MemFs, dir: &str) -> PathBuf {
     dir.join(&fs.read_dir(&dir).expect("the member has run")[0])
 }
 
+fn start(fs: &MemFs, config: Config) -> Result<Option<Member>, Fatal> {
+    let (time, launch) = (
+        Time { unix_seconds: 0, waited: <_>::default() },
+        Launch { clock: Arc::default(), unix_millis: 1 },
+    );
+    Starting::new(config, &disk(fs), 2)?.advance(&mut Isolated(None), time, launch)
+}
+
 fn keys_after_start(fs: &MemFs) -> Result<usize, Fatal> {
-    let launch = Launch { clock: Arc::default(), unix_millis: 1, random: 2 };
-    let member = Starting::new(config(), &disk(fs), None, 2)?.advance(&mut Nobody, 0, launch)?;
+    let member = start(fs, config())?;
     assert!(member.expect("a single member does not wait").repair_status().damage.is_empty());
     let single = SingleMember::start_on(Arc::new(fs.duplicate()), config());
     let all = RangeQuery { key: "key".into(), range_end: "kez".into(), ..<_>::default() };
@@ -127,7 +108,7 @@ fn a_process_with_the_last_copy_does_not_restart() {
     let fs = MemFs::new();
     let single = filled(&fs);
     let shared = single.member.shared();
-    shared.dirs.repairs.report(Part::Store, "a file is missing");
+    shared.repairs.report(Part::Store, "a file is missing");
     assert!(shared.survives_restart());
     fs.damage(&first_file(&fs, "wal"), 1024, &[0; 512]);
     assert!(!shared.survives_restart());
@@ -151,8 +132,8 @@ fn a_finding_is_withdrawn_only_if_the_store_verifies() {
     }
 }
 
-#[test]
-fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
+/// Returns the disk of a member with a peer, whose last start had `--force-new-cluster`.
+fn with_leftover_flag() -> MemFs {
     let fs = MemFs::new();
     let mut single = filled(&fs);
     let peer = member::Member::new("", vec!["http://h:1".to_owned()], "", None);
@@ -165,13 +146,48 @@ fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
     drop(single);
     let record = history_file::read(&fs, &dirs.history).unwrap().unwrap();
     history_file::write(&dirs, &lineage::Record { had_force_flag: true, ..record }).unwrap();
-    fs.open(&first_file(&fs, "wal"), OpenMode::Write).unwrap().set_len(1024).unwrap();
-    let starts = |force_new_cluster| {
-        let launch = Launch { clock: Arc::default(), unix_millis: 1, random: 2 };
-        let mut starting =
-            Starting::new(Config { force_new_cluster, ..config() }, &disk(&fs), None, 2).unwrap();
-        starting.advance(&mut Nobody, 0, launch).unwrap().is_some()
+    fs
+}
+
+#[test]
+fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
+    for is_missing in [false, true] {
+        let fs = with_leftover_flag();
+        if is_missing {
+            fs.remove_dir_all(Path::new("/data/member/wal")).unwrap();
+        } else {
+            fs.open(&first_file(&fs, "wal"), OpenMode::Write).unwrap().set_len(1024).unwrap();
+        }
+        let starts = |force_new_cluster| {
+            matches!(start(&fs, Config { force_new_cluster, ..config() }), Ok(Some(_)))
+        };
+        // A start without the flag arms it again, although that start waits or fails.
+        assert_eq!(
+            [true, true, false, true].map(starts),
+            [false, false, false, true],
+            "{is_missing}"
+        );
+    }
+}
+
+#[test]
+fn a_damaged_history_does_not_arm_a_leftover_force_flag() {
+    let (fs, history) = (with_leftover_flag(), Path::new("/data/member/history"));
+    let is_forced = || {
+        let member = start(&fs, Config { force_new_cluster: true, ..config() }).unwrap().unwrap();
+        member.greeting(0).history.forced_at > 0
     };
-    // A start without the flag arms it again, although that start waits.
-    assert_eq!([true, true, false, true].map(starts), [false, false, false, true]);
+    fs.damage(history, 3, b"?");
+    assert!(!is_forced() && !is_forced());
+    fs.remove(history).unwrap();
+    assert!(is_forced());
+}
+
+#[test]
+fn reads_that_fail_for_a_while_change_nothing() {
+    let fs = MemFs::new();
+    drop(filled(&fs));
+    fs.fail_next_reads(100);
+    let member = start(&fs, config()).unwrap().unwrap();
+    assert_eq!(member.repair_status(), <_>::default());
 }

@@ -4,8 +4,8 @@
 //! store is never ahead of the log, and a start after a crash repeats the repair.
 
 use super::findings::Part;
-use super::neighbours::{ImageRefusal, ImageRequest};
 use super::own_files::OwnFiles;
+use crate::boot::neighbours::{ImageRefusal, ImageRequest};
 use crate::data_dir::Dirs;
 use crate::data_dir::log::StoreState;
 use crate::data_dir::remove_dir;
@@ -24,7 +24,7 @@ impl Shared {
         if request.progress.term < memory.term || request.progress.entry < memory.entry {
             return Err(ImageRefusal::HasForgotten);
         }
-        let reason = if self.dirs.repairs.has(Part::State) || *self.unchecked.borrow() {
+        let reason = if self.repairs.has(Part::State) || *self.unchecked.borrow() {
             "its state may be wrong"
         } else if self.applied_index() < request.index_min.max(1) {
             "it lacks entries that this member needs"

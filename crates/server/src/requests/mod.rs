@@ -3,6 +3,7 @@
 //!
 //! `etcd_3_4.rs` creates requests in a form that members of etcd 3.4 can apply.
 
+pub(crate) mod admission;
 pub(crate) mod apply_lag;
 mod automatic_changes;
 pub(crate) mod change_observer;

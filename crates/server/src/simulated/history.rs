@@ -1,8 +1,9 @@
 //! The guard of a simulated member, and its replies to members that start.
 
 use super::Member;
-use crate::Fatal;
 use crate::boot::decisions::KnownCluster;
+use crate::requests::admission::{self, Admission, Predecessor};
+use crate::{Error, Fatal};
 use hyper::{HeaderMap, StatusCode};
 use lineage::{Channel, Greeting, Work};
 
@@ -77,10 +78,32 @@ impl Member {
         })
     }
 
-    /// Returns true if this leader must give `member` a new id after it has lost its data.
-    #[must_use]
-    pub fn has_been_active(&self, member: &member::Member) -> bool {
-        let positions = self.parts.driver_loop.driver.log_positions(member.id);
-        self.shared().has_been_active(member, member, positions.and_then(|(matched, _)| matched))
+    /// Returns the decision of this leader about an applicant. `is_connected` receives the id of a member, and
+    /// `is_at_url` is true if the applicant's URL leads to it.
+    ///
+    /// # Errors
+    /// The leader's refusal.
+    pub fn admission(
+        &self,
+        applicant: &member::Member,
+        is_connected: impl Fn(u64) -> bool,
+        is_at_url: bool,
+    ) -> Result<Admission, Error> {
+        let cluster = self.cluster();
+        let old = admission::predecessor_of(&cluster, applicant).map(|old| {
+            let matched = self
+                .parts
+                .driver_loop
+                .driver
+                .log_positions(old.id)
+                .and_then(|(matched, _)| matched);
+            Predecessor {
+                id: old.id,
+                has_been_active: admission::has_been_active(self.shared(), old, applicant, matched),
+                runs: old.id == self.id() || is_connected(old.id),
+                is_applicant_at_url: is_at_url,
+            }
+        });
+        admission::decide(&cluster, old, self.shared().config.max_learners)
     }
 }

@@ -7,13 +7,11 @@
 //! that are not in `MailboxState::peers`.
 
 use super::Member;
-use crate::boot::join::JoinedCluster;
-use crate::data_dir::Dirs;
 use crate::peers::Peers;
 use crate::requests::members;
 use crate::stages::driver::Input;
 use crate::sync::{Mutex, lock};
-use crate::{Config, Fatal, Waiter, tasks};
+use crate::{Waiter, tasks};
 use apply::Image;
 use member::Cluster;
 use raft::SnapshotStatus;
@@ -87,23 +85,6 @@ pub enum Change {
 pub type JoinResponse = (u64, Vec<member::Member>);
 
 impl Member {
-    /// Returns the cluster that a new member joins, with the member's identity in it. Returns `None` for a restarted
-    /// member, and for a member of a new cluster.
-    pub(super) fn joining(
-        config: &Config,
-        dirs: &Dirs,
-        join_response: Option<JoinResponse>,
-    ) -> Result<Option<JoinedCluster>, Fatal> {
-        if dirs.has_log()? || config.new_cluster {
-            return Ok(None);
-        }
-        let reason = || "a member that joins needs the member list of the cluster".to_owned();
-        let field = "initial-cluster";
-        let (cluster_id, members) =
-            join_response.ok_or_else(|| Fatal::Config { field, reason: reason() })?;
-        JoinedCluster::from_members(config, cluster_id, members, None).map(Some)
-    }
-
     /// Returns the response to a member that joins.
     #[must_use]
     pub fn join_response(&self) -> JoinResponse {

@@ -40,14 +40,19 @@ mod task_set;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use crate::boot::decisions::{Decision, Findings, KnownCluster, Reply as StartReply, Start};
+pub use crate::boot::callers::Caller;
+pub use crate::boot::decisions::{KnownCluster, Reply as StartReply};
+pub use crate::boot::join::{JoinedCluster, MemberList};
+pub use crate::boot::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refusal};
+pub use crate::boot::opening::Time;
 pub use crate::corruption::{Digest, Verdict};
-pub use crate::repair::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 pub use crate::repair::records::Round as RecordsRound;
+pub use crate::requests::admission::Admission;
 use members::Mailbox;
 pub use members::{Change, JoinResponse};
-pub use repairs::Starting;
-pub use starts::{Disk, Launch};
+#[cfg(test)]
+pub(crate) use starts::Isolated;
+pub use starts::{Disk, Launch, Starting};
 
 /// A unit of a member's work that the caller schedules. It is not the trait `Stage` of the module `stages`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

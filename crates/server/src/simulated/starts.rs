@@ -4,22 +4,26 @@ use super::Member;
 use super::members::{JoinResponse, Mailbox};
 use crate::assemble::assemble;
 use crate::boot::auto_join::findings_on_disk;
-use crate::boot::bootstrap::Booted;
-use crate::boot::checked::boot;
-use crate::boot::decisions::{Findings, KnownCluster, Start};
+use crate::boot::callers::Caller;
+use crate::boot::decisions::{KnownCluster, Reply};
 use crate::boot::initial_members::InitialMembers;
-use crate::boot::join::{JoinedCluster, check_never_active};
-use crate::boot::quorum_check::FormerCluster;
+use crate::boot::intent::FirstStart;
+use crate::boot::join::JoinedCluster;
+use crate::boot::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refusal};
+use crate::boot::opening::{Opened, Opening, Progress, Time};
 use crate::data_dir::Dirs;
 use crate::metrics::Metrics;
 use crate::offline::{Restore, write_member};
 use crate::shared::Clock;
-use crate::{Config, Fatal};
-use lineage::Record;
+use crate::{Config, Fatal, RepairMode, RepairStatus, Repairs};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use vfs::Fs;
+use std::time::Duration;
+use vfs::{Fs, ReadRetries};
+
+/// The number of failed reads that a start repeats. A server makes as many attempts in its minute.
+const READ_RETRIES: u32 = 240;
 
 /// The location of a member's files, and their options.
 #[derive(Debug, Clone)]
@@ -39,13 +43,140 @@ pub struct Launch {
     pub clock: Arc<AtomicU64>,
     /// The time of the start.
     pub unix_millis: u64,
-    /// The number that identifies the process.
-    pub random: u64,
+}
+
+/// A process whose member has not started yet.
+pub struct Starting {
+    config: Config,
+    opening: Opening,
+    metrics: Arc<Metrics>,
+    repairs: Arc<Repairs>,
+    /// The reply to other members that search for their cluster, if this one does so too.
+    pub reply: Option<Reply>,
+}
+
+impl std::fmt::Debug for Starting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Starting").field("status", &self.repairs.status()).finish_non_exhaustive()
+    }
+}
+
+impl Starting {
+    /// `random` identifies the process.
+    ///
+    /// # Errors
+    /// [`Fatal`].
+    pub fn new(config: Config, disk: &Disk, random: u64) -> Result<Self, Fatal> {
+        let (metrics, repairs) = (Arc::default(), Arc::default());
+        let dirs = Member::dirs(&config, disk, &metrics);
+        let findings = match FirstStart::of(&config) {
+            FirstStart::Search => findings_on_disk(&config, &dirs)?,
+            _ => None,
+        };
+        let opening = Opening::new(
+            config.clone(),
+            dirs,
+            Arc::clone(&repairs),
+            random,
+            ReadRetries::counted(READ_RETRIES),
+        )?;
+        Ok(Self {
+            config,
+            opening,
+            metrics,
+            repairs,
+            reply: findings.map(|findings| Reply::Empty(findings.offer())),
+        })
+    }
+
+    /// Returns the member, or `None` if it waits for others.
+    ///
+    /// # Errors
+    /// [`Fatal`].
+    pub fn advance(
+        &mut self,
+        neighbours: &mut dyn Neighbours,
+        time: Time,
+        launch: Launch,
+    ) -> Result<Option<Member>, Fatal> {
+        let Progress::Opened(opened) = self.opening.advance(neighbours, time)? else {
+            return Ok(None);
+        };
+        Ok(Some(Member::assembled(self.config.clone(), *opened, Arc::clone(&self.metrics), launch)))
+    }
+
+    /// Returns the member's id if it waits for a new one.
+    #[must_use]
+    pub fn lost_id(&self) -> Option<u64> {
+        self.repairs.status().lost_id
+    }
+
+    /// Returns the damage for which the start waits.
+    #[must_use]
+    pub fn repair_status(&self) -> RepairStatus {
+        self.repairs.status()
+    }
+}
+
+/// The surroundings of a member that reaches no other one. It can have the response to a request to join.
+pub(crate) struct Isolated(pub Option<(Config, JoinResponse)>);
+
+impl Neighbours for Isolated {
+    fn report(&mut self, _: &str) -> Option<KnownCluster> {
+        None
+    }
+
+    fn has_quorum(&mut self, _: &str) -> bool {
+        false
+    }
+
+    fn lost_id(&mut self, _: &str) -> Option<u64> {
+        None
+    }
+
+    fn image(&mut self, _: &str, _: &ImageRequest) -> Result<Box<dyn std::io::Read>, ImageRefusal> {
+        Err(ImageRefusal::Unsupported)
+    }
+
+    fn admit(&mut self, _: &[KnownCluster], _: bool) -> Result<JoinedCluster, Refusal> {
+        Err(Refusal::NoLeader)
+    }
+
+    fn own_entry(&mut self) -> Result<JoinedCluster, Fatal> {
+        let reason = "a member that joins needs the member list of the cluster".to_owned();
+        let (config, (cluster_id, members)) =
+            self.0.take().ok_or(Fatal::Config { field: "initial-cluster", reason })?;
+        JoinedCluster::from_members(&config, cluster_id, members, None)
+    }
+
+    fn states(&mut self, members: &[Vec<String>]) -> Vec<Reply> {
+        vec![Reply::Failed(String::new()); members.len()]
+    }
+
+    fn callers(&mut self) -> Vec<Caller> {
+        Vec::new()
+    }
+}
+
+/// Opens an intact member in one attempt. Damage is an error.
+pub(super) fn open_intact(
+    config: &Config,
+    dirs: Dirs,
+    join_response: Option<JoinResponse>,
+    random: u64,
+) -> Result<Opened, Fatal> {
+    let mut neighbours = Isolated(join_response.map(|response| (config.clone(), response)));
+    let config = Config { repair: RepairMode::Off, ..config.clone() };
+    let mut opening = Opening::new(config, dirs, Arc::default(), random, ReadRetries::counted(0))?;
+    match opening.advance(&mut neighbours, Time { unix_seconds: 0, waited: Duration::MAX })? {
+        Progress::Opened(opened) => Ok(*opened),
+        Progress::Searching(_) | Progress::Waiting => Err(opening.into_error()),
+    }
 }
 
 impl Member {
-    /// Opens the files of a member, or creates them. `millis` is the member's clock in milliseconds. `join_response` is
-    /// the response of an existing member to a member that joins its cluster.
+    /// Opens the files of an intact member, or creates them. `millis` is the member's clock in milliseconds.
+    /// `join_response` is the response of an existing member to a member that joins its cluster.
     ///
     /// # Errors
     /// [`Fatal`].
@@ -55,34 +186,13 @@ impl Member {
         millis: Arc<AtomicU64>,
         join_response: Option<JoinResponse>,
     ) -> Result<Self, Fatal> {
-        let joined =
-            Self::joining(&config, &Self::dirs(&config, disk, &Arc::default()), join_response)?;
-        let unix_millis = millis.load(Ordering::Relaxed);
-        Self::launch(
-            config,
-            disk,
-            joined,
-            Launch { clock: millis, unix_millis, random: unix_millis },
-        )
+        let (metrics, unix_millis) = (Arc::default(), millis.load(Ordering::Relaxed));
+        let opened =
+            open_intact(&config, Self::dirs(&config, disk, &metrics), join_response, unix_millis)?;
+        Ok(Self::assembled(config, opened, metrics, Launch { clock: millis, unix_millis }))
     }
 
-    fn launch(
-        config: Config,
-        disk: &Disk,
-        joined: Option<JoinedCluster>,
-        launch: Launch,
-    ) -> Result<Self, Fatal> {
-        let metrics = Arc::default();
-        let booted = boot(&config, Self::dirs(&config, disk, &metrics), joined, launch.random)?;
-        Ok(Self::assembled(config, booted, metrics, launch))
-    }
-
-    pub(super) fn assembled(
-        config: Config,
-        booted: (Booted, Record),
-        metrics: Arc<Metrics>,
-        launch: Launch,
-    ) -> Self {
+    fn assembled(config: Config, opened: Opened, metrics: Arc<Metrics>, launch: Launch) -> Self {
         let mailbox = Mailbox::default();
         // All stages run on one thread, which cannot wait for space in a queue. So the queues get more capacity than a
         // simulation can fill. This requires debug assertions: without them, limits are constants.
@@ -95,7 +205,7 @@ impl Member {
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
         let clock = (Clock::Simulated(launch.clock), launch.unix_millis);
-        Self::from_parts(assemble(config, booted, metrics, clock, |_shared| mailbox))
+        Self::from_parts(assemble(config, opened, metrics, clock, |_shared| mailbox))
     }
 
     pub(super) fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {
@@ -109,60 +219,9 @@ impl Member {
             ..Dirs::new(config, metrics)
         }
     }
-
-    /// Like [`Member::start`]. `admitted` has the id that a cluster has assigned to a member without data.
-    ///
-    /// # Errors
-    /// [`Fatal`].
-    pub fn start_with(
-        config: Config,
-        disk: &Disk,
-        admitted: Option<(u64, KnownCluster)>,
-        launch: Launch,
-    ) -> Result<Self, Fatal> {
-        let joined = admitted.map(|(id, cluster)| {
-            JoinedCluster::new(id, cluster.id, cluster.version, cluster.members)
-        });
-        Self::launch(config, disk, joined.transpose()?, launch)
-    }
-
-    /// Checks that no report shows an earlier start of a member that founds a cluster without `auto_join`.
-    ///
-    /// # Errors
-    /// [`Fatal::Forgotten`].
-    pub fn check_new(config: &Config, reports: &[KnownCluster]) -> Result<(), Fatal> {
-        let id = InitialMembers::of_config(config)?.own_member().id;
-        reports
-            .iter()
-            .try_for_each(|report| check_never_active(config, id, &report.members, report.version))
-    }
 }
 
 impl Disk {
-    /// Returns the findings of a member without data before any request, or `None` if the member has data.
-    ///
-    /// # Errors
-    /// [`Fatal`].
-    pub fn findings(&self, config: &Config) -> Result<Option<Findings>, Fatal> {
-        findings_on_disk(config, &Member::dirs(config, self, &Arc::default()))
-    }
-
-    /// Checks `--force-new-cluster`. `with_quorum` returns the report of the member at a URL, if it has a quorum.
-    ///
-    /// # Errors
-    /// Those of [`Start::check_force`].
-    pub fn check_force(
-        &self,
-        config: &Config,
-        random: u64,
-        with_quorum: impl FnMut(&String) -> Option<KnownCluster>,
-    ) -> Result<(), Fatal> {
-        let dirs = Member::dirs(config, self, &Arc::default());
-        let Some(former) = FormerCluster::read(config, dirs, random)? else { return Ok(()) };
-        let reports: Vec<_> = former.urls.iter().filter_map(with_quorum).collect();
-        Start { config }.check_force(former.id, &former.history, &reports)
-    }
-
     /// Creates the data directory from a backup on this disk.
     ///
     /// # Errors

@@ -3,9 +3,9 @@
 //! The work of a member is divided into stages. This member has no threads, so a stage runs only when the test runs it.
 //! The driver is the stage that runs raft. As in a server, it can also do work of the log and apply stages inline.
 
+use super::starts::open_intact;
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
-use crate::boot::checked::boot;
 use crate::peers::Peers;
 use crate::shared::Clock;
 use crate::stages::inputs::StoreRequest;
@@ -225,7 +225,7 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
     };
     let metrics = Arc::default();
     let dirs = Member::dirs(&config, &disk, &metrics);
-    let booted = boot(&config, dirs, None, 1).expect("the disk works");
+    let booted = open_intact(&config, dirs, None, 1).expect("the disk works");
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1)));
     // The 1 next to the clock is the member's start time in Unix milliseconds, from which request ids are derived.
     assemble(config, booted, metrics, (clock, 1), |_| peers)

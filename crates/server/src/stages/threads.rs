@@ -39,7 +39,7 @@ pub(crate) fn start(
     let Stages { log, apply } = stages;
     let StageReceivers { appends, wal_snapshots, log_nudges, log_parker, .. } = receivers;
     let durable = Arc::clone(&store.durable);
-    let repairs = Arc::clone(&reporter.shared.dirs.repairs);
+    let repairs = Arc::clone(&reporter.shared.repairs);
     let wal_thread = reporter.thread("wal", move || {
         log::run(&log, &appends, &wal_snapshots, &log_nudges, &log_parker)?;
         lock(&log).end_damaged_segment(&repairs)?;

@@ -30,6 +30,8 @@ pub(super) struct Disk {
     pub(super) supports_locks: bool,
     /// Whether operations that need more space fail.
     pub(super) full: bool,
+    /// The number of next reads that fail.
+    pub(super) failing_reads: u64,
     /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }

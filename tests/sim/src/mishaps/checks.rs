@@ -1,9 +1,10 @@
 //! The properties of the world with mishaps. They use the world's own knowledge, and not the verdicts of the guards.
 
 use super::coverage::Point;
-use super::host::{Ticks, Writes};
-use super::world::{ELECTION_TICKS, FAULT_PHASE, World};
+use super::host::{Process, Ticks, Writes};
+use super::world::{ELECTION_TICKS, FAULT_PHASE, Fork, World};
 use crate::seeds::Simulated as _;
+use lineage::Exit;
 use mvcc::{RangeQuery, Read as _};
 use raftpb::{Message, MessageType};
 use std::path::Path;
@@ -20,6 +21,14 @@ const PROGRESS: &str = "a majority of intact voters makes progress";
 /// The time for which two members must work together until each must remember the other's process.
 const WITNESS_TIME: Ticks = ELECTION_TICKS as Ticks;
 
+pub(super) fn writes_in(view: &mvcc::View) -> Result<Writes, mvcc::Error> {
+    let all =
+        view.range(&RangeQuery { key: "0".into(), range_end: "a".into(), ..<_>::default() })?;
+    let mut records: Vec<_> = all.records.into_iter().map(apply::decode_record).collect();
+    records.sort_by_key(|record| record.create_revision);
+    Ok(records.iter().filter_map(|record| str::from_utf8(&record.key).ok()?.parse().ok()).collect())
+}
+
 impl World {
     /// Reads the state of a member after it has run.
     pub(super) fn observe(&mut self, n: usize) {
@@ -31,22 +40,12 @@ impl World {
         if view.revision() == process.revision {
             return;
         }
-        let all =
-            view.range(&RangeQuery { key: "0".into(), range_end: "a".into(), ..<_>::default() });
-        if all.is_err() && self.has_damage {
-            return;
-        }
+        let writes = match writes_in(&view) {
+            Err(_) if self.has_damage => return,
+            writes => writes.expect("the store is readable"),
+        };
         process.revision = view.revision();
-        let mut records: Vec<_> = all
-            .expect("the store is readable")
-            .records
-            .into_iter()
-            .map(apply::decode_record)
-            .collect();
-        records.sort_by_key(|record| record.create_revision);
-        let numbers =
-            records.iter().filter_map(|record| str::from_utf8(&record.key).ok()?.parse().ok());
-        let before = std::mem::replace(&mut process.writes, numbers.collect());
+        let before = std::mem::replace(&mut process.writes, writes);
         for write in process.writes.iter().skip(before.len()) {
             self.applied_by.entry(*write).or_default().insert(n);
         }
@@ -64,6 +63,8 @@ impl World {
             return;
         }
         self.takes_part(from);
+        let forks = &self.hosts[from].volume.forks | &self.hosts[to].volume.forks;
+        (self.hosts[from].volume.forks, self.hosts[to].volume.forks) = (forks.clone(), forks);
         let (Some(one), Some(other)) = (&self.hosts[from].process, &self.hosts[to].process) else {
             return;
         };
@@ -99,7 +100,7 @@ impl World {
         // A peer is no witness if it has left the member's cluster, or if there are several histories.
         let has_left =
             [n, peer].iter().any(|host| self.removed.contains(&self.hosts[*host].volume.id));
-        if knows_loss && !has_left && self.excuse.is_none() {
+        if knows_loss && !has_left && self.forks.is_empty() {
             self.process(n).expect("it has sent the request").has_met_witness = true;
         }
     }
@@ -118,9 +119,43 @@ impl World {
             if loss != Point::LostByRestore {
                 self.damaged.insert(host.volume.id);
             }
-            self.excuse = Some(loss);
+            self.fork(n, loss);
             self.note(format_args!("{n} takes part, and has met no witness of its loss"));
         }
+    }
+
+    /// Records that the history of host `n` continues with only the data of its volume.
+    pub(super) fn fork(&mut self, n: usize, kind: Point) {
+        let kept =
+            self.process(n).map(|process| process.writes_at_start.clone()).unwrap_or_default();
+        self.hosts[n].volume.forks.insert(self.forks.len());
+        self.forks.push(Fork { kind, kept });
+    }
+
+    /// Returns the event that can have lost a write for host `n`: one that lies between the two, and has not kept it.
+    fn excuse(&self, n: usize, write: u64) -> Option<Point> {
+        let mut between = self.hosts[n]
+            .volume
+            .forks
+            .symmetric_difference(&self.forks_of[&write])
+            .map(|fork| &self.forks[*fork]);
+        between.find(|fork| !fork.kept.contains(&write)).map(|fork| fork.kind)
+    }
+
+    /// Returns true if a process stops because a running member has expelled it, and its history has had no leader.
+    pub(super) fn has_learned_expulsion(&self, process: &Process, exit: Exit) -> bool {
+        let (id, forced_at) = (process.member.id(), process.member.greeting(0).history.forced_at);
+        let mut histories = (0..self.size)
+            .filter_map(|n| self.member(n))
+            .filter(|peer| exit == Exit::OtherHistory(peer.id()))
+            .map(|peer| peer.greeting(0).history);
+        let is_leaderless = self
+            .led_at
+            .iter()
+            .all(|(other, time)| *other > forced_at || *time + 1 < process.started);
+        is_leaderless
+            && process.member.raft().last_index > 0
+            && histories.any(|other| other.forced_at > forced_at && other.has_expelled(id))
     }
 
     /// Checks that the member on host `n` has the first `earlier` acknowledged writes, and lets it delete old data.
@@ -128,6 +163,7 @@ impl World {
         self.coverage.hit(Point::Writes);
         self.acknowledged.push(number);
         self.takes_part(n);
+        self.forks_of.insert(number, self.hosts[n].volume.forks.clone());
         if number > FAULT_PHASE {
             self.serving.insert(n);
         }
@@ -142,16 +178,22 @@ impl World {
         let has = |n: usize, write| {
             self.hosts[n].process.as_ref().is_some_and(|process| process.writes.contains(write))
         };
-        let Some(missing) = self.acknowledged[..earlier].iter().find(|write| !has(n, write)) else {
-            return;
-        };
         // The reports of all voters cannot reveal a write of which every copy was rolled back.
-        let is_unknown = self.has_recovered && !(0..self.size).any(|n| has(n, missing));
-        match self.excuse.or(is_unknown.then_some(Point::LostByRollback)) {
-            Some(kind) => self
+        let is_unknown = |write| self.has_recovered && !(0..self.size).any(|n| has(n, write));
+        let missing = self.acknowledged[..earlier].iter().filter(|write| !has(n, write));
+        let excuses: Result<Vec<_>, _> = missing
+            .map(|write| {
+                self.excuse(n, *write)
+                    .or(is_unknown(write).then_some(Point::LostByRollback))
+                    .ok_or(*write)
+            })
+            .collect();
+        match excuses.as_deref() {
+            Ok([]) => {}
+            Ok([kind, ..]) => self
                 .coverage
-                .add(kind, u64::from(!std::mem::replace(&mut self.has_lost_write, true))),
-            None => self.violated(NO_LOSS, format!("{n} lacks {missing}")),
+                .add(*kind, u64::from(!std::mem::replace(&mut self.has_lost_write, true))),
+            Err(write) => self.violated(NO_LOSS, format!("{n} lacks {write}")),
         }
     }
 
@@ -216,7 +258,7 @@ impl World {
     pub(super) fn refused(&mut self, n: usize) {
         self.hosts[n].is_refused = true;
         let volume = &self.hosts[n].volume;
-        let may_differ = (self.excuse.is_some() || self.has_recovered) && !self.damaged.is_empty();
+        let may_differ = (!self.forks.is_empty() || self.has_recovered) && !self.damaged.is_empty();
         let is_copy = n > self.size || self.hosts[n].unmounted.is_some();
         if volume.loss.is_none()
             && !self.has_damage

@@ -3,7 +3,7 @@
 use super::coverage::Point;
 use super::host::{Host, Ticks, Volume};
 use super::links::database;
-use super::world::{FAULT_PHASE, World};
+use super::world::{FAULT_PHASE, Fork, World};
 use apply::StateMachine;
 use server::simulated::Change;
 use std::collections::BTreeMap;
@@ -87,8 +87,7 @@ impl World {
             }
             30..=37 => {
                 let image = self.member(n).map(|member| member.with_machine(StateMachine::image));
-                self.backups
-                    .extend(image.map(|image| database(image).expect("the store is readable")));
+                self.backups.extend(image.and_then(database));
             }
             _ => {}
         }
@@ -97,7 +96,7 @@ impl World {
         }
     }
 
-    fn inject(&mut self, mishap: Mishap) {
+    pub(super) fn inject(&mut self, mishap: Mishap) {
         let (n, size) = (self.random_below(self.size), self.size);
         let count = self.rng.pick(&[1, 1, 1, 2, size - 1, size]);
         let several = (0..count).map(|offset| (n + offset) % size);
@@ -152,6 +151,7 @@ impl World {
         self.damaged
             .extend([host.unmounted.take().map_or(host.volume.id, |own| own.id), volume.id]);
         host.volume = Volume { loss: Some(loss), ..volume };
+        (host.volume.damage.is_damaged, host.volume.damage.is_old_copy) = (true, true);
     }
 
     pub(super) fn roll_back(&mut self, n: usize) {
@@ -185,7 +185,8 @@ impl World {
                 index = self.random_below(self.backups.len());
             }
         }
-        self.excuse = Some(Point::LostByRestore);
+        // The members that were not restored have another history from now on.
+        self.forks.push(Fork { kind: Point::LostByRestore, kept: Vec::new() });
         let token = &self.hosts[0].config.initial_cluster_token;
         self.damaged.extend(
             initial_cluster

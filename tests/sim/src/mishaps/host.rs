@@ -1,9 +1,11 @@
 //! A machine, with its volume and its process. Both also carry the facts that the checks need.
 
 use super::coverage::Point;
+use lineage::Progress;
 use server::Config;
-use server::simulated::{Disk, Findings, Member, Starting};
+use server::simulated::{Caller, Disk, Member, Starting};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use vfs::MemFs;
@@ -22,9 +24,10 @@ pub(super) struct Host {
     /// The host's own volume, while it has that of another host.
     pub unmounted: Option<Volume>,
     pub process: Option<Process>,
-    pub search: Option<Search>,
-    /// A process that waits for a repair, and its random number.
-    pub starting: Option<(Starting, u64)>,
+    /// The members that have tried to connect while a process waits, with the ids of their clusters.
+    pub callers: BTreeSet<Caller>,
+    /// A process that waits for other members, with its random number and the time of its start.
+    pub starting: Option<(Starting, u64, Ticks)>,
     /// The time at which the service manager starts the next process.
     pub start_at: Ticks,
     /// Whether the last process has refused to run.
@@ -48,10 +51,35 @@ pub(super) struct Volume {
     /// If the volume lacks data of its member: the counter for a write that is lost as a result.
     pub loss: Option<Point>,
     pub had_force_flag: bool,
+    /// The positions in `World::forks` of the events from which this history descends.
+    pub forks: BTreeSet<usize>,
+    /// Whether a process has learned that a forced member has expelled it, while its own history had no leader.
+    pub is_expelled: bool,
+    pub damage: DamageFacts,
     /// The voters that the last process knew.
     pub voters: Vec<u64>,
     /// The content of each directory that was set aside, by its name.
     pub set_aside: BTreeMap<String, Writes>,
+}
+
+/// What the checks of repairs know about a volume.
+#[derive(Default, Clone)]
+pub(super) struct DamageFacts {
+    pub is_damaged: bool,
+    /// Whether the end of the log has damage that a power failure could have caused.
+    pub has_torn_log: bool,
+    pub has_damaged_store: bool,
+    pub is_old_copy: bool,
+    /// Whether reads have failed for a while, without any damage.
+    pub had_read_errors: bool,
+    /// The id and the random number of the last process.
+    pub process: (u64, u64),
+    /// The term and the last entry in the log's files.
+    pub promised: Progress,
+    /// The last entry and the writes in the store's files.
+    pub stored: (u64, Writes),
+    /// The files of the log since the member waits for a new id.
+    pub log_while_waiting: Option<Vec<(PathBuf, Option<Vec<u8>>)>>,
 }
 
 pub(super) struct Process {
@@ -66,17 +94,12 @@ pub(super) struct Process {
     /// The URLs of members that are known only from their requests, or from the reply to a join.
     pub remotes: BTreeMap<u64, String>,
     pub writes: Writes,
+    /// The writes in the store with which the process has started.
+    pub writes_at_start: Writes,
     pub revision: i64,
     pub is_published: bool,
     /// Whether a peer that remembers the lost data has greeted this process before it took part in raft.
     pub has_met_witness: bool,
-}
-
-/// A process without data that looks for its cluster.
-pub(super) struct Search {
-    pub findings: Findings,
-    pub started: Ticks,
-    pub callers: BTreeSet<String>,
 }
 
 impl Host {
@@ -87,7 +110,7 @@ impl Host {
             copies: Vec::new(),
             unmounted: None,
             process: None,
-            search: None,
+            callers: BTreeSet::new(),
             starting: None,
             start_at,
             is_refused: false,

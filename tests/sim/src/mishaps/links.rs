@@ -7,7 +7,7 @@ use apply::Image;
 use lineage::Channel;
 use raft::SnapshotStatus;
 use raftpb::Message;
-use server::simulated::snapshot_index;
+use server::simulated::{Caller, snapshot_index};
 
 impl World {
     /// Returns the host that a request of host `from` for `url` reaches.
@@ -38,8 +38,10 @@ impl World {
             }
         }
         let (to, own_url) = (self.resolve(from, &url)?, self.hosts[from].url().clone());
-        if let Some(search) = &mut self.hosts[to].search {
-            search.callers.insert(own_url);
+        if self.hosts[to].starting.is_some() {
+            let caller =
+                Caller { cluster_id: self.member(from)?.cluster_id(), urls: vec![own_url] };
+            self.hosts[to].callers.insert(caller);
             return None;
         }
         let (sender, receiver) = (self.member(from)?, self.hosts[to].process.as_ref()?);

@@ -3,7 +3,7 @@
 //!
 //! Unlike in [`crate::servers`], several processes can have the same id, and several histories can exist at once. So
 //! there is no single model. Each write creates a new key, and the order of a member's keys identifies its history.
-//! `checks.rs` has the properties, and `faults.rs` the mishaps.
+//! `checks.rs` has the properties, and `faults.rs` the mishaps. [`damage`] adds failing disks to the same world.
 
 mod checks;
 mod coverage;

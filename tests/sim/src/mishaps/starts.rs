@@ -1,15 +1,13 @@
-//! Starts and stops processes. The server's `Start` decides; this file collects the replies, and carries out the results.
+//! Starts and stops processes, as a service manager does. The server's own loop decides and carries out each start.
 
 use super::coverage::Point;
-use super::host::{Process, Search};
+use super::host::Process;
 use super::neighbours::Surroundings;
 use super::world::{TICK_MILLIS, World};
 use crate::seeds::Simulated as _;
 use lineage::Exit;
 use server::Fatal;
-use server::simulated::{
-    Change, Decision, Findings, KnownCluster, Launch, Member, Start, StartReply, Starting,
-};
+use server::simulated::{Launch, Starting, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +21,7 @@ impl World {
         if host.process.is_some() || host.start_at > self.now {
             return;
         }
-        let result = if host.starting.is_some() {
-            self.advance_start(n, None)
-        } else if host.search.is_some() {
-            self.search(n)
-        } else {
-            self.start(n)
-        };
-        let Err(error) = result else { return };
+        let Err(error) = self.advance_start(n) else { return };
         self.note(format_args!("{n} does not start: {error:.200}", error = error.with_remedy()));
         self.hosts[n].start_at = self.now + 10;
         match error {
@@ -48,122 +39,24 @@ impl World {
         }
     }
 
-    fn start(&mut self, n: usize) -> Result<(), Fatal> {
-        let (config, disk) = (self.hosts[n].config.clone(), self.hosts[n].volume.disk());
-        match disk.findings(&config)? {
-            Some(findings) if config.auto_join => {
-                self.hosts[n].search =
-                    Some(Search { findings, started: self.now, callers: <_>::default() });
-                return Ok(());
+    fn advance_start(&mut self, n: usize) -> Result<(), Fatal> {
+        let (host, now) = (&mut self.hosts[n], self.now);
+        let (mut starting, random, since) = match host.starting.take() {
+            Some(waiting) => waiting,
+            None => {
+                let random = self.rng.next();
+                (Starting::new(host.config.clone(), &host.volume.disk(), random)?, random, now)
             }
-            Some(_) => {
-                let urls = config.initial_cluster.urls.values().flatten();
-                let reports: Vec<_> = urls
-                    .filter_map(|url| self.member(self.resolve(n, url)?)?.report(url))
-                    .collect();
-                Member::check_new(&config, &reports)?;
-            }
-            None => disk.check_force(&config, self.rng.next(), |url| {
-                let host = self.resolve(n, url)?;
-                self.leader_of(host).and(self.member(host)?.report(url))
-            })?,
-        }
-        self.launch(n, None)
-    }
-
-    fn search(&mut self, n: usize) -> Result<(), Fatal> {
-        let config = self.hosts[n].config.clone();
-        let (start, Some(search)) = (Start { config: &config }, &self.hosts[n].search) else {
-            return Ok(());
         };
-        let findings = Findings {
-            listed: start
-                .other_members()
-                .map(|(name, urls)| (name.clone(), self.reply(n, &urls[0])))
-                .collect(),
-            callers: search.callers.iter().map(|url| (url.clone(), self.reply(n, url))).collect(),
-            listened: Duration::from_millis((self.now - search.started) * TICK_MILLIS),
-            ..search.findings
-        };
-        let is_misled =
-            start.other_members().any(|(_, urls)| self.resolve(n, &urls[0]) == Some(self.size));
-        self.coverage.add(Point::ForeignReplies, u64::from(is_misled));
-        match start.without_data(&findings) {
-            Decision::Found => self.launch(n, None),
-            Decision::Join { reports, may_found } => {
-                match reports
-                    .iter()
-                    .find_map(|report| self.leader_of(self.resolve(n, &report.url)?))
-                {
-                    Some(leader) => self
-                        .request_admission(n, leader)
-                        .map_or(Ok(()), |admitted| self.launch(n, Some(admitted))),
-                    None if may_found => self.launch(n, None),
-                    None => Ok(()),
-                }
-            }
-            Decision::Wait { .. } => Ok(()),
-        }
-    }
-
-    fn reply(&self, from: usize, url: &str) -> StartReply {
-        let reply = self.resolve(from, url).and_then(|to| match &self.hosts[to].search {
-            Some(search) => Some(StartReply::Empty(search.findings.offer())),
-            None => self.member(to)?.report(url).map(StartReply::Cluster),
-        });
-        reply.unwrap_or(StartReply::Failed(String::new()))
-    }
-
-    /// Makes the next membership change for host `n`, or returns its id and its cluster if none is needed.
-    pub(super) fn request_admission(
-        &mut self,
-        n: usize,
-        leader: usize,
-    ) -> Option<(u64, KnownCluster)> {
-        if leader == self.size {
-            self.violated(
-                "members join only their own cluster",
-                format!("{n} joins the other one"),
-            );
-        }
-        let Process { member, streams, .. } = self.hosts[leader].process.as_ref()?;
-        let (cluster, urls) = (member.cluster(), &self.hosts[n].config.advertise_peer_urls);
-        let change = match cluster.members().find(|old| old.peer_urls == *urls) {
-            Some(old) if old.id == member.id() || streams.contains_key(&old.id) => return None,
-            Some(old) if member.has_been_active(old) => Change::Remove(old.id),
-            Some(own) => {
-                self.coverage.hit(Point::Joins);
-                return member.report("").map(|report| (own.id, report));
-            }
-            None => Change::Add(member::Member {
-                is_learner: true,
-                ..member::Member::new("", urls.clone(), "", Some(self.now))
-            }),
-        };
-        let other_learners =
-            cluster.members().filter(|other| other.is_learner && other.peer_urls != *urls);
-        if other_learners.count() == 0 {
-            self.change_members(leader, &change);
-        }
-        self.hosts[n].start_at = self.now + 2;
-        None
-    }
-
-    fn launch(&mut self, n: usize, admitted: Option<(u64, KnownCluster)>) -> Result<(), Fatal> {
-        let (random, host) = (self.rng.next(), &mut self.hosts[n]);
-        let starting =
-            Starting::new(host.config.clone(), &host.volume.disk(), admitted.clone(), random)?;
-        (host.search, host.starting) = (None, Some((starting, random)));
-        self.advance_start(n, admitted.map(|(_, cluster)| cluster))
-    }
-
-    fn advance_start(&mut self, n: usize, admitted: Option<KnownCluster>) -> Result<(), Fatal> {
-        let Some((mut starting, random)) = self.hosts[n].starting.take() else { return Ok(()) };
-        let (clock, now, before) = (Arc::default(), self.now, starting.repair_status());
+        let (clock, before) = (Arc::default(), starting.repair_status());
         let launch =
-            Launch { clock: Arc::clone(&clock), unix_millis: now * TICK_MILLIS + n as u64, random };
-        let mut surroundings = Surroundings { world: self, from: n, admitted };
-        let member = starting.advance(&mut surroundings, now * TICK_SECONDS, launch)?;
+            Launch { clock: Arc::clone(&clock), unix_millis: now * TICK_MILLIS + n as u64 };
+        let time = Time {
+            unix_seconds: now * TICK_SECONDS,
+            waited: Duration::from_millis((now - since) * TICK_MILLIS),
+        };
+        let mut surroundings = Surroundings { world: self, from: n, admitted: None };
+        let member = starting.advance(&mut surroundings, time, launch)?;
         let (admitted, status) = (surroundings.admitted, starting.repair_status());
         if status != before {
             self.note(format_args!(
@@ -175,7 +68,7 @@ impl World {
         }
         let host = &mut self.hosts[n];
         let Some(member) = member else {
-            (host.starting, host.is_refused) = (Some((starting, random)), false);
+            (host.starting, host.is_refused) = (Some((starting, random, since)), false);
             return Ok(());
         };
         let members = admitted.iter().flat_map(|cluster| &cluster.members);
@@ -190,7 +83,8 @@ impl World {
             own.loss = Some(Point::LostByRollback);
             self.damaged.insert(id);
         }
-        (host.volume.id, host.is_refused) = (id, false);
+        let was_expelled = std::mem::take(&mut host.volume.is_expelled) && host.volume.id == id;
+        (host.volume.id, host.is_refused, host.callers) = (id, false, <_>::default());
         host.volume.processes.insert(random);
         host.process = Some(Process {
             member,
@@ -201,21 +95,30 @@ impl World {
             attached: <_>::default(),
             remotes,
             writes: Vec::new(),
+            writes_at_start: Vec::new(),
             revision: 0,
             is_published: false,
             has_met_witness: false,
         });
-        let had_flag =
-            std::mem::replace(&mut host.volume.had_force_flag, host.config.force_new_cluster);
-        if host.config.force_new_cluster && had_flag {
-            self.coverage.hit(Point::ForceIgnored);
-        } else if host.config.force_new_cluster && greeting.history.forced_at > 0 {
-            self.coverage.hit(Point::Forced);
-            (self.excuse, host.volume.loss) = (Some(Point::LostByForce), None);
-            self.damaged.extend(host.volume.voters.iter().filter(|voter| **voter != id));
-        }
+        let has_flag = host.config.force_new_cluster;
+        let is_forced = has_flag && !std::mem::replace(&mut host.volume.had_force_flag, has_flag);
+        host.volume.had_force_flag = has_flag;
+        self.coverage.add(Point::ForceIgnored, u64::from(has_flag && !is_forced));
+        let voters = host.volume.voters.clone();
         self.note(format_args!("{n} starts as {id:x} at {:?}", greeting.at_start));
         self.observe(n);
+        self.process(n)
+            .into_iter()
+            .for_each(|process| process.writes_at_start = process.writes.clone());
+        if is_forced && greeting.history.forced_at > 0 {
+            self.coverage.hit(Point::Forced);
+            self.damaged.extend(voters.iter().filter(|voter| **voter != id));
+            (self.hosts[n].volume.loss, self.hosts[n].volume.damage.promised) =
+                (None, <_>::default());
+            self.fork(n, Point::LostByForce);
+        } else if was_expelled {
+            self.violated("an expelled member does not start again", format!("{n} starts"));
+        }
         Ok(())
     }
 
@@ -235,10 +138,12 @@ impl World {
                     Exit::Duplicate(_) => Point::DuplicatesStopped,
                 });
                 self.refused(n);
+                self.hosts[n].volume.is_expelled = self.has_learned_expulsion(&process, exit);
                 let others_lead =
                     (0..self.size).filter_map(|n| self.member(n)).any(|other| other.raft().leads);
                 if matches!(exit, Exit::OtherHistory(_))
-                    && (others_lead || self.excuse != Some(Point::LostByForce))
+                    && (others_lead
+                        || self.forks.last().is_none_or(|fork| fork.kind != Point::LostByForce))
                 {
                     // The others have continued without its data.
                     self.damaged.insert(process.member.id());
@@ -276,8 +181,9 @@ impl World {
     pub(super) fn crash(&mut self, n: usize, ticks: u64) {
         let host = &mut self.hosts[n];
         host.volume = host.volume.copy(self.rng.next());
-        (host.process, host.search, host.starting, host.start_at) =
-            (None, None, None, self.now + ticks);
+        (host.process, host.starting, host.callers, host.start_at) =
+            (None, None, <_>::default(), self.now + ticks);
+        host.volume.damage.log_while_waiting = None;
         self.close_broken_streams();
     }
 }

@@ -40,8 +40,12 @@ pub(super) struct World {
     pub damaged: BTreeSet<u64>,
     /// The ids whose removal any member has applied.
     pub removed: BTreeSet<u64>,
-    /// The counter for the last event after which an acknowledged write may be missing.
-    pub excuse: Option<Point>,
+    /// The events after which a history has continued without some acknowledged writes.
+    pub forks: Vec<Fork>,
+    /// The forks from which the history of each acknowledged write descends.
+    pub forks_of: BTreeMap<u64, BTreeSet<usize>>,
+    /// The last time at which a member had a leader, by the `forced_at` of its history.
+    pub led_at: BTreeMap<u64, Ticks>,
     /// Whether a rolled-back member has voted again, after the reports of all voters.
     pub has_recovered: bool,
     pub has_lost_write: bool,
@@ -52,6 +56,14 @@ pub(super) struct World {
     pub coverage: Coverage,
     violation: Option<Violation>,
     trace: Trace,
+}
+
+/// A restore, a forced start, or the return of a member whose loss no peer has noticed.
+pub(super) struct Fork {
+    /// The counter for a write that is lost as a result.
+    pub kind: Point,
+    /// The writes that it cannot have lost.
+    pub kept: Writes,
 }
 
 enum Request {
@@ -143,7 +155,9 @@ impl World {
             serving: BTreeSet::new(),
             damaged: BTreeSet::new(),
             removed: BTreeSet::new(),
-            excuse: None,
+            forks: Vec::new(),
+            forks_of: BTreeMap::new(),
+            led_at: BTreeMap::new(),
             has_recovered: false,
             has_lost_write: false,
             has_damage: false,
@@ -154,15 +168,18 @@ impl World {
         }
     }
 
-    /// Creates a cluster with small files, whose log is shortened often.
+    /// Creates a cluster with small files, whose log is shortened often. It may have grown from one member, which may
+    /// still have the flag of a forced start.
     pub(super) fn with_damage(seed: u64, traced: bool) -> Self {
-        let (mut rng, has_grown) = (Rng::new(seed), false);
-        let mut world = Self::of_size(rng.pick(&[3, 3, 3, 5]), has_grown, rng, traced);
+        let mut rng = Rng::new(seed);
+        let (size, has_grown) = (rng.pick(&[3, 3, 3, 5]), rng.per_mille(300));
+        let mut world = Self::of_size(size, has_grown, rng, traced);
         let (auto_join, max_wals) = (world.rng.per_mille(200), world.rng.pick(&[1, 5]));
-        world.hosts.truncate(world.size);
-        for host in &mut world.hosts {
-            (host.config.auto_join, host.config.max_wals) = (auto_join, max_wals);
+        for (n, host) in world.hosts[..size].iter_mut().enumerate() {
+            (host.config.auto_join, host.config.max_wals) =
+                (auto_join || (has_grown && n > 0), max_wals);
         }
+        world.hosts[0].config.force_new_cluster = has_grown && world.rng.coin();
         Self { has_damage: true, ..world }
     }
 
@@ -200,6 +217,10 @@ impl World {
             let Some(process) = self.process(n) else { continue };
             process.clock.store((now - process.started) * TICK_MILLIS, Ordering::Relaxed);
             process.member.tick();
+            if process.member.raft().lead != 0 {
+                let forced_at = process.member.greeting(0).history.forced_at;
+                self.led_at.insert(forced_at, now);
+            }
             self.open_streams(n);
             self.run_tasks(n);
         }

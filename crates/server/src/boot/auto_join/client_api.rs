@@ -7,7 +7,7 @@
 //! this member's peer certificate, if the CA for peers has not signed that URL's certificate, or if authentication is
 //! enabled.
 
-use super::search::Search;
+use super::applicant::Applicant;
 use crate::boot::decisions::KnownCluster;
 use hyper::Method;
 use member::Member;
@@ -31,26 +31,26 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// - if a report shows that this member has run before, removes its old entry;
 /// - if no report contains this member, adds it as a learner.
 pub(super) async fn admission(
-    search: &Search<'_>,
+    applicant: &Applicant<'_>,
     clusters: &[&KnownCluster],
 ) -> Result<Vec<Member>, String> {
     let own_entry = |cluster: &&KnownCluster| {
-        let own = cluster.members.iter().find(|member| search.start.is_own(member));
-        own.map(|own| (own.id, search.start.was_active(own, cluster.version)))
+        let own = cluster.members.iter().find(|member| applicant.start.is_own(member));
+        own.map(|own| (own.id, applicant.start.was_active(own, cluster.version)))
     };
     // Each element is the (id, was active) of this member in a report, or `None` if a report lacks this member. So the
     // set has a single element if all reports agree.
     let entries: BTreeSet<Option<(u64, bool)>> = clusters.iter().map(own_entry).collect();
     if let Some((id, _)) = entries.iter().flatten().find(|(_, was_active)| *was_active) {
-        change(search, clusters, "remove", &json!({ "ID": id.to_string() })).await?;
+        change(applicant, clusters, "remove", &json!({ "ID": id.to_string() })).await?;
         return Err("removed this member's old id from the cluster".to_owned());
     }
     if entries.len() > 1 {
         return Err("some members do not know the newest list of members yet".to_owned());
     }
     if entries.contains(&None) {
-        let urls = &search.start.config.advertise_peer_urls;
-        change(search, clusters, "add", &json!({ "peerURLs": urls, "isLearner": true })).await?;
+        let urls = &applicant.start.config.advertise_peer_urls;
+        change(applicant, clusters, "add", &json!({ "peerURLs": urls, "isLearner": true })).await?;
         return Err("added this member as a learner".to_owned());
     }
     Ok(clusters[0].members.clone())
@@ -59,15 +59,15 @@ pub(super) async fn admission(
 /// Sends a membership change to the client URLs of the other members, until one of them accepts it. `kind` is `add` or
 /// `remove`.
 async fn change(
-    search: &Search<'_>,
+    applicant: &Applicant<'_>,
     clusters: &[&KnownCluster],
     kind: &str,
     body: &Value,
 ) -> Result<(), String> {
-    let others = clusters[0].members.iter().filter(|member| !search.start.is_own(member));
+    let others = clusters[0].members.iter().filter(|member| !applicant.start.is_own(member));
     let mut failures = Vec::new();
     for url in others.flat_map(|member| &member.client_urls) {
-        match send(search, clusters[0].id, url, kind, body).await {
+        match send(applicant, clusters[0].id, url, kind, body).await {
             Ok(()) => return Ok(()),
             Err(reason) => failures.push(format!("{url}: {reason}")),
         }
@@ -79,7 +79,7 @@ async fn change(
 }
 
 async fn send(
-    search: &Search<'_>,
+    applicant: &Applicant<'_>,
     cluster_id: u64,
     url: &str,
     kind: &str,
@@ -94,7 +94,7 @@ async fn send(
         answer_bytes_max: RESPONSE_BYTES_MAX,
     };
     let response =
-        peer::request_once(search.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
+        peer::request_once(applicant.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
     let response = response.map_err(|error| go::error_text(&error))?;
     if response.status == 200 {
         return Ok(());

@@ -4,15 +4,15 @@
 //! id of the cluster that this member would create, or empty if it may create none. The member also confirms its ticket,
 //! and records the senders of all other requests.
 
-use crate::boot::bootstrap::is_empty;
+use super::search::own_findings;
 use crate::boot::callers::Callers;
 use crate::boot::decisions::Findings;
-use crate::boot::initial_members::InitialMembers;
+use crate::boot::intent::FirstStart;
+use crate::boot::without_log;
 use crate::data_dir::Dirs;
-use crate::data_dir::removed_data;
 use crate::peer_api::Path;
 use crate::repair::journal;
-use crate::{Config, Fatal};
+use crate::{Config, Fatal, Repairs};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -40,9 +40,9 @@ pub struct EmptyMember {
     /// The id of the cluster that the member would create, if `--initial-cluster` lists the member.
     new_cluster_id: Option<u64>,
     has_set_aside_data: bool,
-    pub(super) callers: Arc<Callers>,
+    pub(crate) callers: Arc<Callers>,
     /// The secret with which this member proves that it responds at its peer URL.
-    pub(super) ticket: u64,
+    pub(crate) ticket: u64,
     /// Limits the number of concurrent connections to `CONNECTIONS_MAX`.
     pub(super) connections: Arc<Semaphore>,
 }
@@ -56,7 +56,7 @@ impl EmptyMember {
     /// # Errors
     /// [`Fatal::Config`] if the flags do not describe a cluster; errors of the data directory.
     pub async fn of(config: &Config) -> Result<Option<Self>, Fatal> {
-        if !(config.auto_join && config.new_cluster) {
+        if FirstStart::of(config) != FirstStart::Search {
             return Ok(None);
         }
         let config = config.clone();
@@ -127,17 +127,12 @@ pub(crate) async fn serve_one_request(
     let _ = timeout(REQUEST_TIMEOUT, served).await;
 }
 
-/// Returns the findings that need no request, or `None` if the member has data.
+/// Returns the findings that need no request, or `None` unless the member will search for its cluster.
 pub(crate) fn findings_on_disk(config: &Config, dirs: &Dirs) -> Result<Option<Findings>, Fatal> {
-    journal::load(dirs);
-    if dirs.repairs.status().plan.is_admitted() || !is_empty(config, dirs)? {
-        return Ok(None);
-    }
-    let has_set_aside_data =
-        removed_data::exists(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
-    let mut findings = Findings { has_set_aside_data, ..Findings::default() };
-    if config.initial_cluster.urls.contains_key(&config.name) {
-        findings.new_cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
-    }
-    Ok(Some(findings))
+    let repairs = Repairs::default();
+    journal::load(dirs, &repairs);
+    let has_data = repairs.status().plan.is_admitted()
+        || dirs.has_log()?
+        || without_log::has_data(config, dirs)?;
+    (!has_data).then(|| own_findings(config, dirs)).transpose()
 }

@@ -1,12 +1,68 @@
-//! [`Search`], the state of a member without data that looks for its cluster. `replies.rs` sends the requests.
+//! One round of `--initial-cluster-state auto`: a member without data collects the states of the other members, and lets
+//! `decisions.rs` evaluate them.
 
-use crate::boot::decisions::Start;
-use net::Dialer;
+use crate::boot::decisions::{Decision, Findings, Reply, Start};
+use crate::boot::initial_members::InitialMembers;
+use crate::boot::join::JoinedCluster;
+use crate::boot::neighbours::{Neighbours, Refusal};
+use crate::data_dir::{Dirs, removed_data};
+use crate::{Config, Fatal};
 
-/// A member without data that looks for its cluster.
-pub(super) struct Search<'a> {
-    pub start: Start<'a>,
-    pub dialer: &'a Dialer,
-    /// The ticket that this process confirms at its peer port; `None` if it does not serve that port.
-    pub ticket: Option<u64>,
+/// The reason why a member without data has to wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// The cluster with this id exists, but the requests for admission have found no leader. Either an election is in
+    /// progress, or no majority of the voters runs.
+    NoLeader { cluster: u64 },
+    /// Another reason. The details can differ from round to round.
+    Other { reason: String, details: String },
+}
+
+/// Returns the findings that need no request.
+pub(crate) fn own_findings(config: &Config, dirs: &Dirs) -> Result<Findings, Fatal> {
+    let has_set_aside_data =
+        removed_data::exists(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
+    let mut findings = Findings { has_set_aside_data, ..Findings::default() };
+    if config.initial_cluster.urls.contains_key(&config.name) {
+        findings.new_cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
+    }
+    Ok(findings)
+}
+
+/// Puts the replies of the other members into `findings`, and requests admission if a cluster exists. Returns the joined
+/// cluster, or `None` if this member must start as an initial member, from its flags.
+pub(crate) fn round(
+    start: Start<'_>,
+    findings: &mut Findings,
+    neighbours: &mut dyn Neighbours,
+) -> Result<Option<JoinedCluster>, Obstacle> {
+    let (names, listed): (Vec<_>, Vec<_>) =
+        start.other_members().map(|(name, urls)| (name.clone(), urls.clone())).unzip();
+    findings.listed = names.into_iter().zip(neighbours.states(&listed)).collect();
+    let callers = neighbours.callers().into_iter().filter(|caller| !listed.contains(&caller.urls));
+    let (ids, urls): (Vec<_>, Vec<_>) =
+        callers.map(|caller| (caller.cluster_id, caller.urls)).unzip();
+    let replies = urls.iter().map(|urls| urls.join(",")).zip(neighbours.states(&urls));
+    // A member of another cluster can have an outdated address of one of its peers.
+    let matters = |(id, (_, reply)): &(u64, (String, Reply))| {
+        Some(*id) == findings.new_cluster_id || !matches!(reply, Reply::Failed(_))
+    };
+    findings.callers =
+        ids.into_iter().zip(replies).filter(matters).map(|(_, reply)| reply).collect();
+    let (reports, never_started): (Vec<_>, _) = match start.without_data(findings) {
+        Decision::Found => return Ok(None),
+        Decision::Wait { reason, details } => return Err(Obstacle::Other { reason, details }),
+        Decision::Join { reports, may_found } => {
+            (reports.into_iter().cloned().collect(), may_found)
+        }
+    };
+    match neighbours.admit(&reports, never_started) {
+        Ok(joined) => Ok(Some(joined)),
+        Err(Refusal::NoLeader) if never_started => Ok(None),
+        Err(Refusal::NoLeader) => Err(Obstacle::NoLeader { cluster: reports[0].id }),
+        Err(Refusal::Other(details)) => {
+            let reason = "the cluster does not accept this member yet".to_owned();
+            Err(Obstacle::Other { reason, details })
+        }
+    }
 }

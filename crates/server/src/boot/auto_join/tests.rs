@@ -6,12 +6,14 @@
 //!
 //! A mock from `MockMember::start` continues to reply after it is dropped, so a test only needs to keep its URL.
 
-use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, Obstacle};
-use super::search::Search;
+use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, request_state};
+use super::search::{Obstacle, round};
 use super::waiting::WaitingLog;
-use super::{EmptyMember, find_cluster, promote_itself};
+use super::{EmptyMember, promote_itself};
 use crate::boot::decisions::{Findings, Start};
 use crate::boot::join::JoinedCluster;
+use crate::boot::network::{self, Network, Ports};
+use crate::data_dir::Dirs;
 use crate::peer_api::mock::MockMember;
 use crate::test_clock::assert_takes;
 use crate::{Config, Error, Server};
@@ -59,11 +61,14 @@ async fn search_as(
     new_cluster_id: Option<u64>,
     others: &str,
 ) -> Result<Option<JoinedCluster>, Obstacle> {
-    let (config, dialer) = (config(others), Dialer::plain());
-    let findings = Findings { new_cluster_id, ..Findings::default() };
-    Search { start: Start { config: &config }, dialer: &dialer, ticket: None }
-        .run(findings, &[])
-        .await
+    let (config, mut findings) =
+        (config(others), Findings { new_cluster_id, ..Findings::default() });
+    let (_start, mut network) = Network::new(&config, &Dialer::plain(), None, Arc::default());
+    tokio::task::spawn_blocking(move || {
+        round(Start { config: &config }, &mut findings, &mut network)
+    })
+    .await
+    .unwrap()
 }
 
 /// Like [`search_as`], for a member that would create the cluster 7. Returns only the reason of a failure.
@@ -114,7 +119,7 @@ async fn a_search_waits_for_an_unresponsive_member_until_the_reply_timeout() {
     let limit = Duration::from_millis(700);
     let _limit = AUTO_JOIN_REPLY_TIMEOUT.set(limit);
     let (silent, _listener) = MockMember::silent();
-    assert_takes(limit, search(&format!("b={}", silent.url))).await;
+    assert_takes(limit, request_state(&Dialer::plain(), std::slice::from_ref(&silent.url))).await;
 }
 
 #[tokio::test]
@@ -255,8 +260,9 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
     let empty =
         EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
-    let joined = find_cluster(&config, &Dialer::plain(), &empty, true).await;
-    let joined = joined.expect("the cluster exists");
+    let dirs = (Dirs::new(&config, &Arc::default()), Arc::default());
+    let opened = network::open(&config, dirs, &Dialer::plain(), Some(&empty), Ports::Served).await;
+    let joined = opened.expect("the cluster exists").booted;
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
     let changes = mock_state.lock().expect("the lock is not poisoned").1.clone();

@@ -1,6 +1,6 @@
 //! Logs why a member without data can neither join nor create a cluster yet (`--initial-cluster-state auto`).
 
-use super::replies::Obstacle;
+use super::search::Obstacle;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ limits::limit! {
 
 /// Logs the reason for waiting when it changes, and from time to time.
 #[derive(Debug, Default)]
-pub(super) struct WaitingLog {
+pub(crate) struct WaitingLog {
     /// The current reason, and the time of its first occurrence.
     current: Option<(String, Instant)>,
     /// The time of the last line with the current reason, or `None` if that reason was not logged yet.
@@ -23,7 +23,7 @@ pub(super) struct WaitingLog {
 
 impl WaitingLog {
     /// Records why the latest round of requests to the other members has failed, and logs the reason if a line is due.
-    pub(super) fn record(&mut self, obstacle: &Obstacle) {
+    pub(crate) fn record(&mut self, obstacle: &Obstacle) {
         let (reason, details) = match obstacle {
             Obstacle::NoLeader { .. } => ("the cluster has no leader", ""),
             Obstacle::Other { reason, details } => (&**reason, &**details),

@@ -55,6 +55,11 @@ async fn join(entries_of_a: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     JoinedCluster::request(&config, &Dialer::plain()).await
 }
 
+async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fatal> {
+    let initial = InitialMembers::of_config(config)?;
+    super::check_new(config, &initial, &request_founders(dialer, &initial.other_urls()).await)
+}
+
 #[tokio::test]
 async fn one_matching_reply_is_enough_to_join() {
     let active = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a","clientURLs":["http://h:9"]}"#;

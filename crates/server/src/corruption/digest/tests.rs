@@ -144,7 +144,7 @@ fn a_slice_has_a_limited_size_and_the_records_of_its_revisions() {
 #[test]
 fn a_damaged_store_has_no_digest() {
     let reported = SingleMember::start(Config::default());
-    reported.member.shared().dirs.repairs.report(Part::Records, "a record");
+    reported.member.shared().repairs.report(Part::Records, "a record");
     for SingleMember { member, .. } in [reported, SingleMember::start_with_unreadable_store()] {
         assert_eq!(member.digest(member.shared().applied_index()), None);
     }
@@ -173,10 +173,10 @@ fn a_leader_is_wrong_if_a_majority_contradicts_it_twice() {
     assert!(shared.leads());
     let first = single.member.judge(&Verdict::Unknown, own, &[(1, other), (2, other), (3, own)]);
     assert_eq!(first, Verdict::Contradicted(vec![1, 2], "keys"));
-    assert!(!shared.dirs.repairs.has(Part::State));
+    assert!(!shared.repairs.has(Part::State));
     assert_eq!(single.member.judge(&first, own, &[(1, other), (2, other)]), first);
-    assert!(shared.dirs.repairs.has(Part::State));
-    assert_eq!(shared.dirs.repairs.status().majority, [1, 2]);
+    assert!(shared.repairs.has(Part::State));
+    assert_eq!(shared.repairs.status().majority, [1, 2]);
 }
 
 #[test]
@@ -205,6 +205,6 @@ fn a_follower_is_not_blamed_without_a_majority_against_it() {
             assert_eq!(shared.judge(previous, own, &others, is_mixed), verdict);
         }
         assert_eq!(shared.metrics.histories_differ.get(), alerts, "{verdict:?}");
-        assert!(!shared.dirs.repairs.has(Part::State), "{verdict:?}");
+        assert!(!shared.repairs.has(Part::State), "{verdict:?}");
     }
 }

@@ -61,14 +61,14 @@ impl Shared {
                 sub: record.revision.sub,
             })
             .collect();
-        let request = RecordsRequest { member: self.id, ticket: self.dirs.repairs.ticket, records };
+        let request = RecordsRequest { member: self.id, ticket: self.repairs.ticket, records };
         (!request.records.is_empty()).then(|| request.encode_to_vec())
     }
 
     /// Returns the response to a request whose ticket the caller has checked.
     pub(crate) fn supply_records(&self, request: &[u8]) -> Vec<u8> {
         // Values that may differ from those of the majority must not spread.
-        if self.dirs.repairs.has(Part::State) || *self.unchecked.borrow() {
+        if self.repairs.has(Part::State) || *self.unchecked.borrow() {
             return RecordsResponse { values: Vec::new(), is_incomplete: true }.encode_to_vec();
         }
         let (view, mut response, mut bytes) = (self.views.latest(), RecordsResponse::default(), 0);

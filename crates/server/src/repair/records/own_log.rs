@@ -4,6 +4,7 @@
 //! candidate, which the remains of the record must confirm.
 
 use super::Round;
+use crate::Repairs;
 use crate::data_dir::Dirs;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use wal::Piece;
 
 /// Patches the missing records of a round. Returns true if the log has one of them.
-pub(super) fn patch(dirs: &Dirs, round: &Round) -> bool {
+pub(super) fn patch(dirs: &Dirs, repairs: &Repairs, round: &Round) -> bool {
     if round.missing.is_empty() {
         return false;
     }
@@ -43,7 +44,7 @@ pub(super) fn patch(dirs: &Dirs, round: &Round) -> bool {
     // The member can remove an old file during the search.
     let mut search = || wal::read_pieces(&*dirs.fs, &dirs.wal, &mut take);
     if let Err(error) = search().or_else(|_| search()) {
-        dirs.repairs.waits(&go::error_text(&error));
+        repairs.waits(&go::error_text(&error));
     }
     has_patched
 }

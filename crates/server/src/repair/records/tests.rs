@@ -67,7 +67,7 @@ impl Subject {
     }
 
     fn parts(&self) -> Vec<Part> {
-        self.single.member.shared().dirs.repairs.status().damage.into_keys().collect()
+        self.single.member.shared().repairs.status().damage.into_keys().collect()
     }
 
     fn write(&self, path: &Path, offset: usize, bytes: &[u8]) {
@@ -310,7 +310,7 @@ fn a_finding_stays_while_repairs_are_off_and_is_repaired_after_a_restart() {
     let finding = go::error_text(&subject.get("k5").unwrap_err());
     assert_eq!(subject.parts(), [Part::Records]);
     let mut subject = subject.restarted();
-    subject.single.member.shared().dirs.repairs.report(Part::Records, &finding);
+    subject.single.member.shared().repairs.report(Part::Records, &finding);
     subject.repair(Some(&peer));
     subject.assert_intact(&peer, "");
 }

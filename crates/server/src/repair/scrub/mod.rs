@@ -36,7 +36,7 @@ type Pace<'a> = dyn FnMut(u64) -> ControlFlow<()> + 'a;
 /// Runs the passes until the member aborts this task.
 pub(crate) async fn run(shared: Arc<Shared>) {
     // A saved finding does not say which records are damaged, so they must be found again.
-    let mut is_urgent = shared.dirs.repairs.has(Part::Records);
+    let mut is_urgent = shared.repairs.has(Part::Records);
     let mut due = if is_urgent { Duration::ZERO } else { SCRUB_DELAY.get() };
     let reading = Arc::clone(&shared);
     let saved = tokio::task::spawn_blocking(move || reading.load_scrub_progress());
@@ -114,7 +114,7 @@ impl Shared {
                 && self.reader().damage().is_none()
                 && !damaged.iter().any(|path| path.starts_with(&self.dirs.store))
             {
-                self.dirs.repairs.repaired(Part::Records, "the files are intact");
+                self.repairs.repaired(Part::Records, "the files are intact");
             }
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             self.metrics.scrub.last_pass.set(now.as_secs().cast_signed());

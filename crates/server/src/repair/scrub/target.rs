@@ -84,7 +84,7 @@ impl Target {
 
     /// Checks the file on the disk. Returns false if it has reported damage.
     pub(super) fn check(&self, shared: &Shared, pace: &mut Pace<'_>) -> Result<bool, Fatal> {
-        let (fs, path, repairs) = (&*shared.dirs.history_fs, self.path(), &shared.dirs.repairs);
+        let (fs, path, repairs) = (&*shared.dirs.history_fs, self.path(), &shared.repairs);
         let read = |target: &Self, pace: &mut Pace<'_>| {
             target.find_damage(fs, &*fs.open_uncached(path)?, pace)
         };

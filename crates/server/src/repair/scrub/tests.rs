@@ -101,7 +101,7 @@ fn missing_files_are_reported_unless_they_are_obsolete() {
     let fs = MemFs::new();
     let single = member(fs.clone());
     let (shared, mut previous) = (single.member.shared(), PathBuf::new());
-    let (repairs, away) = (&shared.dirs.repairs, Path::new("/away"));
+    let (repairs, away) = (&shared.repairs, Path::new("/away"));
     for (path, _) in files(&fs, shared) {
         fs.rename(&path, away).unwrap();
         pass(shared);
@@ -179,10 +179,10 @@ fn interrupted_passes_reach_all_files() {
 async fn a_saved_finding_starts_a_pass_at_once_and_ends_if_the_store_is_intact() {
     let single = member(MemFs::new());
     let shared = single.member.shared();
-    shared.dirs.repairs.report(Part::Records, "saved");
+    shared.repairs.report(Part::Records, "saved");
     tokio::select! {
         () = run(Arc::clone(shared)) => unreachable!(),
-        () = shared.dirs.repairs.wait_for(|status| status.damage.is_empty()) => {}
+        () = shared.repairs.wait_for(|status| status.damage.is_empty()) => {}
     }
 }
 

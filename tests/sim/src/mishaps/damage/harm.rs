@@ -22,7 +22,7 @@ pub(super) const HARMS: &[Point] = &[
     Point::DeletedFiles,
 ];
 
-pub(super) fn paths(fs: &MemFs, (dir, suffix): Files) -> Vec<PathBuf> {
+pub(super) fn paths(fs: &MemFs, (dir, suffix): (&str, &str)) -> Vec<PathBuf> {
     let names = fs.read_dir(Path::new(dir)).unwrap_or_default();
     names
         .iter()
@@ -68,4 +68,18 @@ pub(super) fn flip_value(fs: &MemFs, files: Files, value: &[u8]) -> u64 {
         Some(1)
     };
     paths(fs, files).into_iter().filter_map(flip).sum()
+}
+
+/// Adds the files of `old` that `fs` lacks, as a copy into a used directory leaves them. Returns their number.
+pub(super) fn add_leftovers(fs: &MemFs, old: &MemFs, dir: &str) -> u64 {
+    let copy = |path: PathBuf| {
+        let bytes = old.read(&path).ok()?;
+        let file = fs.open(&path, OpenMode::CreateNew).ok()?;
+        file.write_at(&bytes, 0)
+            .and_then(|()| file.sync_all())
+            .and_then(|()| fs.sync_dir(Path::new(dir)))
+            .ok()
+            .map(|()| 1)
+    };
+    paths(old, (dir, "")).into_iter().filter_map(copy).sum()
 }

@@ -1,62 +1,59 @@
 //! One run: the damage, the ordinary faults around it, and the properties of repairs.
 
+use super::clients::Clients;
 use super::coverage::{Coverage, Point};
 use super::harm::{self, Files, HARMS, LOG, SNAPSHOTS, STORE};
-use crate::mishaps::coverage::Point as Mishap;
-use crate::mishaps::host::{Ticks, Writes};
+use crate::mishaps::coverage::Point as WorldPoint;
+use crate::mishaps::faults::Mishap;
+use crate::mishaps::host::{DamageFacts, Ticks};
 use crate::mishaps::world::{FAULT_PHASE, World, value_of};
 use crate::seeds::Simulated;
 use crate::world::Outcome;
 use lineage::{Position, Progress};
 use server::DamagedPart;
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use vfs::Fs as _;
 
 const KEEPS_PROMISES: &str = "a member that keeps its id has its votes and entries";
 const NO_FALSE_REPAIR: &str = "a member without damage repairs nothing";
 const HEALS: &str = "damage heals without a command";
+const PASSES: &str = "faults that pass change no id, and set no data aside";
 const DELETES_NOTHING: &str = "a member that waits keeps its log";
 
 /// The first tick. Repairs need less time than the mishaps for which the world is made.
 const START: Ticks = FAULT_PHASE - 120;
 
+/// The reads that fail in each tick. A start repeats them, so that they stand for a wait.
+const FAILING_READS: u64 = 5;
+
 /// The time within which the cluster must heal. It includes a simulated day, for members that reach their limit.
 const HEALING_MAX: Ticks = 600;
 
-pub(super) struct Run {
+pub(super) struct Run<const IS_MIXED: bool> {
     world: World,
     /// One of the points that count runs.
     kind: Point,
-    disks: Vec<DiskFacts>,
+    disks: Vec<DiskFaults>,
+    mishaps: BTreeMap<Ticks, Mishap>,
+    clients: Clients,
     coverage: Coverage,
     /// Whether a member has started without writes whose loss looked like a power failure.
     has_hidden_loss: bool,
 }
 
-/// What the checks know about a host.
+/// The passing faults of a host's disk.
 #[derive(Default, Clone)]
-struct DiskFacts {
-    is_damaged: bool,
-    /// Whether the end of the log has damage that a power failure could have caused.
-    has_torn_log: bool,
-    has_damaged_store: bool,
-    is_old_copy: bool,
+struct DiskFaults {
     full_until: Ticks,
+    unreadable_until: Ticks,
     /// The number of operations on the disk after which the host crashes.
     power_fails_after: Option<u64>,
-    /// The id and the random number of the last process.
-    process: (u64, u64),
-    /// The term and the last entry in the log's files.
-    promised: Progress,
-    /// The last entry and the writes in the store's files.
-    stored: (u64, Writes),
-    /// The files of the log since the member waits for a new id.
-    log_while_waiting: Option<Vec<(PathBuf, Option<Vec<u8>>)>>,
 }
 
-impl Simulated for Run {
+impl<const IS_MIXED: bool> Simulated for Run<IS_MIXED> {
     type Coverage = Coverage;
-    const TEST: &'static str = "damage";
+    const TEST: &'static str = if IS_MIXED { "mixed" } else { "damage" };
 
     fn new(seed: u64, traced: bool) -> Self {
         let mut world = World::with_damage(seed, traced);
@@ -67,8 +64,28 @@ impl Simulated for Run {
             2 | 3 => Point::RecordRuns,
             _ => Point::MinorityRuns,
         };
-        let disks = vec![DiskFacts::default(); world.size];
-        Self { world, kind, disks, coverage: Coverage::default(), has_hidden_loss: false }
+        let disks = vec![DiskFaults::default(); world.size];
+        let mut mishaps = if IS_MIXED && kind != Point::RunsWithoutDamage {
+            world.draw_mishaps()
+        } else {
+            BTreeMap::new()
+        };
+        mishaps =
+            mishaps.into_iter().map(|(time, mishap)| (START + 30 + time / 3, mishap)).collect();
+        if mishaps.is_empty() {
+            // No address leads to the other cluster.
+            world.hosts[world.size].start_at = Ticks::MAX;
+        }
+        let clients = Clients::new(&mut world, mishaps.is_empty() && seed % 3 == 1);
+        Self {
+            world,
+            kind,
+            disks,
+            mishaps,
+            clients,
+            coverage: Coverage::default(),
+            has_hidden_loss: false,
+        }
     }
 
     fn run(&mut self) {
@@ -78,7 +95,13 @@ impl Simulated for Run {
             (0..count).map(|_| self.world.rng.between(START + 40, FAULT_PHASE)).collect();
         let mut is_founded = false;
         while self.world.now < FAULT_PHASE && self.world.is_sound() {
-            is_founded |= self.disks.iter().all(|disk| !disk.stored.1.is_empty());
+            is_founded |= (0..self.world.size).all(|n| {
+                !self.facts(n).stored.1.is_empty()
+                    && self
+                        .world
+                        .member(n)
+                        .is_some_and(|member| member.cluster().voters().count() == self.world.size)
+            });
             if is_founded {
                 self.inject_faults();
                 self.inject_damage(&times);
@@ -86,8 +109,18 @@ impl Simulated for Run {
             self.tick();
         }
         self.world.end_faults();
-        while self.world.is_sound() && !self.world.has_lost_write && !self.is_healed() {
-            if self.world.now == FAULT_PHASE + HEALING_MAX {
+        let (mut index, deadline) = (
+            None,
+            FAULT_PHASE + if self.mishaps.is_empty() { HEALING_MAX } else { HEALING_MAX / 2 },
+        );
+        while self.world.is_sound() && !self.world.has_lost_write {
+            if index.is_none() && self.is_healed() {
+                index = self.world.member(0).map(|member| member.applied());
+            }
+            if index.is_some_and(|index| self.clients.has_saved(index)) {
+                return self.check_healed_cluster();
+            }
+            if self.world.now == deadline {
                 return self.check_stalled_cluster();
             }
             self.replace_refused_members();
@@ -115,25 +148,40 @@ impl Simulated for Run {
             if self.has_hidden_loss { Point::LostByLastWrite } else { Point::LostByRollback };
         self.coverage.add(risk, self.world.has_lost_write.into());
         let Outcome { steps, coverage, digest, violation, trace } = self.world.end();
-        self.coverage.add(Point::Writes, coverage.count(Mishap::Writes));
+        self.coverage.add(Point::Writes, coverage.count(WorldPoint::Writes));
         Outcome { steps, coverage: self.coverage, digest, violation, trace }
     }
 }
 
-impl Run {
+impl<const IS_MIXED: bool> Run<IS_MIXED> {
+    fn facts(&mut self, n: usize) -> &mut DamageFacts {
+        &mut self.world.hosts[n].volume.damage
+    }
+
     fn tick(&mut self) {
         for n in 0..self.world.size {
-            self.world.hosts[n].volume.fs.set_full(self.disks[n].full_until > self.world.now);
+            let (fs, now) = (&self.world.hosts[n].volume.fs, self.world.now);
+            fs.set_full(self.disks[n].full_until > now);
+            fs.fail_next_reads(if self.disks[n].unreadable_until > now {
+                FAILING_READS
+            } else {
+                0
+            });
             if self.world.hosts[n].volume.fs.operations()
                 > self.disks[n].power_fails_after.unwrap_or(u64::MAX)
             {
                 self.disks[n].power_fails_after = None;
                 self.world.crash(n, 1);
             }
+            self.clients.disconnect(&self.world);
             self.world.start_or_search(n);
             self.observe(n);
         }
+        for n in self.world.size..self.world.hosts.len() {
+            self.world.start_or_search(n);
+        }
         self.world.tick();
+        self.clients.step(&mut self.world, &mut self.coverage);
         for n in 0..self.world.size {
             self.observe(n);
             self.world.run_repair_tasks(n);
@@ -142,6 +190,9 @@ impl Run {
 
     fn inject_faults(&mut self) {
         let world = &mut self.world;
+        if !self.mishaps.is_empty() {
+            world.inject_faults(self.mishaps.get(&world.now).copied());
+        }
         let (n, ticks) = (world.random_below(world.size), world.rng.between(1, 30));
         match world.rng.below(200) {
             0..=2 => {
@@ -157,11 +208,33 @@ impl Run {
                 self.coverage.hit(Point::FullDisks);
                 self.disks[n].full_until = world.now + ticks;
             }
-            6..=15 => world.hosts[n].copies = vec![world.hosts[n].volume.copy(world.rng.next())],
+            6..=15 if world.hosts[n].unmounted.is_none() => {
+                world.hosts[n].copies = vec![world.hosts[n].volume.copy(world.rng.next())]
+            }
             16..=25 => world.compact(n),
             26..=80 => world.overwrite(n),
+            81 | 82 => {
+                world.note(format_args!("the reads of {n} fail for {ticks} ticks"));
+                self.coverage.hit(Point::PassingReadErrors);
+                (self.disks[n].unreadable_until, world.hosts[n].volume.damage.had_read_errors) =
+                    (world.now + ticks, true);
+            }
+            83 | 84 if self.kind != Point::RunsWithoutDamage => self.copy_into_used_directory(n),
             _ => {}
         }
+    }
+
+    /// Moves a stopped member to a machine that still has an earlier copy of its store.
+    fn copy_into_used_directory(&mut self, n: usize) {
+        let Some(old) =
+            self.world.hosts[n].copies.first().cloned().filter(|old| !old.damage.is_damaged)
+        else {
+            return;
+        };
+        self.world.crash(n, 1);
+        let count = harm::add_leftovers(&self.world.hosts[n].volume.fs, &old.fs, STORE.0);
+        self.world.note(format_args!("{n} has {count} leftover files"));
+        self.coverage.add(Point::LeftoverFiles, count);
     }
 
     fn inject_damage(&mut self, times: &[Ticks]) {
@@ -191,7 +264,7 @@ impl Run {
     /// Damages one file of a member that runs or has just crashed.
     fn damage(&mut self, n: usize, files: Files) {
         self.maybe_crash(n);
-        let (fs, disk) = (self.world.hosts[n].volume.fs.clone(), &mut self.disks[n]);
+        let fs = self.world.hosts[n].volume.fs.clone();
         let paths = harm::paths(&fs, files);
         let Some(path) = paths.get(self.world.random_below(paths.len() + 1)).or(paths.last())
         else {
@@ -203,6 +276,7 @@ impl Run {
         self.coverage.add(harm, at.is_some().into());
         let looks_torn =
             !matches!(harm, Point::FlippedBits | Point::ReadErrors) && paths.last() == Some(path);
+        let disk = self.facts(n);
         disk.has_torn_log |= files == LOG && looks_torn;
         disk.has_damaged_store |= files == STORE;
         (disk.is_damaged, disk.log_while_waiting) = (true, None);
@@ -212,7 +286,8 @@ impl Run {
     /// Damages another applied write on each member, either in all stores or in all logs.
     fn damage_records(&mut self) {
         let files = self.world.rng.pick(&[LOG, STORE]);
-        let stored = self.disks.iter().map(|disk| &disk.stored.1);
+        let stored =
+            self.world.hosts[..self.world.size].iter().map(|host| &host.volume.damage.stored.1);
         let mut writes = stored.min_by_key(|writes| writes.len()).cloned().unwrap_or_default();
         for n in 0..self.world.size.min(writes.len()) {
             let write = writes.swap_remove(self.world.random_below(writes.len()));
@@ -221,7 +296,7 @@ impl Run {
             self.world
                 .note(format_args!("{n} has damage in {copies} copies of {write} in {}", files.0));
             self.coverage.add(Point::FlippedBits, copies);
-            self.disks[n].is_damaged = true;
+            self.facts(n).is_damaged = true;
             self.maybe_interrupt(n);
         }
     }
@@ -230,12 +305,6 @@ impl Run {
         self.world.note(format_args!("{n} gets an old copy of its disk"));
         self.coverage.add(Point::OldCopies, self.world.hosts[n].copies.len() as u64);
         self.world.roll_back(n);
-        self.disks[n] = DiskFacts {
-            is_damaged: true,
-            is_old_copy: true,
-            log_while_waiting: None,
-            ..self.disks[n].clone()
-        };
     }
 
     fn maybe_crash(&mut self, n: usize) {
@@ -257,14 +326,19 @@ impl Run {
 
     fn observe(&mut self, n: usize) {
         let status = self.world.repair_status(n).unwrap_or_default();
-        if !self.disks[n].is_damaged && status != <_>::default() && self.world.excuse.is_none() {
+        let is_explained = self.facts(n).is_damaged
+            || self.facts(n).had_read_errors
+            || !self.mishaps.is_empty()
+            || !self.world.forks.is_empty();
+        if !is_explained && status != <_>::default() {
             self.violated(NO_FALSE_REPAIR, format!("{n}: {status:?}"));
         }
-        if self.disks[n].is_damaged {
+        if self.facts(n).is_damaged {
             self.check_waiting(n);
         }
         self.check_start(n);
-        let (Some(process), disk) = (&self.world.hosts[n].process, &mut self.disks[n]) else {
+        let host = &mut self.world.hosts[n];
+        let (Some(process), disk) = (&host.process, &mut host.volume.damage) else {
             return;
         };
         let (member, raft) = (&process.member, process.member.raft());
@@ -283,7 +357,8 @@ impl Run {
 
     /// Compares the log of a new process with that of the previous one.
     fn check_start(&mut self, n: usize) {
-        let (host, disk) = (&mut self.world.hosts[n], &mut self.disks[n]);
+        let host = &mut self.world.hosts[n];
+        let disk = &mut host.volume.damage;
         let Some(process) =
             host.process.as_ref().filter(|process| process.random != disk.process.1)
         else {
@@ -299,7 +374,7 @@ impl Run {
         }
         if disk.has_torn_log && (start.entry.index >= disk.stored.0 || disk.has_damaged_store) {
             self.coverage.hit(Point::HiddenLastWrites);
-            (host.volume.loss, self.has_hidden_loss) = (Some(Mishap::LostByRollback), true);
+            (host.volume.loss, self.has_hidden_loss) = (Some(WorldPoint::LostByRollback), true);
         } else {
             self.violated(
                 KEEPS_PROMISES,
@@ -311,11 +386,14 @@ impl Run {
     fn check_waiting(&mut self, n: usize) {
         let host = &self.world.hosts[n];
         let is_waiting =
-            host.starting.as_ref().is_some_and(|(starting, _)| starting.lost_id().is_some());
+            host.starting.as_ref().is_some_and(|(starting, ..)| starting.lost_id().is_some());
+        if self.disks[n].unreadable_until > self.world.now {
+            return self.facts(n).log_while_waiting = None;
+        }
         let with_content = |path: PathBuf| (path.clone(), host.volume.fs.read(&path).ok());
         let log = is_waiting
             .then(|| harm::paths(&host.volume.fs, LOG).into_iter().map(with_content).collect());
-        let before = std::mem::replace(&mut self.disks[n].log_while_waiting, log.clone());
+        let before = std::mem::replace(&mut self.facts(n).log_while_waiting, log.clone());
         if before.zip(log).is_some_and(|(before, now)| before != now) {
             self.violated(DELETES_NOTHING, format!("the log of {n} has changed"));
         }
@@ -327,10 +405,11 @@ impl Run {
             (0..self.world.size).filter(|n| self.world.hosts[*n].is_refused).collect();
         for &n in &refused {
             let volume = &self.world.hosts[n].volume;
-            let is_removed = self.disks[n].is_old_copy && self.world.removed.contains(&volume.id);
+            let is_removed = volume.damage.is_old_copy && self.world.removed.contains(&volume.id);
             if !is_removed
                 && !harm::paths(&volume.fs, LOG).is_empty()
-                && self.world.excuse.is_none()
+                && self.world.forks.is_empty()
+                && self.mishaps.is_empty()
             {
                 self.violated(HEALS, format!("{n} needs an operator"));
             }
@@ -346,7 +425,34 @@ impl Run {
             && (0..self.world.size).all(|n| self.world.is_intact_voter(n))
     }
 
+    fn check_healed_cluster(&mut self) {
+        if self.world.forks.is_empty() {
+            self.clients.check_backup(&mut self.world, &mut self.coverage);
+        }
+        let has_set_aside = |n: &usize| {
+            ["/data/member.removed", "/data/member/store.damaged"].iter().any(|path| {
+                matches!(self.world.hosts[*n].volume.fs.exists(Path::new(path)), Ok(true))
+            })
+        };
+        let changed: Vec<_> = (0..self.world.size).filter(has_set_aside).collect();
+        if self.kind == Point::RunsWithoutDamage
+            && !(changed.is_empty() && self.world.removed.is_empty())
+        {
+            self.violated(
+                PASSES,
+                format!("{changed:?} have, and {:x?} were removed", self.world.removed),
+            );
+        }
+    }
+
     fn check_stalled_cluster(&mut self) {
+        if !self.mishaps.is_empty() {
+            let damaged = self.world.hosts[..self.world.size]
+                .iter()
+                .filter(|host| host.volume.damage.is_damaged);
+            self.world.damaged.extend(damaged.map(|host| host.volume.id));
+            return self.world.check_stalled_cluster();
+        }
         if self.kind == Point::MajorityRuns
             && (0..self.world.size).all(|n| self.world.leader_of(n).is_none())
         {

@@ -12,7 +12,7 @@ const NO_WRONG_DATA: &str = "a member has the right values, and the same state a
 impl World {
     pub(super) fn repair_status(&self, n: usize) -> Option<RepairStatus> {
         let starting =
-            || self.hosts[n].starting.as_ref().map(|(starting, _)| starting.repair_status());
+            || self.hosts[n].starting.as_ref().map(|(starting, ..)| starting.repair_status());
         self.member(n).map(Member::repair_status).or_else(starting)
     }
 
@@ -115,7 +115,7 @@ impl World {
                 .ok()
                 .is_none_or(|value| value != record.value)
         });
-        if wrong.is_some() || own != first {
+        if wrong.is_some() || (own != first && self.forks.is_empty()) {
             self.violated(
                 NO_WRONG_DATA,
                 format!("{n} has {wrong:?} and {own:?}, and 0 has {first:?}"),

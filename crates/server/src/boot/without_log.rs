@@ -10,21 +10,30 @@
 //! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
 use crate::boot::etcd_directory;
+use crate::boot::intent::Intent;
 use crate::boot::recover;
 use crate::data_dir::Dirs;
 use crate::data_dir::layout::{IMPORTED, PARTIAL};
 use crate::data_dir::store::{self, OldStore};
-use crate::data_dir::{Layout, remove_dir};
+use crate::data_dir::{Layout, remove_dir, removed_data};
 use crate::{Config, Fatal};
 use backend::Opened;
 use member::Cluster;
 use std::path::{Path, PathBuf};
 
+/// Returns true if a member has run in a directory without a log. First completes the renaming of a removed member's
+/// directories, if a crash has interrupted it.
+pub(crate) fn has_data(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
+    removed_data::complete(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
+    check_directories(config, dirs)?;
+    Ok(leftover_file(dirs)?.is_some())
+}
+
 /// Checks the directories of a member whose log was not found. Call this before any directory is created. Rejects:
 /// - a `--wal-dir`, if the default directory `member/wal` has a log;
 /// - a `--data-dir` that has the files of an unfinished restore or export, and no folder `member`;
 /// - a `--data-dir` that is the folder `member` of a data directory.
-pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let data_dir = &config.data_dir;
     let default_log = Layout::new(data_dir, None).wal;
     if config.wal_dir.is_some() && wal::exists(&*dirs.fs, &default_log)? {
@@ -73,7 +82,7 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
 /// # Errors
 /// [`Fatal::Config`] if other members may have entries that the database lacks, or if the database has keys but no
 /// applied index. No existing file has changed.
-pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> {
+pub(super) fn open_store(config: &Config, intent: Intent, dirs: &Dirs) -> Result<Opened, Fatal> {
     let opened = store::open(dirs)?;
     let applied = opened.store.consistent_index();
     let database = etcd_directory::database_with_data(dirs)?;
@@ -90,10 +99,10 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
     drop(imported);
     // `member_to_continue` returns this member's id if it is the only member, or if `--force-new-cluster` selects it. A
     // database without an applied index is always rejected.
-    if database.index == 0 || recover::member_to_continue(config, &cluster).is_none() {
+    if database.index == 0 || recover::member_to_continue(config, intent, &cluster).is_none() {
         remove_dir(&*dirs.fs, &dirs.new_store())?;
         // This error applies if the database lists a single member, and the flags describe a different one.
-        let error = recover::other_member_error(config, dirs, &database.path, &cluster);
+        let error = recover::other_member_error(dirs, &database.path, &cluster);
         let error = error.filter(|_| database.index > 0);
         return Err(error.unwrap_or_else(|| missing_log_error(dirs, &database, &cluster)));
     }
@@ -136,7 +145,7 @@ pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
 
 /// Returns a file that shows that a member has run in this directory, or `None`: etcd's database with data, a segment
 /// of the store, a snapshot, or a database that was renamed after its import.
-pub(super) fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
+fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
     if let Some(database) = etcd_directory::database_with_data(dirs)? {
         return Ok(Some(database.path));
     }

@@ -1,0 +1,12 @@
+//! [`Applicant`], the sender of a request for admission.
+
+use crate::boot::decisions::Start;
+use net::Dialer;
+
+/// A member without data that requests an id.
+pub(crate) struct Applicant<'a> {
+    pub start: Start<'a>,
+    pub dialer: &'a Dialer,
+    /// The ticket that this process confirms at its peer port; `None` if it does not serve that port.
+    pub ticket: Option<u64>,
+}

@@ -1,0 +1,362 @@
+//! [`Opening`]: the loop of a start. It carries out the step that [`next_step`] chooses, until the member is open, must
+//! wait, or refuses.
+//!
+//! This file has no clock and no network of its own, so the simulator runs it too.
+
+use super::auto_join::search::{self, Obstacle as SearchObstacle};
+use super::bootstrap::{self, Booted, Files};
+use super::decisions::{Findings, Start};
+use super::disk::Disk;
+use super::initial_members::InitialMembers;
+use super::intent::FirstStart;
+use super::join::{self, JoinedCluster};
+use super::neighbours::Neighbours;
+use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
+use super::{history_record, without_log};
+use crate::data_dir::{Dirs, history_file};
+use crate::repair::from_peers::{Fetched, FromPeers};
+use crate::repair::journal;
+use crate::repair::new_id::Obstacle;
+use crate::{Config, Fatal, Repairs};
+use lineage::Record;
+use member::Version;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use vfs::ReadRetries;
+
+/// A start that is in progress.
+pub(crate) struct Opening {
+    disk: Disk,
+    peers: Peers,
+    /// The details of [`Peers::NoQuorum`], [`Peers::NotYet`] and [`Peers::Refuse`].
+    obstacle: Option<Obstacle>,
+    /// The details of [`Peers::HaveAdmitted`].
+    joined: Option<JoinedCluster>,
+    search: Option<Findings>,
+    /// The URLs at which a forced start has found no quorum.
+    without_quorum: BTreeSet<String>,
+    is_restart: bool,
+    random: u64,
+    retries: ReadRetries,
+}
+
+/// The time of an attempt.
+#[derive(Debug, Clone, Copy)]
+pub struct Time {
+    /// The Unix time in seconds.
+    pub unix_seconds: u64,
+    /// The time since the first attempt.
+    pub waited: Duration,
+}
+
+/// The result of an attempt.
+pub(crate) enum Progress {
+    Opened(Box<Opened>),
+    /// A member without data has neither joined nor founded its cluster yet.
+    Searching(SearchObstacle),
+    /// A repair needs other members. [`Repairs`] has the reason.
+    Waiting,
+}
+
+/// A member that is ready to run.
+pub(crate) struct Opened {
+    pub booted: Booted,
+    pub record: Record,
+    pub repairs: Arc<Repairs>,
+    /// Whether the member had a log.
+    pub is_restart: bool,
+    /// The version of the cluster, if this member has just joined it and the version is known.
+    pub joined_version: Option<Version>,
+}
+
+impl Opening {
+    /// Reads the first facts. `random` identifies this process.
+    pub(crate) fn new(
+        config: Config,
+        dirs: Dirs,
+        repairs: Arc<Repairs>,
+        random: u64,
+        mut retries: ReadRetries,
+    ) -> Result<Self, Fatal> {
+        let disk = retries.run(|| Disk::read(config, dirs, repairs))?;
+        Ok(Self {
+            is_restart: disk.facts.log != Log::Missing,
+            disk,
+            peers: Peers::Unasked,
+            obstacle: None,
+            joined: None,
+            search: None,
+            without_quorum: BTreeSet::new(),
+            random,
+            retries,
+        })
+    }
+
+    /// Makes an attempt to open the member.
+    pub(crate) fn advance(
+        &mut self,
+        neighbours: &mut dyn Neighbours,
+        time: Time,
+    ) -> Result<Progress, Fatal> {
+        let mut retries = self.retries;
+        let progress = retries.run(|| {
+            // The disk may work again.
+            if self.retries.has_given_up() {
+                self.disk.refresh()?;
+            }
+            self.peers = Peers::Unasked;
+            loop {
+                let step = next_step(self.disk.intent, self.disk.facts, self.peers);
+                match self.carry_out(step, neighbours, time) {
+                    Ok(Some(progress)) => return Ok(progress),
+                    Ok(None) => {}
+                    Err(error)
+                        if error.is_damage()
+                            && matches!(step, Step::Import | Step::Open | Step::Force) =>
+                    {
+                        self.disk.suspect(error)
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        });
+        self.retries = retries;
+        progress
+    }
+
+    /// Returns the error for a caller that cannot wait for a repair.
+    pub(crate) fn into_error(self) -> Fatal {
+        let Disk { config, repairs, damage, .. } = self.disk;
+        let reason = repairs.status().waits_for.unwrap_or_default();
+        damage.unwrap_or(Fatal::Lost { path: config.data_dir, reason })
+    }
+
+    /// Returns `None` if the step has only changed the facts.
+    fn carry_out(
+        &mut self,
+        step: Step,
+        neighbours: &mut dyn Neighbours,
+        time: Time,
+    ) -> Result<Option<Progress>, Fatal> {
+        match step {
+            Step::Found => return self.found(neighbours).map(Some),
+            Step::Join => return self.join(neighbours).map(Some),
+            Step::Open => return self.open().map(Some),
+            Step::Force => return self.force(neighbours).map(Some),
+            Step::Search => return self.search(neighbours, time),
+            Step::Import => {
+                self.check_first_start(neighbours)?;
+                bootstrap::import(&self.disk.config, self.disk.intent, &self.disk.dirs)?;
+                self.disk.refresh()?;
+            }
+            Step::Examine => {
+                if let Some(files) = self.disk.examine()? {
+                    let (cluster_id, urls) = (files.cluster_id, files.peer_urls());
+                    self.check_force(cluster_id, urls, neighbours)?;
+                }
+            }
+            Step::RestartLog => self.disk.restart_log()?,
+            Step::RewindStore => self.disk.rewind_store()?,
+            Step::FetchStore => self.fetch_store(neighbours, time)?,
+            Step::NewId => self.take_new_id(neighbours, time)?,
+            Step::Postpone => {
+                self.report_obstacle();
+                self.peers = Peers::Unasked;
+                self.disk.postpone(true)?;
+            }
+            Step::Wait => {
+                self.report_obstacle();
+                return Ok(Some(Progress::Waiting));
+            }
+            Step::Refuse(cause) => return Err(self.refusal(cause)),
+        }
+        Ok(None)
+    }
+
+    fn found(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
+        if self.peers != Peers::WillFound {
+            self.check_first_start(neighbours)?;
+        }
+        let booted = bootstrap::found(&self.disk.config, &self.disk.dirs)?;
+        self.finish(booted, None)
+    }
+
+    fn join(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
+        let joined = self.joined.take().map_or_else(|| neighbours.own_entry(), Ok)?;
+        let booted = bootstrap::join(&self.disk.config, &self.disk.dirs, &joined)?;
+        self.finish(booted, joined.version)
+    }
+
+    fn open(&mut self) -> Result<Progress, Fatal> {
+        let Disk { config, dirs, intent, .. } = &self.disk;
+        let booted = Files::read(config, dirs)?.boot(config, *intent, dirs)?;
+        self.finish(booted, None)
+    }
+
+    fn force(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
+        let files = Files::read(&self.disk.config, &self.disk.dirs)?;
+        if self.disk.saved.is_none() {
+            // The forced entries would hide that the store was just restored.
+            self.disk.saved = history_record::of_restored(&files, &self.disk.dirs, self.random)?;
+        }
+        let start = Start { config: &self.disk.config };
+        let others =
+            files.restored.machine.cluster().members().filter(|member| !start.is_own(member));
+        let urls = others.flat_map(|member| member.peer_urls.clone()).collect();
+        self.check_force(files.metadata.cluster_id, urls, neighbours)?;
+        let booted = files.boot(&self.disk.config, self.disk.intent, &self.disk.dirs)?;
+        self.finish(booted, None)
+    }
+
+    fn search(
+        &mut self,
+        neighbours: &mut dyn Neighbours,
+        time: Time,
+    ) -> Result<Option<Progress>, Fatal> {
+        let Disk { config, dirs, .. } = &self.disk;
+        let findings = match &mut self.search {
+            Some(findings) => findings,
+            none => none.insert(search::own_findings(config, dirs)?),
+        };
+        findings.listened = time.waited;
+        match search::round(Start { config }, findings, neighbours) {
+            Ok(None) => self.peers = Peers::WillFound,
+            Ok(joined) => (self.peers, self.joined) = (Peers::HaveAdmitted, joined),
+            Err(obstacle) => return Ok(Some(Progress::Searching(obstacle))),
+        }
+        Ok(None)
+    }
+
+    /// Rejects a start without a log if the members in the flags contradict it.
+    fn check_first_start(&mut self, neighbours: &mut dyn Neighbours) -> Result<(), Fatal> {
+        if self.disk.intent.first_start == FirstStart::Found {
+            let initial = InitialMembers::of_config(&self.disk.config)?;
+            join::check_new(
+                &self.disk.config,
+                &initial,
+                &neighbours.founders(&initial.other_urls())?,
+            )?;
+        }
+        self.check_force(None, BTreeSet::new(), neighbours)
+    }
+
+    /// Rejects an effective `--force-new-cluster` if a member in the flags or at one of `urls` has a quorum.
+    fn check_force(
+        &mut self,
+        cluster_id: Option<u64>,
+        mut urls: BTreeSet<String>,
+        neighbours: &mut dyn Neighbours,
+    ) -> Result<(), Fatal> {
+        let Disk { config, intent, saved, .. } = &self.disk;
+        if !intent.is_forced() {
+            return Ok(());
+        }
+        let in_flags = || InitialMembers::of_config(config).ok()?.log_metadata().cluster_id;
+        let (start, Some(cluster_id)) = (Start { config }, cluster_id.or_else(in_flags)) else {
+            return Ok(());
+        };
+        urls.extend(start.other_members().flat_map(|(_, urls)| urls.clone()));
+        let urls: Vec<_> =
+            urls.into_iter().filter(|url| self.without_quorum.insert(url.clone())).collect();
+        let history = saved.as_ref().map(|record| record.history.clone()).unwrap_or_default();
+        start.check_force(cluster_id, &history, &neighbours.reports_with_quorum(&urls)?)
+    }
+
+    fn helpers<'a>(&'a self, neighbours: &'a mut dyn Neighbours, time: Time) -> FromPeers<'a> {
+        let Disk { config, dirs, repairs, intent, .. } = &self.disk;
+        FromPeers { config, intent: *intent, dirs, repairs, neighbours, now: time.unix_seconds }
+    }
+
+    fn fetch_store(&mut self, neighbours: &mut dyn Neighbours, time: Time) -> Result<(), Fatal> {
+        let is_diverged = self.disk.facts.store == Store::Diverged;
+        match self.helpers(neighbours, time).fetch_store(self.disk.files(), is_diverged) {
+            Ok(Fetched::Store) => self.disk.postpone(false)?,
+            Ok(Fetched::Nothing) => self.peers = Peers::NoStore,
+            Ok(Fetched::ProofOfLoss) => self.disk.facts.log = Log::Lost,
+            Err(obstacle) => self.obstructed(obstacle),
+        }
+        Ok(())
+    }
+
+    fn take_new_id(&mut self, neighbours: &mut dyn Neighbours, time: Time) -> Result<(), Fatal> {
+        let (mut peers, mut is_removed) = (self.helpers(neighbours, time), false);
+        let joined = match self.disk.facts.plan {
+            Plan::Admitted => peers.continue_new_id(),
+            _ => peers.take_new_id(self.disk.files(), &mut is_removed),
+        };
+        let plan = self.disk.repairs.status().plan;
+        if is_removed || (self.disk.facts.log == Log::OldCopy && plan.replacement.is_some()) {
+            // A cluster of etcd needs several rounds, and the old id must not start after the first.
+            self.disk.facts.log = Log::Lost;
+        }
+        match joined {
+            Ok(joined) => (self.peers, self.joined) = (Peers::HaveAdmitted, Some(joined)),
+            Err(obstacle) => self.obstructed(obstacle),
+        }
+        if plan.is_admitted() { self.disk.refresh() } else { Ok(()) }
+    }
+
+    fn obstructed(&mut self, obstacle: Obstacle) {
+        self.peers = match obstacle {
+            Obstacle::NoQuorum => Peers::NoQuorum,
+            Obstacle::Temporary(_) => Peers::NotYet,
+            Obstacle::Final(_) => Peers::Refuse,
+        };
+        self.obstacle = Some(obstacle);
+    }
+
+    fn report_obstacle(&mut self) {
+        let reason = match self.obstacle.take() {
+            Some(obstacle) => obstacle.to_string(),
+            None if self.peers == Peers::NoStore => {
+                go::error_text(&self.refusal(Cause::RepairFlag))
+            }
+            None => return,
+        };
+        self.disk.repairs.waits(&reason);
+    }
+
+    fn refusal(&mut self, cause: Cause) -> Fatal {
+        match (cause, self.obstacle.take(), self.disk.damage.take()) {
+            (Cause::Peers, Some(Obstacle::Final(error)), _) => error,
+            (Cause::RepairFlag, _, Some(damage)) => {
+                let commands =
+                    Start { config: &self.disk.config }.replacement_commands(self.disk.files().id);
+                let reason = format!(
+                    "{}. --repair does not permit a new id, so {commands}",
+                    damage.finding()
+                );
+                Fatal::Config { field: "repair", reason }
+            }
+            (Cause::Damage, _, Some(damage)) => self.disk.arm_force_flag().err().unwrap_or(damage),
+            _ => without_log::check_no_data(&self.disk.dirs)
+                .err()
+                .unwrap_or(Fatal::Ended { stage: "start" }),
+        }
+    }
+
+    fn finish(
+        &mut self,
+        booted: Booted,
+        joined_version: Option<Version>,
+    ) -> Result<Progress, Fatal> {
+        let Disk { config, dirs, repairs, intent, saved, facts, .. } = &self.disk;
+        let record =
+            history_record::for_start(config, *intent, &booted, saved.clone(), self.random)?;
+        if facts.plan == Plan::Admitted {
+            // Otherwise, only the new log would have the new id.
+            history_file::write(dirs, &record)?;
+        }
+        repairs.opened(intent.is_forced());
+        journal::save(dirs, repairs)?;
+        let (repairs, is_restart) = (Arc::clone(repairs), self.is_restart);
+        Ok(Progress::Opened(Box::new(Opened {
+            booted,
+            record,
+            repairs,
+            is_restart,
+            joined_version,
+        })))
+    }
+}
