@@ -58,7 +58,9 @@ pub use leases::audit::{ExpiredLease, Revocation};
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
 #[doc(hidden)]
-pub use repair::findings::{Part as DamagedPart, RepairStatus, Repairs};
+pub use repair::finding::Part as DamagedPart;
+#[doc(hidden)]
+pub use repair::repairs::{RepairStatus, Repairs};
 #[doc(hidden)]
 pub use requests::change_observer::AutomaticChange;
 pub use requests::headers::Headers;

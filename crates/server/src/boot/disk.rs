@@ -5,7 +5,7 @@ use super::intent::{Force, Intent};
 use super::table::{DiskFacts, History, Log, Plan, Store};
 use super::without_log;
 use crate::data_dir::{Dirs, history_file};
-use crate::repair::findings::Part;
+use crate::repair::finding::{Finding, Part};
 use crate::repair::journal;
 use crate::repair::own_files::{OwnFiles, store_verifies};
 use crate::{Config, Fatal, Repairs};
@@ -173,7 +173,9 @@ impl Disk {
             _ if files.has_usable_store() => self.saved_part.unwrap_or(Part::Log),
             _ => self.saved_part.unwrap_or(Part::Store).max(Part::Store),
         };
-        self.repairs.report(part, &error.finding());
+        if self.saved_part != Some(part) {
+            self.repairs.report(Finding::of(part, error));
+        }
         if part == Part::Promises && !is_alone {
             self.repairs.lost_entry(files.lost_index());
         }

@@ -14,6 +14,7 @@ use super::neighbours::Neighbours;
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
 use super::{history_record, without_log};
 use crate::data_dir::{Dirs, history_file};
+use crate::repair::finding::Wait;
 use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;
@@ -314,7 +315,7 @@ impl Opening {
             }
             None => return,
         };
-        self.disk.repairs.waits(&reason);
+        self.disk.repairs.waits(Wait::Other(reason));
     }
 
     fn refusal(&mut self, cause: Cause) -> Fatal {

@@ -11,7 +11,7 @@ use super::hash_request::{has_same_keys, own_hash};
 use crate::Server;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
-use crate::repair::findings::Part;
+use crate::repair::finding::Part;
 use crate::stages::inputs::ApplyRequest;
 use api::version::QUORATE_VERSION;
 use apply::RecentState;

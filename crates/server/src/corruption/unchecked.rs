@@ -14,7 +14,7 @@
 use super::hash_request::{has_same_keys, own_hash};
 use super::states::{self, Progress};
 use crate::peers::join_all_small::join_all_small;
-use crate::repair::findings::Part;
+use crate::repair::finding::Part;
 use crate::stages::inputs::ApplyRequest;
 use crate::{Error, Fatal, RepairMode, Server};
 use std::time::Duration;

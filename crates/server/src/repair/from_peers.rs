@@ -1,8 +1,9 @@
 //! [`FromPeers`]: the repairs of a start that need other members. It gets their store, or a new id.
 
-use super::findings::{Part, Replacement};
+use super::finding::{Cause, Finding, Part};
 use super::new_id::{self, Obstacle};
 use super::own_files::OwnFiles;
+use super::repairs::Replacement;
 use super::{journal, whole_store};
 use crate::boot::decisions::{KnownCluster, Start};
 use crate::boot::intent::Intent;
@@ -144,7 +145,7 @@ impl FromPeers<'_> {
             self.neighbours,
         )?;
         // This finding ends when the new member has caught up.
-        self.repairs.report(Part::Promises, &finding);
+        self.repairs.report(Finding::new(Part::Promises, Cause::Mismatch, finding));
         self.repairs.replaced_data("a new id", self.now);
         Ok(joined)
     }

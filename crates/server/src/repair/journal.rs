@@ -1,6 +1,7 @@
 //! Reads and writes the file `member/repair`, which keeps the findings across restarts (`docs/formats/repair.md`).
 
-use super::findings::{Part, Plan, Repairs};
+use super::finding::{Finding, Part};
+use super::repairs::{Plan, Repairs};
 use crate::Fatal;
 use crate::data_dir::Dirs;
 use crate::data_dir::replace_file;
@@ -11,6 +12,7 @@ use std::path::Path;
 /// The keys of both maps are the numbers of parts.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Journal {
+    /// Compat: earlier releases read and write only these texts, and not `findings`.
     #[prost(btree_map = "int32, string", tag = "1")]
     damage: BTreeMap<i32, String>,
     #[prost(btree_map = "int32, uint64", tag = "2")]
@@ -19,6 +21,8 @@ struct Journal {
     majority: Vec<u64>,
     #[prost(message, required, tag = "4")]
     plan: Plan,
+    #[prost(message, repeated, tag = "5")]
+    findings: Vec<Finding>,
 }
 
 /// Restores the findings of the previous process. A damaged file is ignored, because damage is found again.
@@ -28,11 +32,14 @@ pub(crate) fn load(dirs: &Dirs, repairs: &Repairs) {
         let is_empty = matches!(wal::exists(&*dirs.fs, &dirs.wal), Ok(false));
         read(dirs, &dirs.set_aside().journal()).filter(|old| is_empty && old.plan.is_admitted())
     };
-    let Some(journal) = read(dirs, &dirs.journal()).or_else(interrupted) else { return };
-    repairs.update(|status| {
-        (status.damage, status.repaired) = (by_part(journal.damage), by_part(journal.repaired));
-        (status.majority, status.plan) = (journal.majority, journal.plan);
-    });
+    let Some(mut journal) = read(dirs, &dirs.journal()).or_else(interrupted) else { return };
+    if journal.findings.is_empty() {
+        journal.findings = by_part(journal.damage)
+            .iter()
+            .map(|(part, text)| Finding::from_text(*part, text))
+            .collect();
+    }
+    repairs.restore(journal.findings, by_part(journal.repaired), journal.majority, journal.plan);
 }
 
 /// Saves the findings if they have changed. A member that never had damage has no file.
@@ -43,6 +50,7 @@ pub(crate) fn save(dirs: &Dirs, repairs: &Repairs) -> Result<(), Fatal> {
         repaired: status.repaired.into_iter().map(|(part, count)| (part.into(), count)).collect(),
         majority: status.majority,
         plan: status.plan,
+        findings: status.findings,
     };
     if read(dirs, &dirs.journal()).unwrap_or_default() == journal {
         return Ok(());

@@ -2,8 +2,8 @@
 //!
 //! The cluster makes the change first. Only then is the data set aside, so a refusal leaves it as it is.
 
-use super::findings::{Plan, Repairs, Replacement};
 use super::journal;
+use super::repairs::{Plan, Repairs, Replacement};
 use crate::boot::decisions::{KnownCluster, Start};
 use crate::boot::intent::Intent;
 use crate::boot::join::JoinedCluster;

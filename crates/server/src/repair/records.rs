@@ -9,19 +9,13 @@ mod own_log;
 mod state;
 mod task;
 
-pub(crate) use state::{Progress, RecordRepair};
+pub(crate) use state::{Progress, RecordRepair, forbid_waits_on_this_thread};
 pub(crate) use task::{respond, run};
 
-use crate::repair::findings::{Part, Repairs};
+use crate::repair::finding::{Finding, Part, Wait};
 use crate::shared::Shared;
 use crate::stages::inputs::ApplyRequest;
 use backend::{IndexedRecord, Reader};
-
-/// The start of the finding for [`Part::Store`] that this module reports, and withdraws if the records return.
-const NO_COPY: &str = "neither a peer nor the log has a copy of a damaged record";
-
-const NO_PEER: &str =
-    "no reachable peer has the damaged records: start or reconnect the other members";
 
 /// One attempt to get the missing records.
 #[derive(Debug)]
@@ -37,11 +31,12 @@ impl Shared {
         let (repair, view) = (&self.record_repair, self.views.latest());
         let reader = view.reader().clone();
         // The store forgets its damage at a restart, but the saved finding names the file.
-        if repair.progress().rounds == 0
-            && let Some(finding) = repair.repairs.status().damage.get(&Part::Records)
-        {
-            let is_named = |name: &std::ffi::OsStr| finding.contains(&*name.to_string_lossy());
-            for path in reader.paths().iter().filter(|path| path.file_name().is_some_and(is_named))
+        if repair.progress().rounds == 0 {
+            let status = self.repairs.status();
+            for path in reader
+                .paths()
+                .iter()
+                .filter(|path| status.files(Part::Records).any(|file| path.ends_with(file)))
             {
                 reader.report_damage(path, 0);
             }
@@ -54,7 +49,7 @@ impl Shared {
             return Vec::new();
         }
         view.missing_records().unwrap_or_else(|error| {
-            self.repairs.waits(&go::error_text(&error));
+            self.repairs.waits(Wait::Other(go::error_text(&error)));
             Vec::new()
         })
     }
@@ -69,7 +64,7 @@ impl Shared {
         }
         let view = self.views.latest();
         let is_missing = !self.missing_records(&view).is_empty();
-        let damage = view.reader().damage().map(|error| go::error_text(&error));
+        let damage = view.reader().damage().map(|error| Finding::in_store(Part::Records, &error));
         let mut progress = repair.progress.lock();
         (progress.handled, progress.rounds) = (round.started_at.findings, progress.rounds + 1);
         // After a new finding, records can be missing that this round has not requested.
@@ -78,7 +73,7 @@ impl Shared {
         drop(progress);
         repair.wake_readers();
         if !is_missing {
-            withdraw_failure(repairs);
+            repairs.records_returned();
         }
         let Some(damage) = damage else {
             let sources = Vec::from_iter(std::mem::take(&mut *repair.sources.lock())).join(" and ");
@@ -87,28 +82,15 @@ impl Shared {
             return false;
         };
         // The end of the previous repair can have removed a concurrent report.
-        repairs.report(Part::Records, &damage);
+        repairs.report(damage.clone());
         if has_failed && gives_up {
-            repairs.report(Part::Store, &format!("{NO_COPY}: {damage}"));
+            repairs.report(damage.without_copy());
         } else if has_failed && !round.started_at.is_repairing() && !repairs.has(Part::Store) {
-            repairs.waits(NO_PEER);
+            repairs.waits(Wait::Records);
         }
         // If the queue is full, the next round repeats the request.
         drop(self.apply.try_send(ApplyRequest::EndSegment { before: 0 }));
         is_missing
-    }
-}
-
-/// Removes the reports of earlier rounds about records that are no longer missing.
-fn withdraw_failure(repairs: &Repairs) {
-    let status = repairs.status();
-    let has_given_up =
-        status.damage.get(&Part::Store).is_some_and(|text| text.starts_with(NO_COPY));
-    if has_given_up || status.waits_for.as_deref() == Some(NO_PEER) {
-        repairs.update(|status| {
-            status.damage.retain(|part, _| !(has_given_up && *part == Part::Store));
-            status.waits_for = None;
-        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! The reactions of a running member to its findings. Most repairs are a part of the start, so it requests a restart.
 
-use super::findings::Part;
+use super::finding::{Cause, Finding, Part, Wait};
 use super::journal;
 use crate::boot::auto_join::promote_itself;
 use crate::boot::cluster_requests::confirm_quorum;
@@ -86,15 +86,12 @@ async fn request_restart(server: &Server) {
             shared.survives_restart()
         });
         if !is_safe.await.unwrap_or_default() {
-            repairs.waits(
-                "this process may have data that its files lack: save a backup with `etcdctl snapshot save` before it \
-                 stops. If that fails, use `quorateutl salvage`",
-            );
+            repairs.waits(Wait::LastCopy);
             sleep(RESTART_PAUSE).await;
         } else if (repairs.has(Part::Store) || repairs.has(Part::Log))
             && are_others_healthy(server).await
         {
-            return repairs.update(|status| status.needs_restart = true);
+            return repairs.request_restart();
         }
         sleep(server.config().election_timeout()).await;
     }
@@ -108,10 +105,7 @@ async fn are_others_healthy(server: &Server) -> bool {
             is_healthy = is_healthy || confirm_quorum(&server.dialer, url, timeout).await.is_some();
         }
         if !is_healthy {
-            server.repairs().waits(&format!(
-                "this member must restart, and {:?} is not healthy: start it",
-                voter.name
-            ));
+            server.repairs().waits(Wait::UnhealthyPeer(voter.name.clone()));
             return false;
         }
     }
@@ -129,18 +123,12 @@ async fn complete_new_id(server: &Server) {
     }
     // A stop also ends the attempts.
     if !*server.shared.stopping.borrow() && !server.has_failed() {
-        server.shared.finish_new_id();
+        repairs.finished_new_id();
         delete_superseded_data(server.clone()).await;
     }
 }
 
 impl Shared {
-    /// Records that the member has caught up, and has the role of the one that it replaces.
-    pub(crate) fn finish_new_id(&self) {
-        self.repairs.update(|status| status.plan.must_promote = false);
-        self.repairs.repaired(Part::Promises, "the leader");
-    }
-
     /// Saves the findings, unless the member has stopped. Blocks.
     pub(crate) fn save_findings(&self) {
         let is_closed = lock(&self.is_directory_closed);
@@ -156,8 +144,7 @@ impl Shared {
         if let Some(failure) =
             failure.filter(|failure| failure.is_damage() && !matches!(failure, Fatal::Lost { .. }))
         {
-            repairs.report(Part::Store, &failure.finding());
-            repairs.update(|status| status.plan.is_store_unusable = true);
+            repairs.report_failure(Finding::of(Part::Store, failure));
             is_damaged = true;
         }
         // With `auto_join`, the member sets its data aside when it stops.
@@ -165,10 +152,16 @@ impl Shared {
             && mode == RepairMode::All
             && !self.config.auto_join
         {
-            repairs.report(Part::Promises, "the disk is an old copy, or has lost writes");
+            repairs.report(Finding::new(
+                Part::Promises,
+                Cause::Mismatch,
+                "the disk is an old copy, or has lost writes",
+            ));
             is_damaged = true;
         }
-        repairs.update(|status| status.needs_restart |= is_damaged && mode != RepairMode::Off);
+        if is_damaged && mode != RepairMode::Off {
+            repairs.request_restart();
+        }
         self.save_findings();
     }
 
@@ -186,24 +179,31 @@ impl Shared {
         exists(&dirs.history) && exists(&dirs.wal) && (has_store || has_store_elsewhere())
     }
 
-    /// Deletes the damaged snapshot file or file of the log, if the member does not need it. Blocks.
+    /// Deletes the damaged snapshot files and files of the log that the member does not need. Blocks.
     pub(crate) fn remove_obsolete_damage(&self) {
-        let dirs = &self.dirs;
-        let Some(finding) = self.repairs.status().damage.remove(&Part::Log) else { return };
-        let damaged_file = |dir: &Path, suffix: &str| {
-            let names = dirs.fs.read_dir(dir).ok()?;
-            let mut newest_first =
-                names.iter().filter(|name| name.ends_with(suffix)).rev().enumerate();
-            let (newer, name) = newest_first.find(|(_, name)| finding.contains(*name))?;
-            (newer > 0).then(|| (dir.join(name), newer))
-        };
-        // The log locks the files that it needs, and `purge` keeps those.
-        let is_removed = damaged_file(&dirs.wal, ".wal").is_some_and(|(path, newer)| {
-            wal::purge(&*dirs.fs, &dirs.wal, newer).is_ok_and(|purged| purged.contains(&path))
-        }) || damaged_file(&dirs.snap, ".snap")
-            .is_some_and(|(path, _)| dirs.fs.remove(&path).is_ok());
-        if is_removed {
-            self.repairs.repaired(Part::Log, "the file was obsolete");
+        let (dirs, status) = (&self.dirs, self.repairs.status());
+        let mut removed = Vec::new();
+        for file in status.files(Part::Log) {
+            let newer_files = |dir: &Path, suffix: &str| {
+                let names = dirs.fs.read_dir(dir).ok()?;
+                names
+                    .iter()
+                    .filter(|name| name.ends_with(suffix))
+                    .rev()
+                    .position(|name| name == file)
+                    .filter(|newer| *newer > 0)
+            };
+            if let Some(newer) = newer_files(&dirs.wal, ".wal") {
+                // The log locks the files that it needs, and `purge` keeps those.
+                removed.extend(wal::purge(&*dirs.fs, &dirs.wal, newer).unwrap_or_default());
+            } else if newer_files(&dirs.snap, ".snap").is_some()
+                && dirs.fs.remove(&dirs.snap.join(file)).is_ok()
+            {
+                removed.push(dirs.snap.join(file));
+            }
+            if removed.iter().any(|path| path.ends_with(file)) {
+                self.repairs.repaired_file(Part::Log, file, "the file was obsolete");
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
-use super::findings::Part;
+use super::finding::Part;
 use crate::data_dir::history_file;
+use crate::repair::finding::{Cause, Finding};
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Change, Disk, Isolated, Launch, Member, Starting, Time};
 use crate::{Config, Fatal};
@@ -108,7 +109,7 @@ fn a_process_with_the_last_copy_does_not_restart() {
     let fs = MemFs::new();
     let single = filled(&fs);
     let shared = single.member.shared();
-    shared.repairs.report(Part::Store, "a file is missing");
+    shared.repairs.report(Finding::new(Part::Store, Cause::Missing, "a file is missing"));
     assert!(shared.survives_restart());
     fs.damage(&first_file(&fs, "wal"), 1024, &[0; 512]);
     assert!(!shared.survives_restart());
@@ -190,4 +191,21 @@ fn reads_that_fail_for_a_while_change_nothing() {
     fs.fail_next_reads(100);
     let member = start(&fs, config()).unwrap().unwrap();
     assert_eq!(member.repair_status(), <_>::default());
+}
+
+#[test]
+fn two_damaged_files_are_remembered_across_a_restart() {
+    let fs = MemFs::new();
+    let (single, repairs) = (filled(&fs), crate::Repairs::default());
+    let shared = single.member.shared();
+    for (name, offset) in [("a.seg", 1), ("b.seg", 2), ("a.seg", 3)] {
+        shared.repairs.report(
+            Finding::new(Part::Records, Cause::Corrupt, name).at(Path::new(name), Some(offset)),
+        );
+    }
+    shared.save_findings();
+    super::journal::load(&shared.dirs, &repairs);
+    assert_eq!(repairs.status(), shared.repairs.status());
+    assert_eq!(Vec::from_iter(repairs.status().files(Part::Records)), ["a.seg", "b.seg"]);
+    assert_eq!(repairs.status().damage[&Part::Records], "a.seg");
 }

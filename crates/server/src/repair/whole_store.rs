@@ -3,7 +3,7 @@
 //! The new store is filled first, then the log starts again at its index, and then it replaces the old store. So the
 //! store is never ahead of the log, and a start after a crash repeats the repair.
 
-use super::findings::Part;
+use super::finding::Part;
 use super::own_files::OwnFiles;
 use crate::boot::neighbours::{ImageRefusal, ImageRequest};
 use crate::data_dir::Dirs;

@@ -35,7 +35,7 @@ impl Member {
 
     /// Records that a member with a new id is a voter again.
     pub fn finish_new_id(&self) {
-        self.shared().finish_new_id();
+        self.shared().repairs.finished_new_id();
     }
 
     /// Closes the log and the store as a stopping server does, and records what its next start must repair.

@@ -7,6 +7,7 @@
 
 use crate::Fatal;
 use crate::background::thread;
+use crate::repair::records::forbid_waits_on_this_thread;
 use crate::shared::Shared;
 use crate::stages::apply::{self, ApplyStage, EventHandler};
 use crate::stages::channels::{DriverChannels, StageReceivers};
@@ -115,6 +116,7 @@ impl FailureReporter {
     ) -> JoinHandle<()> {
         let reporter = self.clone();
         thread(stage, move || {
+            forbid_waits_on_this_thread();
             // After a panic, the state of the stage may be inconsistent. This is safe, because after the report no
             // request receives a result that depends on it.
             let result = catch_unwind(AssertUnwindSafe(run));

@@ -10,6 +10,7 @@ use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
 use super::{ChangesSender, WatchOutbox, Watches};
 use crate::background::thread;
 use crate::metrics::{Metrics, WatchMetrics};
+use crate::repair::records::forbid_waits_on_this_thread;
 use crate::shared::Shared;
 use crate::stages::wakeup::receive;
 use crate::sync::{JoinHandle, Parker, Receiver};
@@ -145,7 +146,10 @@ fn update_metrics(counts: [usize; 3], metrics: &WatchMetrics) {
 
 /// Starts the watch thread.
 pub(crate) fn spawn(stage: HubStage) -> JoinHandle<()> {
-    thread("watch", move || stage.run())
+    thread("watch", move || {
+        forbid_waits_on_this_thread();
+        stage.run();
+    })
 }
 
 #[cfg(test)]

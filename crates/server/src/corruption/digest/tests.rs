@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::repair::finding::{Cause, Finding};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use api::etcdserverpb::{
     AlarmRequest, AuthRoleAddRequest, CompactionRequest, DeleteRangeRequest,
@@ -144,7 +145,11 @@ fn a_slice_has_a_limited_size_and_the_records_of_its_revisions() {
 #[test]
 fn a_damaged_store_has_no_digest() {
     let reported = SingleMember::start(Config::default());
-    reported.member.shared().repairs.report(Part::Records, "a record");
+    reported.member.shared().repairs.report(Finding::new(
+        Part::Records,
+        Cause::Missing,
+        "a record",
+    ));
     for SingleMember { member, .. } in [reported, SingleMember::start_with_unreadable_store()] {
         assert_eq!(member.digest(member.shared().applied_index()), None);
     }

@@ -6,6 +6,7 @@
 use super::Round;
 use crate::Repairs;
 use crate::data_dir::Dirs;
+use crate::repair::finding::Wait;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
 use prost::Message as _;
@@ -44,7 +45,7 @@ pub(super) fn patch(dirs: &Dirs, repairs: &Repairs, round: &Round) -> bool {
     // The member can remove an old file during the search.
     let mut search = || wal::read_pieces(&*dirs.fs, &dirs.wal, &mut take);
     if let Err(error) = search().or_else(|_| search()) {
-        repairs.waits(&go::error_text(&error));
+        repairs.waits(Wait::Other(go::error_text(&error)));
     }
     has_patched
 }

@@ -1,9 +1,11 @@
 //! [`RecordRepair`]: receives the findings of the store, and lets readers wait for a round.
 
 use crate::RepairMode;
-use crate::repair::findings::{Part, Repairs};
+use crate::repair::finding::{Finding, Part};
+use crate::repair::repairs::Repairs;
 use backend::{DamageListener, Reader};
 use parking_lot::{Condvar, Mutex};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +16,15 @@ use tokio::task::block_in_place;
 
 /// The longest time that a reader waits for a record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The threads of the stages. They never wait, because the repair and other clients need them.
-const STAGE_THREADS: [&str; 4] = ["raft", "apply", "store", "watch"];
+thread_local! {
+    static MAY_WAIT: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Lets reads of damaged records fail at once on the thread of a stage, which the repair and all clients need. This is a
+/// property of the thread and not of a reader, because a stage's thread can also serve a client's read.
+pub(crate) fn forbid_waits_on_this_thread() {
+    MAY_WAIT.set(false);
+}
 
 /// The state of the repair of records.
 #[derive(Debug)]
@@ -88,7 +97,7 @@ impl RecordRepair {
 
 impl DamageListener for RecordRepair {
     fn found(&self, error: &backend::Error) {
-        self.repairs.report(Part::Records, &go::error_text(error));
+        self.repairs.report(Finding::in_store(Part::Records, error));
         if self.is_enabled {
             let mut progress = self.progress.lock();
             (progress.findings, progress.has_given_up) = (progress.findings + 1, false);
@@ -101,12 +110,15 @@ impl DamageListener for RecordRepair {
     }
 
     fn wait(&self, is_patched: &dyn Fn() -> bool) {
-        let is_stage =
-            std::thread::current().name().is_some_and(|name| STAGE_THREADS.contains(&name));
+        // This includes the thread of raft.
         let is_only_thread = Handle::try_current()
             .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread);
         let is_pending = || self.progress().is_repairing() && !is_patched();
-        if !is_stage && !is_only_thread && self.has_task.load(Ordering::Relaxed) && is_pending() {
+        if MAY_WAIT.get()
+            && !is_only_thread
+            && self.has_task.load(Ordering::Relaxed)
+            && is_pending()
+        {
             let (checks, changed) = &self.readers;
             block_in_place(|| {
                 changed.wait_while_for(&mut checks.lock(), |()| is_pending(), READ_TIMEOUT)

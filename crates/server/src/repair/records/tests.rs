@@ -1,6 +1,7 @@
 //! Damages the store of a single member. A second member with the same writes acts as its peer.
 
 use super::*;
+use crate::repair::finding::Finding;
 use crate::repair::rewind::make_openable;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, put};
@@ -310,7 +311,7 @@ fn a_finding_stays_while_repairs_are_off_and_is_repaired_after_a_restart() {
     let finding = go::error_text(&subject.get("k5").unwrap_err());
     assert_eq!(subject.parts(), [Part::Records]);
     let mut subject = subject.restarted();
-    subject.single.member.shared().repairs.report(Part::Records, &finding);
+    subject.single.member.shared().repairs.report(Finding::from_text(Part::Records, &finding));
     subject.repair(Some(&peer));
     subject.assert_intact(&peer, "");
 }

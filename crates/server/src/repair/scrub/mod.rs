@@ -5,10 +5,10 @@
 
 mod target;
 
-use crate::repair::findings::Part;
+use crate::repair::finding::Part;
 use crate::shared::Shared;
 use crate::sync::lock;
-use crate::{Fatal, RepairMode, background};
+use crate::{Fatal, background};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,12 +50,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let rate = if is_urgent { u64::MAX } else { SCRUB_BYTES_PER_SECOND.get().max(needed) };
         let pass = move || checked.scrub(&after, is_urgent, &mut throttle(rate, stopped));
         // An error means that the thread has panicked, which is already logged.
-        let damaged = background::start("scrub", pass).await.unwrap_or_default();
-        // Only the first finding in the log or the snapshot files is kept, so the others must be reported again.
-        let count = damaged.iter().filter(|path| !path.starts_with(&shared.dirs.store)).count();
-        if count > 1 && shared.config.repair != RepairMode::Off {
-            due = shared.now() + SCRUB_DELAY.get().max(shared.config.election_timeout());
-        }
+        let _ = background::start("scrub", pass).await;
         is_urgent = false;
     }
 }

@@ -4,7 +4,7 @@
 //! only bytes that were written before it, and a failed check counts only if the member still uses the file afterwards.
 
 use super::Pace;
-use crate::repair::findings::Part;
+use crate::repair::finding::{Cause, Finding, Part};
 use crate::shared::Shared;
 use crate::sync::lock;
 use crate::{Fatal, RepairMode};
@@ -100,6 +100,9 @@ impl Target {
             return Ok(true);
         }
         let file = path.display();
+        let report = |part, cause, offset, text| {
+            repairs.report(Finding::new(part, cause, text).at(path, offset))
+        };
         match (found, self) {
             (Ok(None), _) => {
                 if is_restored {
@@ -108,14 +111,23 @@ impl Target {
                 return Ok(true);
             }
             (Err(error), _) if !error.is_not_found() => return Err(Fatal::disk(path)(error)),
-            (Err(_), Self::Store(_)) => repairs.report(Part::Store, &format!("{file} is missing")),
-            (Err(_), _) => repairs.report(Part::Log, &format!("{file} is missing")),
-            (Ok(Some(offset)), Self::Store(_)) => shared.reader().report_damage(path, offset),
-            (Ok(_), Self::LateLogStart(_)) => {
-                repairs.report(Part::Log, &format!("the file before {file} is missing"))
+            (Err(_), Self::Store(_)) => {
+                report(Part::Store, Cause::Missing, None, format!("{file} is missing"))
             }
-            (Ok(Some(offset)), _) => repairs
-                .report(Part::Log, &format!("{file} has damaged or missing data at {offset}")),
+            (Err(_), _) => report(Part::Log, Cause::Missing, None, format!("{file} is missing")),
+            (Ok(Some(offset)), Self::Store(_)) => shared.reader().report_damage(path, offset),
+            (Ok(_), Self::LateLogStart(_)) => report(
+                Part::Log,
+                Cause::Missing,
+                None,
+                format!("the file before {file} is missing"),
+            ),
+            (Ok(Some(offset)), _) => report(
+                Part::Log,
+                Cause::Corrupt,
+                Some(offset),
+                format!("{file} has damaged or missing data at {offset}"),
+            ),
         }
         Ok(false)
     }

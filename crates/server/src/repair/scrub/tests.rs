@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::repair::finding::{Cause, Finding};
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, Stage};
 use std::path::Path;
@@ -111,7 +112,7 @@ fn missing_files_are_reported_unless_they_are_obsolete() {
                 (false, has_older) => has_older.then_some(Part::Log),
             };
         assert_eq!(repairs.status().damage.into_keys().next(), expected, "{path:?}");
-        repairs.update(|status| status.damage.clear());
+        Part::ALL.iter().for_each(|part| repairs.repaired(*part, "the test"));
         fs.rename(away, &path).unwrap();
         previous = path;
     }
@@ -179,7 +180,7 @@ fn interrupted_passes_reach_all_files() {
 async fn a_saved_finding_starts_a_pass_at_once_and_ends_if_the_store_is_intact() {
     let single = member(MemFs::new());
     let shared = single.member.shared();
-    shared.repairs.report(Part::Records, "saved");
+    shared.repairs.report(Finding::new(Part::Records, Cause::Missing, "saved"));
     tokio::select! {
         () = run(Arc::clone(shared)) => unreachable!(),
         () = shared.repairs.wait_for(|status| status.damage.is_empty()) => {}

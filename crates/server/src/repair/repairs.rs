@@ -1,43 +1,11 @@
 //! [`Repairs`], the one place that receives "this is damaged". It has no I/O, so any thread can report to it.
 
+use super::finding::{Cause, Finding, Part, Wait};
 use crate::boot::callers::Callers;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
-
-/// The part of a member's data that is damaged. Later parts need larger repairs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-#[non_exhaustive]
-pub enum Part {
-    /// Records of the store. The member repairs them while it runs.
-    Records = 0,
-    /// A snapshot file, or a file of the log.
-    Log = 1,
-    /// The store, in a way that only a whole copy from a peer repairs.
-    Store = 2,
-    /// The files are intact, but a majority has other keys, users or leases. The member must not serve them.
-    State = 3,
-    /// Votes or entries that the member has acknowledged. It must not use its id again.
-    Promises = 4,
-}
-
-impl Part {
-    /// All parts.
-    pub const ALL: &[Self] = &[Self::Records, Self::Log, Self::Store, Self::State, Self::Promises];
-
-    /// Returns the name in log lines and metrics.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Records => "records",
-            Self::Log => "log",
-            Self::Store => "store",
-            Self::State => "state",
-            Self::Promises => "promises",
-        }
-    }
-}
 
 /// The damage of a member, and its repairs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,10 +13,14 @@ impl Part {
 pub struct RepairStatus {
     /// The first finding for each part that is not repaired yet. It names files and offsets, and no keys.
     pub damage: BTreeMap<Part, String>,
+    /// The values from which `damage` is derived, the oldest first.
+    pub(crate) findings: Vec<Finding>,
     /// The number of completed repairs in this data directory.
     pub repaired: BTreeMap<Part, u64>,
     /// The reason why a repair cannot proceed.
     pub waits_for: Option<String>,
+    /// The value from which `waits_for` is derived.
+    wait: Option<Wait>,
     /// Whether the member has reached its limit of repairs for a day.
     pub is_exhausted: bool,
     /// The members that have contradicted this one, with [`Part::State`].
@@ -58,6 +30,20 @@ pub struct RepairStatus {
     /// The member's id, while it waits for a new one.
     pub(crate) lost_id: Option<u64>,
     pub(crate) plan: Plan,
+}
+
+impl RepairStatus {
+    /// Returns the names of the damaged files of a part.
+    pub(crate) fn files(&self, part: Part) -> impl Iterator<Item = &str> {
+        self.findings
+            .iter()
+            .filter(move |finding| finding.part() == part)
+            .filter_map(|finding| finding.file.as_deref())
+    }
+
+    fn has(&self, part: Part) -> bool {
+        self.findings.iter().any(|finding| finding.part() == part)
+    }
 }
 
 /// The state of the repairs that span several processes.
@@ -106,6 +92,9 @@ pub(crate) struct Replacement {
 const REPLACEMENTS_MAX: usize = 3;
 const DAY_SECONDS: u64 = 24 * 60 * 60;
 
+/// Number of findings after which only the first one of a part is added. The scrubber finds the others again.
+const FINDINGS_MAX: usize = 256;
+
 /// The findings of one member. It exists before the member has started, because most repairs are a part of the start.
 #[derive(Debug)]
 pub struct Repairs {
@@ -144,32 +133,92 @@ impl Repairs {
     }
 
     pub(crate) fn has(&self, part: Part) -> bool {
-        self.status.lock().damage.contains_key(&part)
+        self.status.lock().has(part)
     }
 
-    /// Reports damage. Further reports for the same part have no effect until it is repaired.
-    pub(crate) fn report(&self, part: Part, finding: &str) {
-        if !self.has(part) {
-            tracing::error!(part = part.name(), finding, "found damage");
-            self.update(|status| _ = status.damage.insert(part, finding.to_owned()));
+    /// Restores the state of the previous process.
+    pub(super) fn restore(
+        &self,
+        findings: Vec<Finding>,
+        repaired: BTreeMap<Part, u64>,
+        majority: Vec<u64>,
+        plan: Plan,
+    ) {
+        self.update(|status| {
+            *status = RepairStatus { findings, repaired, majority, plan, ..<_>::default() }
+        });
+    }
+
+    /// Reports damage. Further reports about the same file have no effect until it is repaired.
+    pub(crate) fn report(&self, finding: Finding) {
+        let is_new = |status: &RepairStatus| {
+            !status.findings.iter().any(|old| old.repeats(&finding))
+                && (status.findings.len() < FINDINGS_MAX || !status.has(finding.part()))
+        };
+        if is_new(&self.status.lock()) {
+            tracing::error!(part = finding.part().name(), finding = finding.text, "found damage");
+            self.update(|status| status.findings.extend(is_new(status).then(|| finding.clone())));
         }
     }
 
     /// Reports that the members in `majority` have another state than this one.
     pub(crate) fn report_difference(&self, finding: &str, majority: Vec<u64>) {
         self.update(|status| status.majority = majority);
-        self.report(Part::State, finding);
+        self.report(Finding::new(Part::State, Cause::Mismatch, finding));
+    }
+
+    /// Reports the damage in the store that has stopped the member.
+    pub(crate) fn report_failure(&self, finding: Finding) {
+        self.report(finding);
+        self.update(|status| status.plan.is_store_unusable = true);
     }
 
     /// Reports that all known damage of a part is gone. `source` says where the intact data came from.
     pub(crate) fn repaired(&self, part: Part, source: &str) {
+        self.end_findings(part, source, |_| true);
+    }
+
+    /// Reports that a damaged file is gone.
+    pub(crate) fn repaired_file(&self, part: Part, file: &str, source: &str) {
+        self.end_findings(part, source, |finding| finding.file.as_deref() == Some(file));
+    }
+
+    fn end_findings(&self, part: Part, source: &str, is_ended: impl Fn(&Finding) -> bool) {
         self.update(|status| {
-            if status.damage.remove(&part).is_some() {
+            if status
+                .findings
+                .extract_if(.., |finding| finding.part() == part && is_ended(finding))
+                .count()
+                > 0
+            {
                 tracing::warn!(part = part.name(), source, "repaired the damage");
                 *status.repaired.entry(part).or_default() += 1;
-                (status.waits_for, status.is_exhausted) = (None, false);
+                (status.wait, status.is_exhausted) = (None, false);
             }
         });
+    }
+
+    /// Withdraws the reports about records that were missing.
+    pub(crate) fn records_returned(&self) {
+        let is_withdrawn = |finding: &Finding| finding.cause() == Cause::NoCopy;
+        let status = self.status();
+        if status.findings.iter().any(is_withdrawn) || status.wait == Some(Wait::Records) {
+            self.update(|status| {
+                status.findings.retain(|finding| !is_withdrawn(finding));
+                status.wait = None;
+            });
+        }
+    }
+
+    /// Requests a stop and a new start, which repairs the damage.
+    pub(crate) fn request_restart(&self) {
+        self.update(|status| status.needs_restart = true);
+    }
+
+    /// Records that a member with a new id has caught up, and has the role of the one that it replaces.
+    pub(crate) fn finished_new_id(&self) {
+        self.update(|status| status.plan.must_promote = false);
+        self.repaired(Part::Promises, "the leader");
     }
 
     /// Withdraws the findings about the store, because all of it can be read now. Their cause has passed.
@@ -223,24 +272,35 @@ impl Repairs {
     pub(crate) fn replaced_data(&self, source: &str, now: u64) {
         self.update(|status| {
             status.plan.replaced_at.push(now);
-            status.waits_for = None;
+            status.wait = None;
         });
         for part in [Part::Records, Part::Log, Part::Store, Part::State] {
             self.repaired(part, source);
         }
     }
 
-    /// Reports why a repair cannot proceed, with the remedy. Logs the reason if it is new.
-    pub(crate) fn waits(&self, reason: &str) {
+    /// Reports why a repair cannot proceed. Logs the reason if it is new.
+    pub(crate) fn waits(&self, reason: Wait) {
         self.update(|status| {
-            if status.waits_for.replace(reason.to_owned()).as_deref() != Some(reason) {
-                tracing::error!(reason, "the repair waits");
+            if status.wait.as_ref() != Some(&reason) {
+                tracing::error!(reason = reason.to_string(), "the repair waits");
+                status.wait = Some(reason);
             }
         });
     }
 
-    pub(crate) fn update(&self, change: impl FnOnce(&mut RepairStatus)) {
-        change(&mut self.status.lock());
+    fn update(&self, change: impl FnOnce(&mut RepairStatus)) {
+        let mut status = self.status.lock();
+        change(&mut status);
+        // Of several values for one key, a map keeps the last.
+        status.damage = status
+            .findings
+            .iter()
+            .rev()
+            .map(|finding| (finding.part(), finding.text.clone()))
+            .collect();
+        status.waits_for = status.wait.as_ref().map(Wait::to_string);
+        drop(status);
         self.changed.notify_waiters();
     }
 }
