@@ -285,6 +285,7 @@ pub const TESTS: &[Long] = &[
             "cargo xtask fuzz peer-message 600",
             "cargo xtask fuzz peer-msgappv2 600",
             "cargo xtask fuzz peer-greeting 600",
+            "cargo xtask fuzz peer-records 600",
             "cargo xtask fuzz peer-store 600",
             "cargo xtask fuzz backup 600",
             "cargo xtask fuzz backend 600",

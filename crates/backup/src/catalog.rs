@@ -10,6 +10,7 @@ use std::ops::Range;
 /// A writer can complete this many uploads before it learns that another one has taken over.
 const DUPLICATE_PARTS_MAX: usize = 2;
 
+/// The names and sizes of the objects in a target.
 #[derive(Debug, Default)]
 pub struct Catalog {
     pub(crate) sizes: BTreeMap<Name, u64>,
@@ -23,6 +24,7 @@ pub struct Catalog {
 pub struct Timeline {
     /// The id of the last run.
     pub id: u64,
+    /// The last state.
     pub end: Position,
     pub(crate) last_object: Name,
     pub(crate) runs: Vec<Run>,
@@ -41,7 +43,9 @@ pub(crate) struct Part {
 /// States that can be restored: a base, and the parts that follow it without a gap.
 #[derive(Debug, Clone, Copy)]
 pub struct Span<'a> {
+    /// The first state.
     pub start: Position,
+    /// The last state.
     pub end: Position,
     pub(crate) bases: &'a [Name],
     pub(crate) parts: &'a [Part],
@@ -53,10 +57,12 @@ pub(crate) fn pieces(base: Name) -> impl DoubleEndedIterator<Item = Name> {
 }
 
 impl Catalog {
+    /// Lists a target.
     pub fn read(target: &dyn Target) -> Result<Self> {
         target.list().map(Self::new)
     }
 
+    /// Sorts names with their sizes. Reads no object.
     pub fn new(objects: impl IntoIterator<Item = (String, u64)>) -> Self {
         let mut catalog = Self::default();
         for (text, bytes) in objects {
@@ -75,6 +81,7 @@ impl Catalog {
         catalog
     }
 
+    /// Returns the size of the backup's own objects.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         self.sizes.values().sum()
@@ -155,6 +162,7 @@ impl Catalog {
 }
 
 impl Timeline {
+    /// Returns the periods in which every state can be restored.
     #[must_use]
     pub fn spans(&self) -> Vec<Span<'_>> {
         let (mut spans, mut remaining) = (Vec::new(), &self.bases[..]);

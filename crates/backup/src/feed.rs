@@ -21,9 +21,12 @@ limits::limit! {
     const BACKUP_NOTES_MAX: usize = 16_384, random_min 8;
 }
 
+/// The readings of a member's clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
+    /// The time since the start of the member.
     pub monotonic: Duration,
+    /// The time of day, which can jump.
     pub unix_millis: i64,
 }
 
@@ -42,13 +45,18 @@ pub struct Report {
     saved: u64,
 }
 
+/// The state of the backup, as one member knows it.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// The age of the oldest change that may be missing from the backup.
     pub lag: Duration,
+    /// The last entry that any member has uploaded.
     pub saved_index: u64,
+    /// Whether this member has the claim.
     pub is_writing: bool,
+    /// The number of this process's failed attempts.
     pub failures: u64,
+    /// The reason for the last of them.
     pub last_error: String,
 }
 
@@ -63,6 +71,7 @@ pub(crate) struct Note {
     applied_at: Duration,
 }
 
+/// The state that the apply stage, the writer and the requests of peers share.
 pub struct Feed {
     pub(crate) member: u64,
     pub(crate) settings: Settings,
@@ -123,6 +132,7 @@ impl State {
 }
 
 impl Feed {
+    /// Creates the feed of the member with this id.
     pub fn new(
         member: u64,
         settings: Settings,
@@ -192,6 +202,7 @@ impl Feed {
         state.confirmed_at = state.confirmed_at.max(is_confirmed.then_some(started));
     }
 
+    /// Returns this member's reply to a peer's poll.
     pub fn report(&self) -> Report {
         let location =
             crate::block::checksum(self.settings.location.trim_end_matches('/').as_bytes())
@@ -205,6 +216,7 @@ impl Feed {
         }
     }
 
+    /// Returns the state for metrics and the doctor.
     pub fn status(&self) -> Status {
         let (now, state) = (self.now().monotonic, self.lock());
         let known_until =

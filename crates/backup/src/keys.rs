@@ -13,12 +13,15 @@ const PRIVATE_PREFIX: Hrp = Hrp::parse_unchecked("age-secret-key-");
 const CONTEXT: &[u8] = b"quorate backup 1";
 const KEY_BYTES: usize = 32;
 
+/// A key for which members encrypt.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey(pub(crate) Vec<u8>);
 
+/// A key with which a restore decrypts.
 pub struct PrivateKey(HpkePrivateKey);
 
 impl PublicKey {
+    /// Reads all public keys of a file.
     pub fn read(path: &Path) -> Result<Vec<Self>> {
         Ok(read_keys(path, PUBLIC_PREFIX, "a public key, which starts with age1")?
             .into_iter()
@@ -28,6 +31,7 @@ impl PublicKey {
 }
 
 impl PrivateKey {
+    /// Reads all private keys of a file.
     pub fn read(path: &Path) -> Result<Vec<Self>> {
         let keys =
             read_keys(path, PRIVATE_PREFIX, "a private key, which starts with AGE-SECRET-KEY-1")?;

@@ -11,8 +11,6 @@
 //!
 //! This crate is not part of the API.
 
-#![allow(missing_docs, reason = "only Quorate's own crates use these items")]
-
 mod block;
 mod catalog;
 mod feed;
@@ -42,26 +40,35 @@ use std::time::Duration;
 /// The values of a member's flags `--backup-*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
+    /// A folder, or `s3://bucket/prefix`.
     pub location: String,
+    /// The time between two uploads of entries.
     pub interval: Duration,
+    /// The period in which every moment can be restored.
     pub retention: Duration,
+    /// The recipients of the encryption; empty without encryption.
     pub keys: Vec<PublicKey>,
 }
 
 /// Receives the number of bytes that were read from the target, and their expected total.
 pub type ProgressCallback<'a> = dyn FnMut(u64, u64) + 'a;
 
+/// The result of an operation on a backup.
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// The failure of an operation on a backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// The object with this name does not exist.
     #[error("{0} is missing")]
     Missing(String),
+    /// The object with this name has the wrong content.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
     /// The backup has no single state that matches a request.
     #[error("{0}")]
     NoState(String),
+    /// The target, the log or a key has failed.
     #[error("{0}")]
     Other(String),
 }

@@ -5,7 +5,9 @@ use std::fmt;
 /// A place in the log. After the entry `index`, the cluster had reached at least this revision and time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
+    /// The last applied entry.
     pub index: u64,
+    /// The revision of the keys after that entry.
     pub revision: i64,
     /// Milliseconds since 1970.
     pub time: i64,

@@ -4,8 +4,10 @@ use crate::catalog::Part;
 use crate::name::Name;
 use crate::{Catalog, Error, Position, Result, Span, Target, Timeline, block};
 
+/// The state to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
+    /// The last state of the timeline.
     Newest,
     /// The last noted state at or before this number of milliseconds since 1970.
     Time(i64),

@@ -23,20 +23,26 @@ const READERS_MIN: u64 = 3;
 const READERS_MAX: u64 = 16;
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
+/// The arguments of [`replay`].
 pub struct Request<'a> {
+    /// The location of the backup.
     pub target: &'a dyn Target,
+    /// The state to build.
     pub goal: Goal,
     /// The id of one of the timeline's runs.
     pub timeline: Option<u64>,
+    /// The keys to try on encrypted objects.
     pub keys: &'a [PrivateKey],
 }
 
+/// A store that was built from a backup.
 #[derive(Debug)]
 pub struct Replayed {
     /// Its consistent index is 0, and its members are those of the base.
     pub store: RestoredMachine,
     /// With this timeline, [`Goal::Index`] selects the same state again.
     pub timeline: u64,
+    /// The state that the goal has selected.
     pub position: Position,
     /// The highest revision in the whole backup.
     pub highest_revision: i64,
@@ -291,6 +297,7 @@ impl Replayed {
         Ok(())
     }
 
+    /// Returns the number of keys at the last revision.
     #[must_use]
     pub fn key_count(&self) -> i64 {
         self.store.views.latest().count(mvcc::KeyRange::From(b"\0"))

@@ -19,6 +19,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_millis(2600);
 const OBSERVED_MILLIS: u16 = 1000;
 const PAGE_BYTES_MAX: usize = 32 << 20;
 
+/// The settings with which the doctor reaches members.
 pub struct Access {
     config: client::Config,
     /// For pages other than gRPC.
@@ -26,6 +27,7 @@ pub struct Access {
     endpoints: Vec<String>,
 }
 
+/// The result of an examination.
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// Empty if no member has sent the list.
@@ -35,15 +37,21 @@ pub struct Cluster {
     pub(crate) has_member_without_leader: bool,
 }
 
+/// One member of an examined cluster.
 #[derive(Debug)]
 pub struct Member {
+    /// Its entry in the list of members.
     pub info: pb::Member,
+    /// Its responses, or the reason why there are none.
     pub observation: Result<Observation, String>,
 }
 
+/// The responses of a member.
 #[derive(Debug, Clone, Default)]
 pub struct Observation {
+    /// The client URL that has responded.
     pub url: String,
+    /// The response to `Maintenance.Status`.
     pub status: StatusResponse,
     /// Without a `release`, they are derived from the metrics.
     pub facts: Option<FactsResponse>,
@@ -66,6 +74,7 @@ fn reason(error: Error) -> String {
 }
 
 impl Access {
+    /// Uses the endpoints, the TLS settings and the user of a client.
     pub fn new(config: client::Config) -> client::Result<Self> {
         let dialer = Dialer::new(&config.tls_options())
             .map_err(|error| Error::Invalid(error.to_string()))?;
@@ -243,6 +252,7 @@ pub async fn examine(access: &Access, request: FactsRequest) -> client::Result<C
 }
 
 impl Member {
+    /// Returns the name for reports.
     #[must_use]
     pub fn name(&self) -> String {
         if self.info.name.is_empty() {

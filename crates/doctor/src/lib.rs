@@ -3,8 +3,6 @@
 //! [`examine`] collects the facts of all members, and [`Cluster::report`] judges them without any I/O. This crate is not
 //! part of the API.
 
-#![allow(missing_docs, reason = "only Quorate's own crates use these items")]
-
 mod checks;
 mod examine;
 mod metrics;
@@ -15,28 +13,36 @@ pub use thresholds::Thresholds;
 
 use serde_json::{Value, json};
 
+/// A problem, or a piece of advice.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
     /// False for advice.
     pub is_problem: bool,
     /// A stable name, for programs.
     pub check: &'static str,
+    /// One sentence that says what is wrong.
     pub text: String,
+    /// The figures or errors that show it.
     pub evidence: String,
+    /// What the operator can do.
     pub remedy: String,
     /// The arguments of `quoratectl` for the remedy, quoted for a shell; empty if no command can help.
     pub command: String,
 }
 
+/// The verdict on a cluster.
 #[derive(Debug)]
 pub struct Report {
+    /// The verdict in one or two sentences.
     pub summary: String,
+    /// The number of further voters that can fail.
     pub tolerated_failures: usize,
     /// The worst first.
     pub findings: Vec<Finding>,
 }
 
 impl Report {
+    /// Returns true if no finding is a problem.
     #[must_use]
     pub fn is_well(&self) -> bool {
         !self.findings.iter().any(|finding| finding.is_problem)

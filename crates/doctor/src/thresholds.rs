@@ -1,5 +1,6 @@
 //! The values above which a finding is a problem.
 
+/// The limits of the checks.
 #[derive(Debug, Clone, Copy)]
 pub struct Thresholds {
     pub(crate) sync_seconds: f64,

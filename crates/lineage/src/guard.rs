@@ -8,6 +8,7 @@
 
 mod contacts;
 mod quarantine;
+mod rules;
 #[cfg(test)]
 mod tests;
 

@@ -17,6 +17,7 @@ mod greetings;
 mod http2_clients;
 mod input;
 mod peer_streams;
+mod record_repairs;
 mod rules;
 mod snap_files;
 mod store_streams;
@@ -26,13 +27,14 @@ mod wal_files;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("backup", backups::run),
     ("wal", wal_files::run),
     ("snap", snap_files::run),
     ("peer-message", peer_streams::message),
     ("peer-msgappv2", peer_streams::msgappv2),
     ("peer-greeting", greetings::run),
+    ("peer-records", record_repairs::run),
     ("peer-store", store_streams::run),
     ("backend", backend_files::run),
     ("bolt", bolt_files::run),

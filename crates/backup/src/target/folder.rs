@@ -9,9 +9,12 @@ use vfs::{Fs, OpenMode};
 
 pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
 
+/// A target in a file system.
 #[derive(Debug)]
 pub struct Folder {
+    /// The file system.
     pub fs: Arc<dyn Fs>,
+    /// The directory with the timelines.
     pub dir: PathBuf,
 }
 

@@ -11,6 +11,7 @@ use crate::{Error, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 
+/// A place that stores named objects.
 pub trait Target: Send + Sync {
     /// Returns the names and sizes of all objects.
     fn list(&self) -> Result<Vec<(String, u64)>>;

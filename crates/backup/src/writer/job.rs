@@ -98,6 +98,7 @@ pub struct Job {
 }
 
 impl Job {
+    /// Does the work, and reports a failure to the feed.
     pub fn run(mut self) {
         let result = self.work().map(|base| (self.run, base));
         if let Some(outcome) = self.outcome.upgrade() {

@@ -2,6 +2,12 @@
 //!
 //! A member first *claims* the backup, and then requests the reports of its peers. So of two members that claim it at
 //! the same time, at least one sees the other. After any failure, a writer starts again from the target's content.
+//!
+//! ```text
+//! Standby --Claim--> Claimed --+-- a timeline can be continued ------------> Writing
+//!    ^              (Repeat)   +-- none can --> StartsTimeline --an image--> Writing
+//!    +------ Yield, or a failure, in any phase
+//! ```
 
 mod base;
 mod job;
@@ -36,6 +42,7 @@ const CLOCK_DIFFERENCE_MAX_MILLIS: i64 = 60_000;
 
 /// The work that the caller must start before the next step.
 pub enum Step {
+    /// Nothing is due for this time.
     Wait(Duration),
     /// See [`Feed::polled`].
     NeedsPoll,
@@ -52,6 +59,19 @@ enum Phase {
     Writing(Box<OpenRun>),
 }
 
+/// A change of the claim, which follows from the reports of the peers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transition {
+    /// Nothing is unsaved, another member writes, or this one pauses or lags.
+    StayOut,
+    Claim,
+    /// A member with a higher id has claimed too. The next reports show whether it has yielded.
+    Repeat,
+    Renew,
+    /// A rival has precedence or has saved more, or this member lags.
+    Yield,
+}
+
 /// The values that a writer shares with its jobs.
 #[derive(Clone)]
 struct Context {
@@ -61,6 +81,7 @@ struct Context {
     header: Header,
 }
 
+/// A member's part in writing the backup.
 pub struct Writer {
     context: Context,
     fs: Arc<dyn Fs>,
@@ -77,6 +98,7 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Creates a writer that reads the log in `log_dir`. `random` makes the names of its runs unique.
     pub fn new(
         feed: Arc<Feed>,
         target: Arc<dyn Target>,
@@ -105,6 +127,7 @@ impl Writer {
         }
     }
 
+    /// Does the work that is due. A failure is reported to the feed, and ends the claim.
     pub fn step(&mut self) -> Step {
         let now = self.context.feed.now().monotonic;
         self.update_claim(now);
@@ -148,31 +171,27 @@ impl Writer {
         let rival = state.peers.iter().filter(|peer| peer.is_writing).map(|peer| peer.member).min();
         let was_overtaken = state.saved_by_peers > self.saved_by_peers;
         self.has_waited &= !was_overtaken;
-        let has_claim = match self.phase {
-            Phase::Standby { until } => {
-                if now < until
-                    || rival.is_some()
-                    || state.unsaved().is_empty()
-                    || !state.is_current(now)
-                {
-                    return;
-                }
-                self.phase = Phase::Claimed { at: now };
-                true
+        let may_claim = rival.is_none() && !state.unsaved().is_empty() && state.is_current(now);
+        let transition = match self.phase {
+            Phase::Standby { until } if may_claim && now >= until => Transition::Claim,
+            Phase::Standby { .. } => Transition::StayOut,
+            _ if rival.is_some_and(|rival| rival < feed.member || !state.is_writing(now)) => {
+                Transition::Yield
             }
-            _ if rival.is_some_and(|rival| rival < feed.member || !state.is_writing(now)) => false,
-            Phase::Claimed { .. } => {
-                if rival.is_some() {
-                    self.phase = Phase::Claimed { at: now };
-                }
-                state.is_current(now)
-            }
-            Phase::StartsTimeline | Phase::Writing(_) => !was_overtaken,
+            Phase::Claimed { .. } if !state.is_current(now) => Transition::Yield,
+            Phase::Claimed { .. } if rival.is_some() => Transition::Repeat,
+            Phase::StartsTimeline | Phase::Writing(_) if was_overtaken => Transition::Yield,
+            _ => Transition::Renew,
         };
-        state.claimed_until = now + CLAIM_PERIOD;
-        drop(state);
-        if !has_claim {
-            self.stand_by(Duration::ZERO);
+        match transition {
+            Transition::StayOut => {}
+            Transition::Claim | Transition::Repeat => {
+                (self.phase, state.claimed_until) = (Phase::Claimed { at: now }, now + CLAIM_PERIOD)
+            }
+            Transition::Renew => state.claimed_until = now + CLAIM_PERIOD,
+            Transition::Yield => {
+                (self.phase, state.claimed_until) = (Phase::Standby { until: now }, Duration::ZERO)
+            }
         }
     }
 

@@ -84,14 +84,28 @@ pub(super) fn expire(context: &Context, catalog: &Catalog, own: &Timeline) -> Re
             related.filter(|name| name.end.index <= first.end.index && ages.of(name) >= retention),
         );
     }
+    expired.retain(|name: &Name| !kept.contains(name));
+    timelines.iter().try_for_each(|timeline| check_last_state_stays(timeline, &expired))?;
     // The last piece of a base goes first, so that an interruption leaves no broken chain.
-    for name in expired.iter().rev().filter(|name: &&Name| !kept.contains(*name)) {
+    for name in expired.iter().rev() {
         target.delete(&name.to_string())?;
     }
     let ages = Ages::new(catalog, own.end.time, context.header.retention_millis);
     let mut abandoned =
         catalog.unfinished.iter().filter(|name| ages.of(name) >= context.header.retention_millis);
     abandoned.try_for_each(|name| target.delete(&format!("{name}{UNFINISHED_SUFFIX}")))
+}
+
+fn check_last_state_stays(timeline: &Timeline, expired: &BTreeSet<Name>) -> Result<()> {
+    let base = timeline.bases.last().copied();
+    let parts = timeline
+        .parts
+        .iter()
+        .filter(|part| base.is_none_or(|base| part.end.index > base.end.index));
+    let mut needed = base.into_iter().flat_map(pieces).chain(parts.map(|part| part.name));
+    needed.find(|name| expired.contains(name)).map_or(Ok(()), |name| {
+        Err(Error::Other(format!("no object was deleted, because the last state needs the expired {name}: report this as a bug")))
+    })
 }
 
 /// Returns the newest old base that is intact, unless the timeline has nothing before it.

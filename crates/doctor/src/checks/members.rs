@@ -143,10 +143,19 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
     for (member, damage) in
         cluster.members.iter().filter_map(|member| Some((member, member.damage()?)))
     {
-        checks.problem("damage", format!("{} has damaged data.", member.name())).evidence(&damage).remedy(match damage.contains("--repair=off") {
-            true => "Restart it without --repair=off: it then fetches the data from the other members.",
-            false => "Keep the other members running, because it repairs itself from them. If this lasts, see docs/repairs.md.",
-        });
+        checks
+            .problem("damage", format!("{} has damaged data.", member.name()))
+            .evidence(&damage)
+            .remedy(match damage.contains("--repair=off") {
+                true => {
+                    "Restart it without --repair=off: it then fetches the data from the other \
+                     members."
+                }
+                false => {
+                    "Keep the other members running, because it repairs itself from them. If \
+                     this lasts, see docs/repairs.md."
+                }
+            });
     }
     let alarm = cluster
         .observed()
@@ -178,13 +187,22 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
         let name = member.name();
         match &member.observation {
             Err(reason) if cluster.is_running(member) => {
-                checks.advice("unexamined", format!("{name} runs, but cannot be examined from here.")).evidence(reason).remedy("Add an address of it to --endpoints, or correct its --advertise-client-urls.");
+                checks
+                    .advice("unexamined", format!("{name} runs, but cannot be examined from here."))
+                    .evidence(reason)
+                    .remedy(
+                        "Add an address of it to --endpoints, or correct its \
+                     --advertise-client-urls.",
+                    );
             }
             Err(reason) => {
                 checks
                     .problem("member-down", format!("{name} does not respond."))
                     .evidence(reason)
-                    .remedy("Start it again on its data. If that is lost, see \"Replace a member whose disk is lost\" in docs/backups.md.");
+                    .remedy(
+                        "Start it again on its data. If that is lost, see \"Replace a member \
+                     whose disk is lost\" in docs/backups.md.",
+                    );
             }
             Ok(found) if found.facts.as_ref().is_none_or(|facts| facts.release.is_empty()) => {
                 checks
@@ -206,8 +224,17 @@ pub(super) fn stalled(checks: &mut Checks<'_>) {
     }) {
         let behind = committed.saturating_sub(found.status.raft_applied_index);
         checks
-            .problem("stalled", format!("{} runs, but has not served a read in time.", member.name()))
-            .evidence(format!("it knows {} leader, and is {behind} entries behind", if found.status.leader == 0 { "no" } else { "a" }))
-            .remedy("After a start or an election, wait. Otherwise check its log, and the network to its peer port.");
+            .problem(
+                "stalled",
+                format!("{} runs, but has not served a read in time.", member.name()),
+            )
+            .evidence(format!(
+                "it knows {} leader, and is {behind} entries behind",
+                if found.status.leader == 0 { "no" } else { "a" }
+            ))
+            .remedy(
+                "After a start or an election, wait. Otherwise check its log, and the \
+                     network to its peer port.",
+            );
     }
 }

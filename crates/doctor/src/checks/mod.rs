@@ -80,6 +80,7 @@ impl Finding {
 }
 
 impl Cluster {
+    /// Runs all checks.
     #[must_use]
     pub fn report(&self, thresholds: &Thresholds) -> Report {
         let mut checks = Checks { cluster: self, thresholds, findings: Vec::new() };

@@ -48,8 +48,16 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
     if lag > checks.thresholds.backup_seconds {
         checks
             .problem("backup", format!("The continuous backup lacks the last {}.", duration(lag)))
-            .evidence(all.iter().map(|facts| &*facts.backup_error).find(|error| !error.is_empty()).unwrap_or("the uploads are slow, and report no error"))
-            .remedy("Make the target of --backup-to available again. The members then continue by themselves.");
+            .evidence(
+                all.iter()
+                    .map(|facts| &*facts.backup_error)
+                    .find(|error| !error.is_empty())
+                    .unwrap_or("the uploads are slow, and report no error"),
+            )
+            .remedy(
+                "Make the target of --backup-to available again. The members then \
+                     continue by themselves.",
+            );
     } else if !all.is_empty()
         && !all.iter().any(|facts| facts.has_continuous_backup)
         && snapshot_age.is_none_or(|age| age > DAY)
@@ -157,6 +165,9 @@ pub(super) fn open_ports(checks: &mut Checks<'_>) {
         checks
             .advice("open-ports", "Everyone who reaches these ports can read or change the data.")
             .evidence(urls)
-            .remedy("Require certificates (docs/tls.md). For the ports of clients, a login is enough (docs/users.md).");
+            .remedy(
+                "Require certificates (docs/tls.md). For the ports of clients, a login is \
+                     enough (docs/users.md).",
+            );
     }
 }

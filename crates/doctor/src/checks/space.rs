@@ -83,9 +83,19 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
     } else if (found.status.db_size_in_use as f64) < 0.75 * used {
         finding.remedy("Return the unused space of the files:").command("defrag --cluster");
     } else if facts.old_revisions > 1.0 {
-        finding.remedy("Raise --quota-backend-bytes on all members, delete keys, or drop the earlier values of all keys:").command(compact_command(found));
+        finding
+            .remedy(
+                "Raise --quota-backend-bytes on all members, delete keys, or drop the \
+                     earlier values of all keys:",
+            )
+            .command(compact_command(found));
     } else {
-        finding.remedy("Raise --quota-backend-bytes on all members, or delete keys and compact. This shows the largest prefixes:").command("usage");
+        finding
+            .remedy(
+                "Raise --quota-backend-bytes on all members, or delete keys and compact. \
+                     This shows the largest prefixes:",
+            )
+            .command("usage");
     }
 }
 
@@ -131,9 +141,20 @@ pub(super) fn compaction(checks: &mut Checks<'_>) {
         && facts.old_revisions > thresholds.old_revisions;
     if is_due {
         checks
-            .add("compaction", is_problem, "Nothing compacts the history, so the store keeps growing.")
-            .evidence(format!("at least {:.0} old revisions, and no compaction for {}", facts.old_revisions, duration(facts.seconds_since_compaction)))
-            .remedy("Restart the members in turn with --auto-compaction-retention=1h. This drops the earlier values of all keys once:")
+            .add(
+                "compaction",
+                is_problem,
+                "Nothing compacts the history, so the store keeps growing.",
+            )
+            .evidence(format!(
+                "at least {:.0} old revisions, and no compaction for {}",
+                facts.old_revisions,
+                duration(facts.seconds_since_compaction)
+            ))
+            .remedy(
+                "Restart the members in turn with --auto-compaction-retention=1h. This \
+                     drops the earlier values of all keys once:",
+            )
             .command(compact_command(found));
     }
 }

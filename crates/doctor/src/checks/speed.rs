@@ -37,8 +37,17 @@ pub(super) fn disks(checks: &mut Checks<'_>) {
     for (member, _, facts) in slow {
         let average = facts.sync_seconds / facts.syncs.max(1.0);
         checks
-            .add("slow-disk", average > threshold && facts.sync_seconds >= SLOW_SYNCS_SECONDS_MIN, format!("The disk of {} is slow.", member.name()))
-            .evidence(format!("its last {:.0} syncs of the log took {} on average; a good disk needs less than 10 ms", facts.syncs, duration(average)))
+            .add(
+                "slow-disk",
+                average > threshold && facts.sync_seconds >= SLOW_SYNCS_SECONDS_MIN,
+                format!("The disk of {} is slow.", member.name()),
+            )
+            .evidence(format!(
+                "its last {:.0} syncs of the log took {} on average; a good disk needs \
+                     less than 10 ms",
+                facts.syncs,
+                duration(average)
+            ))
             .remedy("Stop other users of the disk, or move the member to a faster one.")
             .suggest_transfer(member, fast.iter().map(|(member, ..)| *member));
     }
@@ -69,9 +78,25 @@ pub(super) fn links(checks: &mut Checks<'_>) {
     };
     if let Some(member) = cluster.members.iter().max_by_key(count).filter(|_| !slow.is_empty()) {
         checks
-            .problem("slow-link", format!("The network between {} and other members is slow or broken.", member.name()))
-            .evidence(format!("round trips: {}", join(slow.iter().map(|([from, to], time)| format!("{} to {} {time}", from.name(), to.name())))))
-            .remedy("Check the network to the peer ports. For members that are far apart, raise --heartbeat-interval and --election-timeout.")
+            .problem(
+                "slow-link",
+                format!(
+                    "The network between {} and other members is slow or broken.",
+                    member.name()
+                ),
+            )
+            .evidence(format!(
+                "round trips: {}",
+                join(slow.iter().map(|([from, to], time)| format!(
+                    "{} to {} {time}",
+                    from.name(),
+                    to.name()
+                )))
+            ))
+            .remedy(
+                "Check the network to the peer ports. For members that are far apart, \
+                     raise --heartbeat-interval and --election-timeout.",
+            )
             .suggest_transfer(member, cluster.voters());
     }
 }
@@ -82,7 +107,10 @@ pub(super) fn elections(checks: &mut Checks<'_>) {
         checks
             .problem("elections", "The leader changes often, and writes wait each time.")
             .evidence(format!("{elections:.0} new leaders in 15 minutes"))
-            .remedy("Unless you have restarted members, take other load off their machines, or raise --election-timeout.");
+            .remedy(
+                "Unless you have restarted members, take other load off their machines, \
+                     or raise --election-timeout.",
+            );
     }
 }
 
@@ -115,8 +143,15 @@ pub(super) fn clients(checks: &mut Checks<'_>) {
                 .max(1.0);
         checks
             .add("noisy-client", load > threshold, format!("The {kind} {name} dominates the load."))
-            .evidence(format!("{requests:.0} requests a second, as costly as {load:.0} small puts: {:.0} % of all", 100.0 * load / total))
-            .remedy("`quoratectl top --cluster` shows its keys. If the load is not intended, limit it:")
+            .evidence(format!(
+                "{requests:.0} requests a second, as costly as {load:.0} small puts: \
+                     {:.0} % of all",
+                100.0 * load / total
+            ))
+            .remedy(
+                "`quoratectl top --cluster` shows its keys. If the load is not intended, \
+                     limit it:",
+            )
             .command(format!("limit set --request-rate {rate} -- {kind} {}", shell_word(&name)));
     }
 }

@@ -1,5 +1,6 @@
 //! Writes this member's greetings, and judges those of its peers.
 
+use super::rules::{self, Difference, Outsider, Standing};
 use super::{Channel, Contact, Exit, Guard, Verdict};
 use crate::greeting::{Greeting, Memory};
 use crate::history::Relation;
@@ -85,14 +86,18 @@ impl Guard {
         }
         let own = self.greeting(from, cluster, now);
         let is_removal = own.receiver_is_removed || peer.receiver_is_removed;
-        let verdict = if self.has_other_history(&own, &peer, cluster) {
+        let was_other = self.contacts.get(&from).is_some_and(Contact::has_other_history);
+        let difference = rules::difference(&own, &peer, cluster.member(from).is_some(), was_other);
+        let verdict = if difference.is_some() {
             Verdict::OtherHistory
         } else if !is_removal && (peer.has_forgotten || peer.lacks_promises(&own)) {
             Verdict::HasForgotten
         } else {
             Verdict::Accepted
         };
-        self.update_contact(&peer, verdict, channel, now);
+        if self.update_contact(&peer, verdict, channel, now) {
+            log_verdict(&peer, verdict, difference);
+        }
         if verdict == Verdict::OtherHistory {
             self.stop_if_outsider(&own, &peer, now);
             return Err("the members have different histories");
@@ -131,51 +136,19 @@ impl Guard {
         Err("another process with this member id is connected")
     }
 
-    fn has_other_history(&self, own: &Greeting, peer: &Greeting, cluster: &Cluster) -> bool {
-        if has_expelled(own, peer) || has_expelled(peer, own) {
-            return true;
-        }
-        match own.history.relation(&peer.history) {
-            Relation::Same => false,
-            Relation::Different => true,
-            Relation::Unknown => {
-                // The memory of a member that this founder does not list is from an earlier cluster with these ids.
-                let is_stranger = own.has_new_directory(peer)
-                    && own.history.origin.is_some()
-                    && cluster.member(peer.from).is_none();
-                // No member of a cluster has committed entries of a later term than that of its leader.
-                let was_other =
-                    self.contacts.get(&peer.from).is_some_and(Contact::has_other_history);
-                let is_ahead_of_leader = |ahead: &Greeting, other: &Greeting| {
-                    ahead.at_start.entry.term.min(ahead.durable.entry.term) > other.current.term
-                        && other.history.has_mark()
-                        && (other.lead != 0 || was_other)
-                };
-                has_started_over(own, peer)
-                    || has_started_over(peer, own)
-                    || is_stranger
-                    || exceeds_log_of_leader(own, peer)
-                    || exceeds_log_of_leader(peer, own)
-                    || is_ahead_of_leader(peer, own)
-                    || is_ahead_of_leader(own, peer)
-            }
-        }
-    }
-
+    /// Returns true if the verdict is new.
     fn update_contact(
         &mut self,
         peer: &Greeting,
         verdict: Verdict,
         channel: Channel,
         now: Duration,
-    ) {
+    ) -> bool {
         let previous = self.contacts.remove(&peer.from);
         let previous = previous.filter(|old| old.greeting.run.process == peer.run.process);
         let unchanged = previous.as_ref().filter(|old| old.verdict == verdict);
-        if unchanged.is_none() {
-            self.is_urgent = true;
-            log_verdict(peer, verdict);
-        }
+        let is_new = unchanged.is_none();
+        self.is_urgent |= is_new;
         let responded_before = previous.as_ref().and_then(|old| old.responded_at);
         let contact = Contact {
             greeting: peer.clone(),
@@ -186,6 +159,7 @@ impl Guard {
             second_process: previous.and_then(|old| old.second_process),
         };
         self.contacts.insert(peer.from, contact);
+        is_new
     }
 
     /// Uses the greeting of a peer with the same history.
@@ -227,61 +201,45 @@ impl Guard {
         }
     }
 
-    /// Stops this member if it is the one that does not belong. `peer` has another history. If neither side can be
-    /// preferred, both only reject each other.
+    /// Stops this member if it is the one that does not belong. `peer` has another history.
     fn stop_if_outsider(&mut self, own: &Greeting, peer: &Greeting, now: Duration) {
-        let is_missed = peer.voters.contains(&own.from);
-        // A learner never forgets its leader, and a voter can still name this member's previous process.
-        let has_leader = peer.voters.contains(&peer.from)
-            && peer.lead != 0
-            && (peer.lead != own.from || !self.log.is_only_voter);
-        if self.log.is_only_voter {
-            // A single voter needs no peer to start, so it can learn only now that its cluster has grown. After a long
-            // time, it is more likely that the peer has an old volume.
-            let is_deliberate = own.history.forced_at > peer.history.forced_at;
-            let has_lost_data = if own.has_new_directory(peer) {
-                own.run.number == 1 && !own.history.is_restored() && peer.uptime > own.uptime
-            } else {
-                own.has_old_directory(peer)
-            };
+        let differs_for = |id: &u64, timeouts: u32| {
+            let contact = self.contacts.get(id).filter(|contact| contact.has_other_history());
+            contact.is_some_and(|contact| {
+                contact.received_at >= contact.verdict_since + self.election_timeout * timeouts
+            })
+        };
+        let standing = Standing {
+            is_only_voter: self.log.is_only_voter,
+            is_empty: self.is_empty(),
+            has_just_started: now < self.election_timeout * RECENT_TIMEOUTS,
+            has_had_leader: self.has_had_leader,
             // A follower names a leader that has died for up to two election timeouts.
-            let is_lasting =
-                now >= self.contacts[&peer.from].verdict_since + self.election_timeout * 2;
-            let has_leader = has_leader && (peer.lead == peer.from || is_lasting);
-            let is_recent = now < self.election_timeout * RECENT_TIMEOUTS;
-            if is_missed && is_recent && (has_leader || (has_lost_data && !is_deliberate)) {
-                self.split_from(peer.from);
+            is_difference_lasting: differs_for(&peer.from, 2),
+            lost_voters: own.voters.iter().filter(|id| differs_for(id, 1)).count(),
+            has_ally_with_leader: self
+                .contacts
+                .values()
+                .any(|other| !other.has_other_history() && other.greeting.lead != 0),
+        };
+        match rules::outsider(own, peer, standing) {
+            None => {}
+            Some(Outsider::Emptied) => self.enter_quarantine(peer.from, now),
+            Some(Outsider::WithoutQuorum | Outsider::Expelled { is_final: false }) => {
+                self.stop(Exit::OtherHistory(peer.from))
             }
-        } else if exceeds_log_of_leader(own, peer) && peer.voters.len() > 1 && is_missed {
-            self.split_from(peer.from);
-        } else if has_leader && (own.lead == 0 || !own.voters.contains(&own.from)) {
-            let is_lost = |id: &&u64| {
-                let contact = self.contacts.get(id).filter(|contact| contact.has_other_history());
-                contact.is_some_and(|contact| {
-                    contact.received_at >= contact.verdict_since + self.election_timeout
-                })
-            };
-            let lost = own.voters.iter().filter(is_lost).count();
-            if self.is_empty() && is_missed {
-                self.enter_quarantine(peer.from, now);
-            } else if (lost > 0 && lost * 2 >= own.voters.len())
-                || (has_expelled(peer, own) && !self.has_had_leader)
-            {
-                // Otherwise, the expelled members would elect a leader as soon as the forced one is down.
-                let has_own_leader = self
-                    .contacts
-                    .values()
-                    .any(|other| !other.has_other_history() && other.greeting.lead != 0);
-                if has_expelled(peer, own) && !has_own_leader {
-                    self.record.split_from = Some(peer.from);
-                }
-                self.stop(Exit::OtherHistory(peer.from));
-            }
+            Some(
+                Outsider::Outgrown
+                | Outsider::Replaced
+                | Outsider::AheadOfLeader
+                | Outsider::Expelled { is_final: true },
+            ) => self.split_from(peer.from),
         }
     }
 
-    /// Stops the member for good. Otherwise, a single voter would acknowledge writes again after each restart, and a
-    /// log that is too long would be accepted once the leader's has grown.
+    /// Stops the member for good. Otherwise, a single voter would acknowledge writes again after each restart, a
+    /// log that is too long would be accepted once the leader's has grown, and expelled members would elect a leader as
+    /// soon as the forced one is down.
     pub(super) fn split_from(&mut self, peer: u64) {
         self.record.split_from = Some(peer);
         self.stop(Exit::OtherHistory(peer));
@@ -302,26 +260,7 @@ impl Contact {
     }
 }
 
-/// Returns true if `--force-new-cluster` has removed `other` from the cluster of `member`. Unlike after an ordinary
-/// removal, `other` can have writes that this cluster lacks.
-fn has_expelled(member: &Greeting, other: &Greeting) -> bool {
-    (member.receiver_is_removed || member.history.expelled.contains(&other.from))
-        && member.history.forced_at > other.history.forced_at
-        && other.current.entry.index > 0
-}
-
-/// Returns true if `member` has data of its own in a directory that has replaced the one that `witness` knows.
-fn has_started_over(member: &Greeting, witness: &Greeting) -> bool {
-    member.has_new_directory(witness) && (member.history.has_mark() || member.history.is_restored())
-}
-
-/// Returns true if `leader` leads a term, and `member` has started with entries of that term that the leader never wrote.
-fn exceeds_log_of_leader(member: &Greeting, leader: &Greeting) -> bool {
-    let (end, leader_end) = (member.at_start.entry, leader.current.entry);
-    leader.lead == leader.from && end.term == leader.current.term && end > leader_end
-}
-
-fn log_verdict(peer: &Greeting, verdict: Verdict) {
+fn log_verdict(peer: &Greeting, verdict: Verdict, difference: Option<Difference>) {
     let remote_peer_id = format_id(peer.from);
     match verdict {
         Verdict::Accepted => {}
@@ -331,6 +270,7 @@ fn log_verdict(peer: &Greeting, verdict: Verdict) {
         ),
         Verdict::OtherHistory => tracing::error!(
             remote_peer_id,
+            evidence = difference.map(Difference::describe),
             "a peer has the same cluster id, but a different history: exchanging no entries or votes with it. One of \
              the two has another backup, an old volume, or was started with --force-new-cluster. Stop the one whose \
              data you do not want, and replace it"

@@ -62,6 +62,10 @@ pub(super) fn receive(
 
 /// Puts `store.new` into service.
 pub(super) fn install(dirs: &Dirs, files: &OwnFiles, new: &StoreState) -> Result<(), Fatal> {
+    assert!(
+        files.has_promises(),
+        "a newer store would hide that the log has lost votes or entries"
+    );
     files.restart_log(dirs, new)?;
     store::replace(dirs, Some(&dirs.new_store()), OldStore::Keep)
 }
