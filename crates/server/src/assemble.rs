@@ -102,7 +102,7 @@ pub(crate) fn assemble<P: Peers>(
     let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
     let output_handler =
         DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable, gate);
-    shared.last_snapshot.index.store(booted.snapshot_index, Ordering::Relaxed);
+    shared.snapshots.last_index.store(booted.snapshot_index, Ordering::Relaxed);
     Parts {
         watches,
         hub,

@@ -36,6 +36,7 @@ mod shared;
 #[cfg(any(test, feature = "stages"))]
 #[doc(hidden)]
 pub mod simulated;
+mod spawner;
 mod stages;
 mod start;
 mod sync;

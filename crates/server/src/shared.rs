@@ -1,6 +1,10 @@
 //! [`Shared`]: the state that all stages and tasks of a member share, and the senders of its queues. `assemble.rs`
 //! creates it.
 
+mod comparison;
+mod history;
+mod removal;
+
 use crate::boot::bootstrap::Booted;
 use crate::data_dir::Dirs;
 use crate::leases::audit::LeaseAudit;
@@ -20,111 +24,115 @@ use crate::times::Times;
 use crate::users::state::Users;
 use crate::{Config, Repairs};
 use api::etcdserverpb::{AlarmMember, AlarmType};
+use comparison::Comparison;
+use history::History;
 use lease::Expiry;
 use lineage::Guard;
 use member::Cluster;
 use parking_lot::RwLock;
 use raft::{MemoryStorage, RawNode};
+use removal::Removal;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// The state that all stages and tasks of a member share.
+/// The state that all stages and tasks of a member share. A new subsystem gets one field, and keeps its functions in its
+/// own module. `cargo xtask tidy` limits the public fields, and the files with methods.
 pub(crate) struct Shared {
     pub id: u64,
     pub cluster_id: u64,
     pub config: Config,
     pub dirs: Dirs,
-    /// Receives the damage that is found in the directories.
-    pub repairs: Arc<Repairs>,
     pub metrics: Arc<Metrics>,
-    /// Generates the ids of requests and leases.
-    pub ids: IdGenerator,
+    pub life: Life,
+    pub queues: Queues,
+    pub requests: Requests,
     /// The callbacks of proposals and linearizable reads that wait for their result.
     pub waiters: Waiters,
-    pub deferred_reads: Arc<DeferredReads>,
-    /// See [`Server::rules_version`](crate::Server::rules_version).
-    pub rules_version: AtomicU64,
-    /// Decides whether the apply stage lags so much that new requests are rejected.
-    pub apply_lag: ApplyLag,
-    /// The input queue of the driver, which is the stage that runs raft.
-    pub inbox: Inbox,
-    /// The queue of the apply stage for requests other than entries.
-    pub apply: WakingSender<ApplyRequest>,
-    /// The source of read-only views of the keys. A new view shows the last applied state.
-    pub views: mvcc::Views,
-    /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
-    reader: RwLock<backend::Reader>,
-    pub record_repair: Arc<RecordRepair>,
     pub raft: Arc<PublishedRaftState>,
     /// Index of the last entry that is applied and visible.
     pub applied: watch::Sender<u64>,
-    /// Bytes of the entries applied since the start.
-    pub applied_bytes: AtomicU64,
-    pub last_snapshot: LastSnapshot,
-    /// Index of the last snapshot that this member received from a leader and installed; 0 if there is none.
-    pub installed: AtomicU64,
-    /// The leader's id; 0 if there is none.
-    pub lead: watch::Sender<u64>,
-    /// The time at which this member last lost its leader.
-    pub leader_lost_at: Mutex<Option<Instant>>,
-    /// True while the store may contain writes that were applied without a permission check. The first version of
-    /// Quorate applied such writes, while the other members rejected them. The member serves no clients until it has
-    /// compared its keys with theirs (`corruption/unchecked.rs`).
-    pub unchecked: watch::Sender<bool>,
-    /// Requests a comparison with the other members, from this revision on (`corruption/states.rs`).
-    pub suspected_from: watch::Sender<i64>,
-    /// Whether the member has announced its name and URLs to the cluster in a log entry since it started
-    /// (`Server::ready`).
-    pub ready: watch::Sender<bool>,
+    /// The source of read-only views of the keys. A new view shows the last applied state.
+    pub views: mvcc::Views,
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
     pub compacted: watch::Sender<i64>,
-    /// The remaining times of leases, which only the leader measures. Lock it for one lookup at a time, because
-    /// renewals wait for the lock.
-    expiry: Mutex<Expiry>,
-    /// The keys and creators of revoked leases, for an audit log.
-    pub lease_audit: Arc<LeaseAudit>,
-    /// The audit log's callback for membership changes that no client has requested.
-    pub change_observer: OnceLock<change_observer::Observer>,
-    pub promotions: PermittedPromotions,
-    /// The members, as last applied.
-    cluster: RwLock<Arc<Cluster>>,
-    /// Whether this member is a learner, as last applied.
-    pub learner: AtomicBool,
-    /// The active alarms, as last applied.
-    alarms: RwLock<Arc<Vec<AlarmMember>>>,
+    pub snapshots: Snapshots,
     /// Requests that were rejected because the store is full. They get their response once the NOSPACE alarm is active.
     pub rejected_for_space: RejectedRequests,
-    /// The size of the store when it last rejected a request.
-    pub bytes_at_rejection: AtomicU64,
+    /// Receives the damage that is found in the directories.
+    pub repairs: Arc<Repairs>,
+    pub record_repair: Arc<RecordRepair>,
+    pub comparison: Comparison,
+    pub history: History,
+    pub changes: Changes,
+    pub removal: Removal,
+    /// The keys and creators of revoked leases, for an audit log.
+    pub lease_audit: Arc<LeaseAudit>,
     pub users: Users,
     pub times: Times,
     pub backup: Option<Arc<backup::Feed>>,
-    /// Decides with which peers the member exchanges raft messages.
-    pub guard: Mutex<Guard>,
-    /// Wakes the task of the guard.
-    pub guard_has_work: Notify,
-    /// Whether the member has made its last change to the data directory. Locked while the guard's record is written.
-    pub is_directory_closed: Mutex<bool>,
+    /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
+    reader: RwLock<backend::Reader>,
+    /// The remaining times of leases, which only the leader measures. Lock it for one lookup at a time, because
+    /// renewals wait for the lock.
+    expiry: Mutex<Expiry>,
+    /// The members, as last applied.
+    cluster: RwLock<Arc<Cluster>>,
+    /// Whether this member is a learner, as last applied.
+    learner: AtomicBool,
+    /// The active alarms, as last applied.
+    alarms: RwLock<Arc<Vec<AlarmMember>>>,
+    rules_version: AtomicU64,
     clock: Clock,
-    /// Becomes true when the member learns that it was removed from the cluster.
-    pub leaving: watch::Sender<bool>,
-    /// The time at which a voter has confirmed that this member was removed (`tasks/own_removal.rs`).
-    pub removal_confirmed_at: OnceLock<Duration>,
-    /// The ids of the requests to remove this member, which wait for that confirmation.
-    pub own_removals: Mutex<Vec<u64>>,
+}
+
+/// The events that start and end the service of a member.
+#[derive(Default)]
+pub(crate) struct Life {
+    /// Whether the member has announced its name and URLs to the cluster in a log entry since it started
+    /// (`Server::ready`).
+    pub ready: watch::Sender<bool>,
     /// Becomes true when the member stops.
     pub stopping: watch::Sender<bool>,
 }
 
-/// The last snapshot that this member has written.
+/// The input queues of the stages.
+pub(crate) struct Queues {
+    pub driver: Inbox,
+    /// For requests other than entries.
+    pub apply: WakingSender<ApplyRequest>,
+}
+
+/// The state that a request needs on its way into the log.
+pub(crate) struct Requests {
+    /// Generates the ids of requests and leases.
+    pub ids: IdGenerator,
+    pub deferred_reads: Arc<DeferredReads>,
+    /// Decides whether the apply stage lags so much that new requests are rejected.
+    pub apply_lag: ApplyLag,
+}
+
+/// The state of membership changes that no client has requested.
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// The audit log's callback.
+    pub observer: OnceLock<change_observer::Observer>,
+    pub promotions: PermittedPromotions,
+}
+
+/// The snapshots that this member has written and received.
 #[derive(Debug, Default)]
-pub(crate) struct LastSnapshot {
-    pub index: AtomicU64,
-    /// The value of `Shared::applied_bytes` at that index.
+pub(crate) struct Snapshots {
+    /// Index of the last snapshot that this member has written.
+    pub last_index: AtomicU64,
+    /// Index of the last snapshot that this member received from a leader and installed; 0 if there is none.
+    pub installed: AtomicU64,
+    /// Bytes of the entries applied since the start.
     pub applied_bytes: AtomicU64,
+    /// Their number at `last_index`.
+    pub applied_bytes_at_last: AtomicU64,
     /// Notifies the task for snapshots when the next snapshot is due.
     pub next_due: Notify,
 }
@@ -163,7 +171,11 @@ pub(crate) struct PublishedRaftState {
     pub term: AtomicU64,
     pub committed: AtomicU64,
     pub last_index: AtomicU64,
-    /// Whether this member is the leader. `Shared::lead` has the leader's id.
+    /// The leader's id; 0 if there is none.
+    pub lead: watch::Sender<u64>,
+    /// The time at which this member last lost its leader.
+    pub leader_lost_at: Mutex<Option<Instant>>,
+    /// Whether this member is the leader.
     pub leads: AtomicBool,
     /// Whether this member is the leader and the only member, and has applied all entries that were committed in
     /// earlier terms or while there were other members. A linearizable read then needs no read index.
@@ -205,37 +217,30 @@ impl Shared {
             repairs,
             record_repair,
             cluster_id: booted.cluster_id,
-            ids,
             waiters: Waiters::new(Arc::clone(&metrics)),
-            deferred_reads: Arc::default(),
             rules_version: AtomicU64::new(1),
-            apply_lag: ApplyLag::default(),
-            inbox,
-            apply,
             views: booted.restored.views.clone(),
             reader: RwLock::new(booted.restored.reader.clone()),
             raft: Arc::new(PublishedRaftState::of(&booted.raw)),
             applied: watch::Sender::new(booted.applied),
-            applied_bytes: AtomicU64::new(0),
-            last_snapshot: LastSnapshot::default(),
-            installed: AtomicU64::new(0),
-            lead: watch::Sender::new(0),
-            leader_lost_at: Mutex::new(None),
-            unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
-            suspected_from: watch::Sender::new(0),
-            ready: watch::Sender::new(false),
+            snapshots: Snapshots::default(),
+            queues: Queues { driver: inbox, apply },
+            requests: Requests {
+                ids,
+                deferred_reads: Arc::default(),
+                apply_lag: ApplyLag::default(),
+            },
+            comparison: Comparison::new(machine.may_lack_permission_checks()),
             compacted: watch::Sender::new(compacted),
             expiry: Mutex::new(expiry),
             lease_audit: Arc::default(),
-            change_observer: OnceLock::new(),
-            promotions: PermittedPromotions::default(),
+            changes: Changes::default(),
             learner: AtomicBool::new(
                 machine.cluster().member(id).is_some_and(|own| own.is_learner),
             ),
             cluster: RwLock::new(Arc::new(machine.cluster().clone())),
             alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
             rejected_for_space: RejectedRequests::default(),
-            bytes_at_rejection: AtomicU64::default(),
             times: Times::default(),
             backup: config.backup.clone().map(|settings| {
                 let clock = clock.clone();
@@ -245,14 +250,10 @@ impl Shared {
                 }))
             }),
             users: Users::new(machine.auth(), config.auth_token_ttl),
-            guard: Mutex::new(guard),
-            guard_has_work: Notify::new(),
-            is_directory_closed: Mutex::new(false),
+            history: History::new(guard),
             clock,
-            removal_confirmed_at: OnceLock::new(),
-            own_removals: Mutex::new(Vec::new()),
-            leaving: watch::Sender::new(false),
-            stopping: watch::Sender::new(false),
+            removal: Removal::default(),
+            life: Life::default(),
             dirs: booted.dirs.clone(),
             config,
             metrics,
@@ -263,7 +264,22 @@ impl Shared {
     /// ([`crate::tasks::own_removal`]).
     pub(crate) fn leave(&self) {
         self.waiters.reject_new();
-        self.leaving.send_replace(true);
+        self.removal.leave();
+    }
+
+    /// Returns true if this member confirms to the member `id` that it was removed. A learner does not, because it can
+    /// know of the commit before any remaining voter.
+    pub(crate) fn confirms_removal_of(&self, id: u64) -> bool {
+        self.cluster().is_removed(id) && !self.is_learner()
+    }
+
+    /// Handles a voter's confirmation that this member was removed. This member may never receive the commit itself.
+    pub(crate) fn own_removal_confirmed(&self) {
+        self.leave();
+        let requests = self.removal.take_requests();
+        self.waiters
+            .complete(|| self.now(), requests.into_iter().map(|id| (id, Ok(apply::Reply::Done))));
+        self.removal.confirm(self.now());
     }
 
     /// Stops a member that was removed from the cluster. Compat: the log texts are etcd's, because users search for
@@ -278,9 +294,13 @@ impl Shared {
 
     /// Notifies all tasks that the member stops, and fails all waiting requests.
     pub(crate) fn stop(&self) {
-        self.stopping.send_replace(true);
+        self.life.stopping.send_replace(true);
         self.waiters.close(self.now());
         self.rejected_for_space.close();
+    }
+
+    pub(crate) fn auth(&self) -> Arc<auth::AuthStore> {
+        self.users.store()
     }
 
     pub(crate) fn applied_index(&self) -> u64 {
@@ -299,6 +319,23 @@ impl Shared {
 
     pub(crate) fn leads(&self) -> bool {
         self.raft.leads.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_learner(&self) -> bool {
+        self.learner.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_learner(&self, is_learner: bool) {
+        self.learner.store(is_learner, Ordering::Release);
+    }
+
+    /// See [`Server::rules_version`](crate::Server::rules_version).
+    pub(crate) fn rules_version(&self) -> u64 {
+        self.rules_version.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn rules_changed(&self) {
+        self.rules_version.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn cluster(&self) -> Arc<Cluster> {
@@ -323,7 +360,7 @@ impl Shared {
             self.record_repair
                 .has_peers
                 .store(machine.cluster().members().len() > 1, Ordering::Relaxed);
-            self.learner.store(own.is_some_and(|own| own.is_learner), Ordering::Release);
+            self.set_learner(own.is_some_and(|own| own.is_learner));
             *published = Arc::new(machine.cluster().clone());
         }
     }

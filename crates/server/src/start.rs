@@ -12,8 +12,6 @@ use crate::boot::network::Ports;
 use crate::boot::opening::Opened;
 use crate::corruption::{self, InitialCheck};
 use crate::data_dir::Dirs;
-use crate::leases::batches;
-use crate::leases::expiry::expire_leases;
 use crate::leases::renewal_queue::RenewalQueue;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
@@ -21,17 +19,18 @@ use crate::peers::network::{self, NetworkPeers, RaftThread};
 use crate::requests::times::keep_times;
 use crate::server::Running;
 use crate::shared::Clock;
+use crate::spawner::Spawner;
 use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Repairs, Server, boot, guard, repair, tasks, watches};
+use crate::{Config, Fatal, Repairs, Server, boot, guard, leases, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
 use peer::FallbackHandler;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 impl Server {
@@ -164,26 +163,20 @@ impl Server {
             store: task_channels.store.clone(),
             wal: task_channels.wal,
         };
-        let mut tasks = server.start_tasks(task_channels.terms);
-        tasks.spawn(boxed(tasks::publish::run(
-            server.clone_for_task(),
-            joined_version,
-            root_password,
-        )));
-        tasks.spawn(boxed(snapshots.run()));
-        tasks.spawn(boxed(tasks::space::manage_alarms(server.clone_for_task(), restored_alarms)));
-        tasks.spawn(boxed(batches::forward_batches(server.clone_for_task(), renewal_queue)));
-        let (guarding, guard_reporter) =
-            (guard::task::run(server.clone_for_task()), reporter.clone());
-        tasks.spawn(boxed(async move { guard_reporter.report("history", Err(guarding.await)) }));
-        let (repairing, repair_reporter) =
-            (repair::running::run(server.clone_for_task()), reporter.clone());
-        tasks.spawn(boxed(async move { repair_reporter.report("repair", Err(repairing.await)) }));
-        // The first version of the Quorate server did not check permissions. A store that it wrote is "unchecked": it
-        // can contain writes that the other members rejected. So the keys of such a store are compared with theirs
-        // (`corruption/unchecked.rs`). If they differ, the error stops the member. "keys" names this task in the log.
-        let comparison = corruption::compare_unchecked(server.clone_for_task());
-        tasks.spawn(boxed(async move { reporter.report("keys", comparison.await) }));
+        let mut spawner = Spawner { server: &server, reporter, tasks: JoinSet::new() };
+        spawner.run(|server| tasks::publish::run(server, joined_version, root_password));
+        spawner.run(|_| snapshots.run());
+        spawner.run(keep_times);
+        if FirstStart::of(&shared.config) == FirstStart::Search {
+            spawner.run(auto_join::promote_itself);
+            spawner.run(guard::task::delete_superseded_data);
+        }
+        spawner.supervise("history", async |server| Err(guard::task::run(server).await));
+        tasks::spawn(&mut spawner, restored_alarms);
+        leases::spawn(&mut spawner, task_channels.terms, renewal_queue);
+        corruption::spawn(&mut spawner);
+        repair::spawn(&mut spawner);
+        let mut tasks = spawner.tasks;
         let running = Running {
             backup: backup_target.and_then(|target| {
                 BackupThread::start(server.clone_for_task(), target, &mut tasks)
@@ -198,45 +191,10 @@ impl Server {
         server
     }
 
-    /// Starts the background tasks that only need the [`Server`]. `term_starts` receives a notification when this
-    /// member applies the first entry of a new term, regardless of which member leads.
-    fn start_tasks(&self, term_starts: mpsc::Receiver<()>) -> JoinSet<()> {
-        let config = &self.shared.config;
-        let server = || self.clone_for_task();
-        let mut tasks = JoinSet::new();
-        tasks.spawn(boxed(tasks::advance_ticks(server())));
-        tasks.spawn(boxed(tasks::moved_members::run(server())));
-        tasks.spawn(boxed(tasks::cluster_version::decide(server())));
-        tasks.spawn(boxed(tasks::cluster_version::end_downgrade(server())));
-        if FirstStart::of(config) == FirstStart::Search {
-            tasks.spawn(boxed(auto_join::promote_itself(server())));
-            tasks.spawn(boxed(guard::task::delete_superseded_data(server())));
-        }
-        if let Some(keep) = config.auto_compaction {
-            tasks.spawn(boxed(tasks::compact(server(), keep)));
-        }
-        if let Some(period) = config.corrupt_check_period {
-            tasks.spawn(boxed(corruption::monitor_current_keys(server(), period)));
-        }
-        if config.check_compactions {
-            let period = config.compaction_check_period;
-            tasks.spawn(boxed(corruption::monitor_compactions(server(), period)));
-        }
-        tasks.spawn(boxed(corruption::compare_states(server())));
-        tasks.spawn(boxed(repair::scrub::run(Arc::clone(&self.shared))));
-        tasks.spawn(boxed(tasks::expire_waiters(server())));
-        tasks.spawn(boxed(tasks::own_removal::exit_after_removal(server())));
-        tasks.spawn(boxed(expire_leases(Arc::clone(&self.shared), term_starts)));
-        tasks.spawn(boxed(repair::records::run(server())));
-        tasks.spawn(boxed(keep_times(server())));
-        tasks.spawn(boxed(tasks::space::reclaim(server())));
-        tasks
-    }
-
     /// Serves the peer port until the member stops. Paths that the member does not serve itself go to `fallback`.
     pub async fn serve_peers(self, listener: Listener, fallback: impl FallbackHandler) {
         let fallback = WithFallback(PeerPaths(self.clone_for_task()), fallback);
-        let stopping = self.shared.stopping.subscribe();
+        let stopping = self.shared.life.stopping.subscribe();
         network::serve_peers(&self.peer_runtime, self.transport, listener, stopping, fallback)
             .await;
     }

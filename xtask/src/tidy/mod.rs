@@ -16,6 +16,7 @@ mod errors;
 mod flags;
 mod manifests;
 mod planted;
+mod shared_state;
 mod sources;
 
 /// A violation of a rule.
@@ -85,6 +86,7 @@ fn violations() -> Result<Vec<Violation>> {
     found.extend(sources::orphans(&files));
     found.extend(manifests::unused_tests(&files));
     found.extend(cycles::check(&files));
+    found.extend(shared_state::check(&files));
     found.extend(documents::check_architecture(&files));
     found.extend(documents::check_long_tests(&files));
     found.extend(documents::check_log_lines(&files));

@@ -42,8 +42,8 @@ impl BackupThread {
         tasks: &mut JoinSet<()>,
     ) -> Option<Self> {
         let random = getrandom::u64().expect("the system has a source of random numbers");
-        let (feed, mut writer) = server.shared.backup_writer(target, random)?;
-        let (apply, needs_poll) = (server.shared.apply.clone(), Arc::new(Notify::new()));
+        let (feed, mut writer) = backup_writer(&server.shared, target, random)?;
+        let (apply, needs_poll) = (server.shared.queues.apply.clone(), Arc::new(Notify::new()));
         tasks.spawn(net::boxed(poll(server, feed, Arc::clone(&needs_poll))));
         let (stop, stopping) = sync_channel(0);
         let stopped = background::start_with_priority(Priority::Nice(0), "backup", move || {
@@ -91,35 +91,30 @@ async fn poll(server: Server, feed: Arc<Feed>, needs_poll: Arc<Notify>) {
     }
 }
 
-impl Shared {
-    pub(crate) fn backup_writer(
-        &self,
-        target: Arc<dyn Target>,
-        random: u64,
-    ) -> Option<(Arc<Feed>, Writer)> {
-        let (feed, log) =
-            (self.backup.clone()?, (Arc::clone(&self.dirs.history_fs), self.dirs.wal.clone()));
-        Some((
-            Arc::clone(&feed),
-            Writer::new(feed, target, log, self.config.min_lease_ttl(), random),
-        ))
-    }
+pub(crate) fn backup_writer(
+    shared: &Shared,
+    target: Arc<dyn Target>,
+    random: u64,
+) -> Option<(Arc<Feed>, Writer)> {
+    let (feed, log) =
+        (shared.backup.clone()?, (Arc::clone(&shared.dirs.history_fs), shared.dirs.wal.clone()));
+    Some((Arc::clone(&feed), Writer::new(feed, target, log, shared.config.min_lease_ttl(), random)))
+}
 
-    /// Returns the number of log files with which this member could continue the backup.
-    pub(crate) fn log_files_for_backup(&self) -> usize {
-        let (fs, dir) = (&self.dirs.history_fs, &self.dirs.wal);
-        let Some(feed) = self
-            .backup
-            .as_ref()
-            .filter(|_| fs.free_bytes(dir).is_none_or(|free| free >= FREE_BYTES_MIN))
-        else {
-            return 0;
-        };
-        let count = wal::Tail::new(Arc::clone(fs), dir.clone(), feed.status().saved_index)
-            .and_then(|tail| tail.segment_count());
-        // The last saved request can be in the file before.
-        count.map_or(LOG_FILES_MAX, |count| LOG_FILES_MAX.min(count + 1))
-    }
+/// Returns the number of log files with which this member could continue the backup.
+pub(crate) fn log_files_for_backup(shared: &Shared) -> usize {
+    let (fs, dir) = (&shared.dirs.history_fs, &shared.dirs.wal);
+    let Some(feed) = shared
+        .backup
+        .as_ref()
+        .filter(|_| fs.free_bytes(dir).is_none_or(|free| free >= FREE_BYTES_MIN))
+    else {
+        return 0;
+    };
+    let count = wal::Tail::new(Arc::clone(fs), dir.clone(), feed.status().saved_index)
+        .and_then(|tail| tail.segment_count());
+    // The last saved request can be in the file before.
+    count.map_or(LOG_FILES_MAX, |count| LOG_FILES_MAX.min(count + 1))
 }
 
 impl Server {

@@ -251,7 +251,7 @@ pub(crate) async fn send(
             // `Inbox::try_send` exempts `SnapshotSent` from the limit of the queue. So the only possible error is that
             // the driver has exited.
             let status = SnapshotStatus::Failure;
-            let _ = shared.inbox.try_send(Input::SnapshotSent { to, status });
+            let _ = shared.queues.driver.try_send(Input::SnapshotSent { to, status });
         }
     }
 }
@@ -279,7 +279,7 @@ async fn request_image(
     let (reply, image) = oneshot::channel();
     // `send` ignores the limit of the queue, so clients cannot keep a follower from catching up. If the stage has exited,
     // the request is dropped with its sender.
-    drop(shared.apply.send(ApplyRequest::Image { reply }));
+    drop(shared.queues.apply.send(ApplyRequest::Image { reply }));
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
     let stream = match format {
         Format::Database => ImageStream::of(image, Arc::clone(&shared.metrics)).await,

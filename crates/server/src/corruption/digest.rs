@@ -93,69 +93,71 @@ fn differing(own: Digest, others: &[(u64, Digest)]) -> Vec<u64> {
     others.iter().filter(|(_, digest)| *digest != own).map(|(id, _)| *id).collect()
 }
 
-impl Shared {
-    /// Returns the digest with the slice of about `bytes` that starts at the revision `from`. Returns `None` if the
-    /// store is damaged, or a compaction has removed a record of the slice since `state` was taken.
-    pub(crate) fn digest(&self, state: &RecentState, from: i64, bytes: u32) -> Option<Digest> {
-        let slice = state.keys.hash_slice(from, state.revision, bytes).ok()?;
-        let is_damaged = [Part::Records, Part::Store].iter().any(|part| self.repairs.has(*part));
-        (!is_damaged).then(|| Digest {
-            revision: state.revision,
-            // Both -1 and 0 mean that all revisions exist.
-            compact_revision: state.keys.compact_revision().max(0),
-            to: slice.to,
-            keys: slice.hash,
-            users: state.hash_users(),
-            leases: state.leases,
-        })
-    }
+/// Returns the digest with the slice of about `bytes` that starts at the revision `from`. Returns `None` if the
+/// store is damaged, or a compaction has removed a record of the slice since `state` was taken.
+pub(crate) fn digest(
+    shared: &Shared,
+    state: &RecentState,
+    from: i64,
+    bytes: u32,
+) -> Option<Digest> {
+    let slice = state.keys.hash_slice(from, state.revision, bytes).ok()?;
+    let is_damaged = [Part::Records, Part::Store].iter().any(|part| shared.repairs.has(*part));
+    (!is_damaged).then(|| Digest {
+        revision: state.revision,
+        // Both -1 and 0 mean that all revisions exist.
+        compact_revision: state.keys.compact_revision().max(0),
+        to: slice.to,
+        keys: slice.hash,
+        users: state.hash_users(),
+        leases: state.leases,
+    })
+}
 
-    /// Returns the verdict on digests for the same entry and slice, and reports a difference that the `previous` verdict
-    /// has shown too. `is_mixed` is true if a member runs etcd or another release.
-    pub(crate) fn judge(
-        &self,
-        previous: &Verdict,
-        own: Digest,
-        others: &[(u64, Digest)],
-        is_mixed: bool,
-    ) -> Verdict {
-        // An operator who has enabled etcd's checks expects the data to remain as the alarm has found it.
-        let has_alarm = self.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
-        let verdict = match differing(own, others) {
-            ids if ids.is_empty() && is_mixed => Verdict::Confirmed(ids),
-            ids if !ids.is_empty() && (is_mixed || has_alarm) => Verdict::Disputed(ids),
-            _ => Verdict::of(&self.cluster(), (self.id, own), others),
-        };
-        match (previous, &verdict) {
-            (Verdict::Contradicted(..), Verdict::Contradicted(majority, part)) => {
-                let ids: Vec<_> = majority.iter().map(|id| format_id(*id)).collect();
-                let (ids, revision) = (ids.join(", "), own.revision);
-                let finding = format!(
-                    "the {part} at revision {revision} differ from those of the members {ids}"
-                );
-                self.repairs.report_difference(&finding, majority.clone());
-            }
-            (Verdict::Disputed(_), Verdict::Disputed(ids)) => {
-                for (id, digest) in others.iter().filter(|(id, _)| ids.contains(id)) {
-                    self.alert_difference(*id, own.difference(*digest));
-                }
-            }
-            _ => {}
+/// Returns the verdict on digests for the same entry and slice, and reports a difference that the `previous` verdict
+/// has shown too. `is_mixed` is true if a member runs etcd or another release.
+pub(crate) fn judge(
+    shared: &Shared,
+    previous: &Verdict,
+    own: Digest,
+    others: &[(u64, Digest)],
+    is_mixed: bool,
+) -> Verdict {
+    // An operator who has enabled etcd's checks expects the data to remain as the alarm has found it.
+    let has_alarm = shared.alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt);
+    let verdict = match differing(own, others) {
+        ids if ids.is_empty() && is_mixed => Verdict::Confirmed(ids),
+        ids if !ids.is_empty() && (is_mixed || has_alarm) => Verdict::Disputed(ids),
+        _ => Verdict::of(&shared.cluster(), (shared.id, own), others),
+    };
+    match (previous, &verdict) {
+        (Verdict::Contradicted(..), Verdict::Contradicted(majority, part)) => {
+            let ids: Vec<_> = majority.iter().map(|id| format_id(*id)).collect();
+            let (ids, revision) = (ids.join(", "), own.revision);
+            let finding =
+                format!("the {part} at revision {revision} differ from those of the members {ids}");
+            shared.repairs.report_difference(&finding, majority.clone());
         }
-        verdict
+        (Verdict::Disputed(_), Verdict::Disputed(ids)) => {
+            for (id, digest) in others.iter().filter(|(id, _)| ids.contains(id)) {
+                alert_difference(shared, *id, own.difference(*digest));
+            }
+        }
+        _ => {}
     }
+    verdict
+}
 
-    /// Logs and counts a difference from the member `id` that no member repairs.
-    pub(super) fn alert_difference(&self, id: u64, part: &str) {
-        self.metrics.histories_differ.inc();
-        tracing::error!(
-            local_member_id = format_id(self.id),
-            remote_peer_id = format_id(id),
-            part,
-            "another member has applied different changes; compare all keys with `etcdctl endpoint \
-             hashkv --cluster`"
-        );
-    }
+/// Logs and counts a difference from the member `id` that no member repairs.
+pub(super) fn alert_difference(shared: &Shared, id: u64, part: &str) {
+    shared.metrics.histories_differ.inc();
+    tracing::error!(
+        local_member_id = format_id(shared.id),
+        remote_peer_id = format_id(id),
+        part,
+        "another member has applied different changes; compare all keys with `etcdctl endpoint \
+         hashkv --cluster`"
+    );
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Compares the keys of all members by their hashes, and finds corrupt members.
 //!
-//! There are five comparisons, which `start.rs` starts:
+//! There are five comparisons, which `start.rs` and [`spawn`] start:
 //!
 //! ```text
 //! InitialCheck          a restarted member compares itself with all others, and does not start if it differs
@@ -18,7 +18,7 @@
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
-mod digest;
+pub(crate) mod digest;
 mod hash_request;
 mod initial_check;
 mod periodic;
@@ -33,9 +33,23 @@ pub(crate) use periodic::{monitor_compactions, monitor_current_keys};
 pub(crate) use states::{DIGEST_BYTES_MAX, compare_states};
 pub(crate) use unchecked::compare_unchecked;
 
+use crate::spawner::Spawner;
 use mvcc::KeyHash;
 use peer::identity::format_id;
 use std::collections::BTreeMap;
+
+/// Starts the comparisons of a running member.
+pub(crate) fn spawn(spawner: &mut Spawner<'_>) {
+    let config = spawner.server.config();
+    if let Some(period) = config.corrupt_check_period {
+        spawner.run(|server| monitor_current_keys(server, period));
+    }
+    if config.check_compactions {
+        spawner.run(|server| monitor_compactions(server, config.compaction_check_period));
+    }
+    spawner.run(compare_states);
+    spawner.supervise("keys", compare_unchecked);
+}
 
 /// The reply of another member to the request for the hash of its keys at a revision.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,6 +9,7 @@
 use super::digest::{Digest, DigestRequest, Verdict};
 use super::hash_request::{has_same_keys, own_hash};
 use crate::Server;
+use crate::corruption::digest;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
 use crate::repair::finding::Part;
@@ -49,7 +50,7 @@ pub(crate) const DIGEST_BYTES_MAX: usize = 1024;
 
 /// Compares this member with the others until it stops, or a majority has contradicted it twice.
 pub(crate) async fn compare_states(server: Server) {
-    let mut suspected = server.shared.suspected_from.subscribe();
+    let mut suspected = server.shared.comparison.suspected_from.subscribe();
     if !server.ready().await {
         return;
     }
@@ -109,7 +110,10 @@ pub(super) async fn compare(server: &Server, progress: &mut Progress) -> Vec<u64
         && let Some(own) = server.digest(state, &request).await
     {
         let is_mixed = !without_digests.is_empty();
-        progress.record(server.shared.judge(&progress.verdict, own, &others, is_mixed), own.to);
+        progress.record(
+            digest::judge(&server.shared, &progress.verdict, own, &others, is_mixed),
+            own.to,
+        );
     } else {
         progress.record(Verdict::Unknown, 0);
     }
@@ -154,7 +158,7 @@ async fn compare_keys(
         match has_same_keys(server, own, id).await {
             Ok(Some(true)) => *count = KEY_HASH_ATTEMPTS,
             Ok(Some(false)) if *has_differed => {
-                server.shared.alert_difference(id, "keys");
+                digest::alert_difference(&server.shared, id, "keys");
                 *count = KEY_HASH_ATTEMPTS;
             }
             Ok(Some(false)) => (*count, *has_differed) = (1, true),
@@ -167,11 +171,11 @@ impl Server {
     /// Returns the digest that another member has requested, if this member can compute it.
     pub(crate) async fn digest_for_peer(&self, request: &DigestRequest) -> Option<Digest> {
         // Unchecked stores can have the same wrong keys, and must not form a majority.
-        if *self.shared.unchecked.borrow() || request.bytes > SLICE_BYTES {
+        if self.shared.comparison.is_unchecked() || request.bytes > SLICE_BYTES {
             return None;
         }
         if request.is_suspected {
-            self.shared.suspected_from.send_replace(request.from);
+            self.shared.comparison.suspected_from.send_replace(request.from);
         }
         timeout(DELAY, self.shared.wait_applied(request.index)).await.ok()?;
         self.digest(self.recent_state(request.index).await?, request).await
@@ -185,7 +189,9 @@ impl Server {
 
     async fn digest(&self, state: RecentState, request: &DigestRequest) -> Option<Digest> {
         let (shared, from, bytes) = (Arc::clone(&self.shared), request.from, request.bytes);
-        tokio::task::spawn_blocking(move || shared.digest(&state, from, bytes)).await.ok()?
+        tokio::task::spawn_blocking(move || digest::digest(&shared, &state, from, bytes))
+            .await
+            .ok()?
     }
 }
 
@@ -293,11 +299,11 @@ mod tests {
         for from in [i64::MIN, i64::MAX, 7] {
             let request = DigestRequest { index, from, is_suspected: true, ..<_>::default() };
             assert!(server.digest_for_peer(&request).await.is_some());
-            assert_eq!(*server.shared.suspected_from.borrow(), from);
+            assert_eq!(*server.shared.comparison.suspected_from.borrow(), from);
         }
         let too_large = DigestRequest { index, bytes: SLICE_BYTES + 1, ..<_>::default() };
         assert_eq!(server.digest_for_peer(&too_large).await, None);
-        server.shared.unchecked.send_replace(true);
+        server.shared.comparison.unchecked.send_replace(true);
         assert_eq!(server.digest_for_peer(&DigestRequest { index, ..<_>::default() }).await, None);
         server.stop().await;
     }

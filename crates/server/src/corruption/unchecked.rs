@@ -37,7 +37,7 @@ const REPAIR_ATTEMPTS: usize = 5;
 /// replace this member.
 pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     let shared = &server.shared;
-    if !*shared.unchecked.borrow() {
+    if !shared.comparison.is_unchecked() {
         return Ok(());
     }
     tracing::warn!(
@@ -71,7 +71,7 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     let _ = server.send_to_apply(ApplyRequest::Checked { reply });
     let _ = recorded.await;
     tracing::info!("the keys match those of the other members");
-    shared.unchecked.send_replace(false);
+    shared.comparison.unchecked.send_replace(false);
     Ok(())
 }
 
@@ -240,7 +240,7 @@ mod tests {
         let different = KeyHash { hash: own.hash ^ 1, ..own };
         let at_revision_99 = hash_reply(KeyHash { hash_revision: 99, ..own });
         for (last, is_same) in [(own, true), (different, false)] {
-            server.shared.unchecked.send_replace(true);
+            server.shared.comparison.unchecked.send_replace(true);
             // The first comparison gets no hash. The second fails, because this member has no revision 99. The third
             // has a result.
             let list =
@@ -249,7 +249,7 @@ mod tests {
             let compared = compare_unchecked(server.clone()).await;
             let differs = matches!(compared, Err(Fatal::Lost { .. }));
             assert_eq!((compared.is_ok(), differs), (is_same, !is_same), "{compared:?}");
-            assert_eq!(*server.shared.unchecked.borrow(), !is_same);
+            assert_eq!(server.shared.comparison.is_unchecked(), !is_same);
         }
         server.stop().await;
     }
@@ -260,7 +260,7 @@ mod tests {
         let (_dir, server, replies) = start().await;
         let own = own_hash(&server, 0).await.expect("the store works");
         *replies.lock().expect("the lock is not poisoned") = [hash_reply(own)].into();
-        server.shared.unchecked.send_replace(true);
+        server.shared.comparison.unchecked.send_replace(true);
         // The member's background tasks would block on the lock of the lease expiry, which the thread below holds.
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
         tokio::task::yield_now().await;
@@ -278,7 +278,7 @@ mod tests {
         let requests = std::iter::repeat_with(|| server.leases().now_or_never());
         assert_eq!(requests.filter(Option::is_none).take(2).count(), 2);
         compare_unchecked(server.clone()).await.expect("the keys are the same");
-        assert!(!*server.shared.unchecked.borrow());
+        assert!(!server.shared.comparison.is_unchecked());
         unlock.send(()).expect("the thread waits");
         thread.join().expect("the thread does not panic");
         server.stop().await;

@@ -44,7 +44,7 @@ impl Gate {
             return;
         }
         let now = shared.now();
-        shared.update_guard(|guard| {
+        shared.history.update(|guard| {
             inputs.retain(|input| match input {
                 Input::Step(message) if !guard.may_receive(message, now) => false,
                 Input::Step(message) if contradicts_committed(raw, message) => {
@@ -68,7 +68,7 @@ impl Gate {
     pub(crate) fn after_step(&mut self, shared: &Shared, raw: &Node, out: &mut Outbox) {
         let log = self.log_state(raw);
         let previous = std::mem::replace(&mut self.committed, log.committed);
-        let must_stop = shared.update_guard(|guard| {
+        let must_stop = shared.history.update(|guard| {
             for append in &out.appends {
                 record_entries(guard, raw, &append.entries);
             }

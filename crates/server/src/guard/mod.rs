@@ -8,31 +8,15 @@ use crate::Fatal;
 use crate::boot::decisions::{ClusterIdentity, Start};
 use crate::data_dir::{history_file, removed_data};
 use crate::shared::Shared;
-use crate::sync::{MutexGuard, lock};
-use lineage::{Channel, Greeting, Guard, Record};
+use lineage::{Channel, Greeting, Record};
 
 impl Shared {
-    /// Locks the guard. The driver waits for this lock, so do no I/O while it is held.
-    pub(crate) fn guard(&self) -> MutexGuard<'_, Guard> {
-        lock(&self.guard)
-    }
-
-    /// Changes the guard, and wakes its task if there is urgent work.
-    pub(crate) fn update_guard<T>(&self, update: impl FnOnce(&mut Guard) -> T) -> T {
-        let mut guard = self.guard();
-        let result = update(&mut guard);
-        if guard.is_urgent() {
-            self.guard_has_work.notify_one();
-        }
-        result
-    }
-
     pub(crate) fn greeting(&self, to: u64) -> Greeting {
         let cluster = self.cluster();
-        self.guard().greeting(to, &cluster, self.now())
+        self.history.guard().greeting(to, &cluster, self.now())
     }
 
-    /// See [`Guard::receive`].
+    /// See [`lineage::Guard::receive`].
     pub(crate) fn receive_greeting(
         &self,
         from: u64,
@@ -47,45 +31,43 @@ impl Shared {
         if cluster.member(self.id).is_none() && greeting.as_ref().is_some_and(reports_removal) {
             self.own_removal_confirmed();
         }
-        self.update_guard(|guard| guard.receive(from, greeting, channel, &cluster, self.now()))
+        self.history.update(|guard| guard.receive(from, greeting, channel, &cluster, self.now()))
     }
 
     pub(crate) fn cluster_identity(&self) -> ClusterIdentity {
-        let history = self.guard().record().history.clone();
+        let history = self.history.guard().record().history.clone();
         ClusterIdentity { token: Start { config: &self.config }.token(), history }
     }
 
     /// Writes the guard's record, unless the member has stopped. Blocks.
     pub(crate) fn save_record(&self, record: Record) -> Result<(), Fatal> {
-        let is_closed = lock(&self.is_directory_closed);
-        if !*is_closed {
+        let save = || {
             history_file::write(&self.dirs, &record)?;
-            self.update_guard(|guard| guard.saved(record, self.now()));
-        }
-        Ok(())
+            self.history.update(|guard| guard.saved(record, self.now()));
+            Ok(())
+        };
+        self.history.while_open(save).unwrap_or(Ok(()))
     }
 
     /// Deletes old data that was set aside, if this member has all of it. The member must be a healthy voter. Blocks.
     pub(crate) fn delete_superseded_data(&self) -> vfs::Result<()> {
         removed_data::delete_superseded(&*self.dirs.history_fs, &self.config, |old| {
-            self.guard().supersedes(old)
+            self.history.guard().supersedes(old)
         })
     }
 
     /// Saves the record for the last time, after the stages have stopped. Then sets the data aside, if the member must
     /// join its cluster again. Blocks.
     pub(crate) fn close_directory(&self) {
-        let mut is_closed = lock(&self.is_directory_closed);
-        *is_closed = true;
-        let (record, exit) = self.update_guard(|guard| (guard.record().clone(), guard.exit()));
+        self.history.close();
+        let (record, exit) = self.history.update(|guard| (guard.record().clone(), guard.exit()));
         // A member without peers has nothing that its log cannot supply again. Tests of other programs delete its
         // directory while it stops, and fail if a new file appears.
         let has_peers = !record.peers.is_empty() || record.has_forgotten || exit.is_some();
         if has_peers && let Err(error) = history_file::write(&self.dirs, &record) {
             tracing::warn!(error = go::error_text(&error), "failed to save the member's history");
         }
-        if (Start { config: &self.config })
-            .sets_aside(self.removal_confirmed_at.get().is_some(), exit)
+        if (Start { config: &self.config }).sets_aside(self.removal.confirmed_at().is_some(), exit)
         {
             removed_data::set_aside(&*self.dirs.fs, &self.config);
         }

@@ -18,7 +18,7 @@ pub(crate) async fn run(server: Server) -> Fatal {
     let (shared, mut requests, mut was_saved) = (&server.shared, JoinSet::new(), true);
     loop {
         let cluster = shared.cluster();
-        let Work { greet, save, exit } = shared.guard().poll(&cluster, shared.now());
+        let Work { greet, save, exit } = shared.history.guard().poll(&cluster, shared.now());
         while requests.try_join_next().is_some() {}
         for peer in greet {
             requests.spawn(boxed(exchange_greetings(server.clone(), peer)));
@@ -39,9 +39,9 @@ pub(crate) async fn run(server: Server) -> Fatal {
         if let Some(exit) = exit {
             return Start { config: &shared.config }.refusal(shared.id, exit);
         }
-        let is_idle = was_saved && shared.guard().is_idle();
+        let is_idle = was_saved && shared.history.guard().is_idle();
         tokio::select! {
-            () = shared.guard_has_work.notified() => {}
+            () = shared.history.has_work() => {}
             () = sleep(shared.config.election_timeout() / 2), if !is_idle => {}
         }
     }

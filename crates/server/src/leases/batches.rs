@@ -42,7 +42,7 @@ impl Server {
     /// Renews a lease at the leader as a part of a batch. Returns the time to live in seconds, or `None` if the lease
     /// must be renewed individually.
     pub(crate) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
-        let leader = *self.shared.lead.borrow();
+        let leader = *self.shared.raft.lead.borrow();
         self.renewals.try_add(leader, id)?.await.ok()
     }
 
@@ -60,7 +60,7 @@ impl Server {
 pub(crate) async fn forward_batches(server: Server, mut queue: mpsc::Receiver<ForwardedRenewal>) {
     let mut renewals = Vec::new();
     while queue.recv_many(&mut renewals, FORWARDED_RENEWALS_MAX.get()).await > 0 {
-        let leader = *server.shared.lead.borrow();
+        let leader = *server.shared.raft.lead.borrow();
         // Without a result, the sender in `ForwardedRenewal` is dropped, and the lease is renewed
         // individually.
         let ttls = send_batch(&server, leader, &renewals).await.unwrap_or_default();
@@ -83,7 +83,7 @@ async fn send_batch(
     let bytes_max = FORWARDED_RENEWALS_REPLY_BYTES_MAX.get();
     let request = PeerRequest::post_protobuf(&Path::RenewMany.to_string(), body, bytes_max);
     let reply_timeout = server.shared.config.election_timeout() + LEADER_REPLY_TIMEOUT.get();
-    let mut lead = server.shared.lead.subscribe();
+    let mut lead = server.shared.raft.lead.subscribe();
     let response = tokio::select! {
         response = timeout(reply_timeout, server.transport.request(leader, &request)) => response,
         // A leader that was replaced may never reply.

@@ -10,3 +10,17 @@ mod renew_all;
 mod renewal;
 pub(crate) mod renewal_queue;
 pub(crate) mod requests;
+
+use crate::spawner::Spawner;
+use tokio::sync::mpsc;
+
+/// Starts the tasks. `term_starts` receives a notification when this member applies the first entry of a new term,
+/// regardless of which member leads.
+pub(crate) fn spawn(
+    spawner: &mut Spawner<'_>,
+    term_starts: mpsc::Receiver<()>,
+    renewals: mpsc::Receiver<renewal_queue::ForwardedRenewal>,
+) {
+    spawner.run(|server| expiry::expire_leases(server.shared, term_starts));
+    spawner.run(|server| batches::forward_batches(server, renewals));
+}

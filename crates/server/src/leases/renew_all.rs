@@ -82,7 +82,7 @@ impl Server {
         ids: &[i64],
         results: &mut [Option<Result<i64, Error>>],
     ) -> Result<(), Error> {
-        let (leader, leads) = (*self.shared.lead.borrow(), self.shared.leads());
+        let (leader, leads) = (*self.shared.raft.lead.borrow(), self.shared.leads());
         if !leads && !self.renewals.accepts_batches(leader) {
             return Ok(());
         }

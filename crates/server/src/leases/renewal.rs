@@ -137,7 +137,7 @@ impl Shared {
         if !self.leads() {
             return Err(not_primary());
         }
-        let mut leader_id = self.lead.subscribe();
+        let mut leader_id = self.raft.lead.subscribe();
         let (waiter, confirmation) = waiter();
         self.submit_linearizable_read(waiter);
         tokio::select! {
@@ -234,12 +234,12 @@ mod tests {
         let (_dir, server) = leader.start_real_follower().await;
         let shared = &server.shared;
         // This member still assumes that it leads, but no other member confirms that.
-        let new_leader = shared.lead.send_replace(server.id());
+        let new_leader = shared.raft.lead.send_replace(server.id());
         shared.raft.leads.store(true, Ordering::Release);
         let depose = async {
             tokio::task::yield_now().await;
             shared.raft.leads.store(false, Ordering::Release);
-            shared.lead.send_replace(new_leader);
+            shared.raft.lead.send_replace(new_leader);
         };
         let renewed = async { tokio::join!(server.lease_renew(7), depose).0 };
         let renewed = tokio::time::timeout(Duration::from_secs(20), renewed).await;
@@ -254,14 +254,14 @@ mod tests {
         let (_dir, server) =
             MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
         let shared = &server.shared;
-        assert_ne!(*shared.lead.borrow(), server.id());
+        assert_ne!(*shared.raft.lead.borrow(), server.id());
         shared.raft.leads.store(true, Ordering::Release);
         let mut confirmed = pin!(server.shared.confirm_leadership());
         assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
-        shared.lead.send_replace(server.id());
+        shared.raft.lead.send_replace(server.id());
         assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
         shared.raft.leads.store(false, Ordering::Release);
-        shared.lead.send_replace(raft::NONE);
+        shared.raft.lead.send_replace(raft::NONE);
         assert_eq!(confirmed.await, Err(not_primary()));
         server.stop().await;
     }

@@ -155,13 +155,13 @@ impl Server {
     /// Returns a new, positive id for a lease for which the client specifies none.
     #[must_use]
     pub fn new_lease_id(&self) -> i64 {
-        let id = self.shared.ids.next() & (u64::MAX >> 1);
+        let id = self.shared.requests.ids.next() & (u64::MAX >> 1);
         // In a request, 0 means that the client specifies no id.
         i64::try_from(id).expect("the highest bit is clear").max(1)
     }
 
     pub(crate) fn send_to_apply(&self, request: ApplyRequest) -> Result<(), Error> {
-        self.shared.apply.try_send(request).map_err(|error| match error {
+        self.shared.queues.apply.try_send(request).map_err(|error| match error {
             TrySendError::Full(_) => api::Error::TooManyRequests.into(),
             TrySendError::Disconnected(_) => api::Error::Stopped.into(),
         })

@@ -4,6 +4,7 @@ use super::request_body;
 use crate::Server;
 use crate::backup::image::image_for_repair;
 use crate::boot::neighbours::{ImageRefusal, ImageRequest};
+use crate::repair::whole_store;
 use futures_util::StreamExt as _;
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
@@ -30,7 +31,7 @@ pub(super) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
             "the sender has not confirmed the request at its peer URL",
         );
     }
-    let image = match server.shared.check_image_request(&request) {
+    let image = match whole_store::check_image_request(&server.shared, &request) {
         Ok(()) => image_for_repair(&server.shared).await,
         Err(ImageRefusal::Other(reason)) => Err(reason),
         Err(_) => return http_error(StatusCode::CONFLICT, ImageRefusal::HAS_FORGOTTEN),

@@ -140,7 +140,7 @@ pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Respon
     match server.admit_member(&new, ticket).await {
         Ok(cluster) => http_response(StatusCode::OK, JSON, member::members_json(cluster.members())),
         Err(Error::Api(api::Error::NotLeader)) => {
-            let leader = *server.shared.lead.borrow();
+            let leader = *server.shared.raft.lead.borrow();
             let leader = Some(leader).filter(|leader| *leader != raft::NONE);
             let leader = leader.map(member::format_id).unwrap_or_default();
             http_error(StatusCode::MISDIRECTED_REQUEST, &leader)

@@ -68,7 +68,7 @@ impl MockMember {
             tokio::task::yield_now().await;
         }
         // The mock does not run raft, so set the follower's leader id directly. The mock is the follower's only peer.
-        server.shared.lead.send_replace(server.peers()[0].0);
+        server.shared.raft.lead.send_replace(server.peers()[0].0);
         (dir, server)
     }
 

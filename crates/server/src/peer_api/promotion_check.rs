@@ -28,7 +28,7 @@ pub(super) async fn check(server: &Server, request: &Parts, learner: u64) -> Res
         Some(Err(_)) | None => api::Error::InvalidAuthToken,
     };
     let is_permitted = request.extensions.get::<net::ClientCertificate>().is_some()
-        || server.shared.promotions.is_admitted(learner)
+        || server.shared.changes.promotions.is_admitted(learner)
         || is_confirmed_by_sender(server, request, learner).await;
     if is_permitted { Ok(()) } else { Err(error.into()) }
 }

@@ -68,9 +68,9 @@ async fn respond(
         // A `LeaseTimeToLive` request that another member has forwarded.
         Path::LeaseTimes => leader::lease_times(server, request).await,
         Path::Promote(id) => leader::promote(server, &request.into_parts().0, &id).await,
-        Path::Promoting(id) => {
-            get_only(&request, || json(server.shared.promotions.is_forwarding(id).to_string()))
-        }
+        Path::Promoting(id) => get_only(&request, || {
+            json(server.shared.changes.promotions.is_forwarding(id).to_string())
+        }),
         Path::Ticket(ticket) => {
             get_only(&request, || json((ticket == server.repairs().ticket).to_string()))
         }

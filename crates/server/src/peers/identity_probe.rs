@@ -14,39 +14,37 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The maximum length of a hexadecimal member id.
 const ID_DIGITS: usize = 16;
 
-impl Shared {
-    /// Returns true if the member `id` confirms that it accepts a store stream as a snapshot. The reply must not be kept:
-    /// the member can return to etcd, which would take a stream for a database.
-    pub(crate) async fn accepts_store_stream(&self, dialer: &Dialer, id: u64) -> bool {
-        let cluster = self.cluster();
-        let Some(member) = cluster.member(id) else { return false };
-        !self.urls_replying(dialer, &Path::AcceptsStream, id, &member.peer_urls).await.is_empty()
-    }
+/// Returns true if the member `id` confirms that it accepts a store stream as a snapshot. The reply must not be kept:
+/// the member can return to etcd, which would take a stream for a database.
+pub(crate) async fn accepts_store_stream(shared: &Shared, dialer: &Dialer, id: u64) -> bool {
+    let cluster = shared.cluster();
+    let Some(member) = cluster.member(id) else { return false };
+    !urls_replying(shared, dialer, &Path::AcceptsStream, id, &member.peer_urls).await.is_empty()
+}
 
-    /// Returns those of `urls` at which the reply to `path` has the member id `id` and this cluster's id.
-    async fn urls_replying(
-        &self,
-        dialer: &Dialer,
-        path: &Path,
-        id: u64,
-        urls: &[String],
-    ) -> Vec<PeerUrl> {
-        let timeout = self.config.election_timeout() + TIMEOUT_MARGIN;
-        let probes = urls.iter().map(|url| async move {
-            let (url, path) = (PeerUrl::parse(url).ok()?, path.to_string());
-            let reply = peer::get(dialer, &url, &path, timeout, ID_DIGITS).await.ok()?;
-            let is_same_cluster = reply.cluster_id == Some(self.cluster_id);
-            (is_same_cluster && reply.body == member::format_id(id)).then_some(url)
-        });
-        join_all_small(probes).await.into_iter().flatten().collect()
-    }
+/// Returns those of `urls` at which the reply to `path` has the member id `id` and this cluster's id.
+async fn urls_replying(
+    shared: &Shared,
+    dialer: &Dialer,
+    path: &Path,
+    id: u64,
+    urls: &[String],
+) -> Vec<PeerUrl> {
+    let timeout = shared.config.election_timeout() + TIMEOUT_MARGIN;
+    let probes = urls.iter().map(|url| async move {
+        let (url, path) = (PeerUrl::parse(url).ok()?, path.to_string());
+        let reply = peer::get(dialer, &url, &path, timeout, ID_DIGITS).await.ok()?;
+        let is_same_cluster = reply.cluster_id == Some(shared.cluster_id);
+        (is_same_cluster && reply.body == member::format_id(id)).then_some(url)
+    });
+    join_all_small(probes).await.into_iter().flatten().collect()
 }
 
 impl Server {
     /// Returns those of `urls` at which the member `id` replies with its id and this cluster's id. Members of etcd do
     /// not support the request.
     pub(crate) async fn urls_leading_to(&self, id: u64, urls: &[String]) -> Vec<PeerUrl> {
-        self.shared.urls_replying(self.transport.dialer(), &Path::MemberId, id, urls).await
+        urls_replying(&self.shared, self.transport.dialer(), &Path::MemberId, id, urls).await
     }
 
     /// Returns true if one of the URLs in the member list leads from this member to the member `id`.

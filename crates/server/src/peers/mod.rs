@@ -2,7 +2,7 @@
 //! [`Peers`]: `network.rs` implements it with connections, and the simulator with a list of messages.
 //! `transport_handler.rs` passes received messages to the driver.
 
-mod identity_probe;
+pub(crate) mod identity_probe;
 pub(crate) mod join_all_small;
 pub(crate) mod network;
 pub(crate) mod transport_handler;

@@ -10,6 +10,7 @@
 use crate::background::thread;
 use crate::backup::image::{self, Format};
 use crate::peers::Peers;
+use crate::peers::identity_probe;
 use crate::peers::transport_handler::RaftHandler;
 use crate::shared::Shared;
 use crate::sync::JoinHandle;
@@ -105,7 +106,9 @@ impl Peers for NetworkPeers {
     fn send_snapshot(&self, message: raftpb::Message) {
         let (shared, transport) = (Arc::clone(&self.shared), self.transport.clone());
         self.runtime.spawn(boxed(async move {
-            let is_accepted = shared.accepts_store_stream(transport.dialer(), message.to()).await;
+            let is_accepted =
+                identity_probe::accepts_store_stream(&shared, transport.dialer(), message.to())
+                    .await;
             let format = if is_accepted { Format::StoreStream } else { Format::Database };
             image::send(shared, transport, message, format).await;
         }));

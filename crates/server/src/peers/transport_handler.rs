@@ -39,7 +39,7 @@ impl RaftHandler {
             // If the queue is full, the report of an unreachable peer is lost, and the next failure causes another
             // report. The result of a snapshot transfer is reported only once, so `Inbox::try_send` exempts
             // `Input::SnapshotSent` from the limit of the queue.
-            let _ = shared.inbox.try_send(input);
+            let _ = shared.queues.driver.try_send(input);
         }
     }
 }
@@ -86,7 +86,7 @@ impl Shared {
             return Err("the sender was removed");
         }
         let input = Input::Step(Box::new(message));
-        self.inbox.try_send(input).map_err(|_| "the member is busy")
+        self.queues.driver.try_send(input).map_err(|_| "the member is busy")
     }
 
     /// Reports to the driver that the peer port of another member is closed, so that its process has probably exited.
@@ -95,7 +95,7 @@ impl Shared {
         // would end the term of a working leader.
         if self.config.pre_vote {
             // If the queue is full, the report is lost. The transport repeats it.
-            let _ = self.inbox.try_send(Input::PeerExited(id));
+            let _ = self.queues.driver.try_send(Input::PeerExited(id));
         }
     }
 }
@@ -244,7 +244,7 @@ mod tests {
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let is_removed = [removed.id, present.id, 77].map(|id| handler.is_id_removed(id));
         assert_eq!(is_removed, [true, false, false]);
-        shared.learner.store(true, Ordering::Release);
+        shared.set_learner(true);
         assert!(!handler.is_id_removed(removed.id), "only voters confirm a removal");
     }
 
@@ -300,11 +300,11 @@ mod tests {
         let handler = RaftHandler { shared: Arc::downgrade(&shared) };
         let (sender, result) = std::sync::mpsc::sync_channel(1);
         let waiter: Waiter = Box::new(move |outcome| _ = sender.send(outcome.answer));
-        shared.submit_conf_change(removal(shared.id), waiter);
+        crate::requests::members::submit_conf_change(&shared, removal(shared.id), waiter);
         handler.removed();
         assert!(single.member.is_leaving() && !single.member.is_stopping());
         assert_eq!(result.try_recv(), Ok(Ok(apply::Reply::Done)));
-        assert!(shared.can_exit(|_| false));
+        assert!(crate::tasks::own_removal::can_exit(&shared, |_| false));
     }
 
     #[test]

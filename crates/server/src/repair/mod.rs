@@ -13,5 +13,14 @@ pub(crate) mod scrub;
 mod ticket;
 pub(crate) mod whole_store;
 
+use crate::spawner::Spawner;
+
+/// Starts the tasks of a running member.
+pub(crate) fn spawn(spawner: &mut Spawner<'_>) {
+    spawner.run(|server| scrub::run(server.shared));
+    spawner.run(records::run);
+    spawner.supervise("repair", async |server| Err(running::run(server).await));
+}
+
 #[cfg(test)]
 mod tests;

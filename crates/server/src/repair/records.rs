@@ -4,7 +4,7 @@
 //! for the remaining ones. Readers wait only for the first round after a finding. This file has the decisions, without
 //! a network or a clock; `records/task.rs` runs the rounds in a server.
 
-mod messages;
+pub(crate) mod messages;
 mod own_log;
 mod state;
 mod task;
@@ -89,7 +89,7 @@ impl Shared {
             repairs.waits(Wait::Records);
         }
         // If the queue is full, the next round repeats the request.
-        drop(self.apply.try_send(ApplyRequest::EndSegment { before: 0 }));
+        drop(self.queues.apply.try_send(ApplyRequest::EndSegment { before: 0 }));
         is_missing
     }
 }

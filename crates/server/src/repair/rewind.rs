@@ -23,6 +23,6 @@ pub(crate) fn keep_possible(shared: &Shared) {
     let names = shared.dirs.fs.read_dir(&shared.dirs.wal).unwrap_or_default();
     if let Some(before @ 1..) = names.iter().find_map(first_index) {
         // This fails only if the member stops.
-        drop(shared.apply.send(ApplyRequest::EndSegment { before }));
+        drop(shared.queues.apply.send(ApplyRequest::EndSegment { before }));
     }
 }

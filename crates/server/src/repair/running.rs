@@ -6,7 +6,6 @@ use crate::boot::auto_join::promote_itself;
 use crate::boot::cluster_requests::confirm_quorum;
 use crate::guard::task::delete_superseded_data;
 use crate::shared::Shared;
-use crate::sync::lock;
 use crate::{Fatal, RepairMode, Server};
 use lineage::Exit;
 use std::path::Path;
@@ -54,7 +53,7 @@ async fn save_findings(server: &Server) {
 }
 
 async fn hand_over(server: &Server) {
-    let (repairs, mut lead) = (server.repairs(), server.shared.lead.subscribe());
+    let (repairs, mut lead) = (server.repairs(), server.shared.raft.lead.subscribe());
     loop {
         repairs.wait_for(|status| !status.damage.is_empty()).await;
         let _ = lead.wait_for(|lead| *lead == server.id()).await;
@@ -122,7 +121,7 @@ async fn complete_new_id(server: &Server) {
         promote_itself(server.clone()).await;
     }
     // A stop also ends the attempts.
-    if !*server.shared.stopping.borrow() && !server.has_failed() {
+    if !*server.shared.life.stopping.borrow() && !server.has_failed() {
         repairs.finished_new_id();
         delete_superseded_data(server.clone()).await;
     }
@@ -131,8 +130,9 @@ async fn complete_new_id(server: &Server) {
 impl Shared {
     /// Saves the findings, unless the member has stopped. Blocks.
     pub(crate) fn save_findings(&self) {
-        let is_closed = lock(&self.is_directory_closed);
-        if !*is_closed && let Err(error) = journal::save(&self.dirs, &self.repairs) {
+        if let Some(Err(error)) =
+            self.history.while_open(|| journal::save(&self.dirs, &self.repairs))
+        {
             tracing::warn!(error = go::error_text(&error), "failed to save the findings of damage");
         }
     }
@@ -148,7 +148,7 @@ impl Shared {
             is_damaged = true;
         }
         // With `auto_join`, the member sets its data aside when it stops.
-        if self.guard().exit() == Some(Exit::RolledBack)
+        if self.history.guard().exit() == Some(Exit::RolledBack)
             && mode == RepairMode::All
             && !self.config.auto_join
         {

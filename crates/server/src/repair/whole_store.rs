@@ -15,24 +15,25 @@ use crate::{Config, Fatal};
 use std::io::{self, Read};
 use std::sync::Arc;
 
-impl Shared {
-    /// Checks that this member's store can replace that of the sender.
-    pub(crate) fn check_image_request(&self, request: &ImageRequest) -> Result<(), ImageRefusal> {
-        // With a newer store, the sender's loss could not be seen any more.
-        let memory =
-            self.guard().record().peers.get(&request.id).copied().unwrap_or_default().durable;
-        if request.progress.term < memory.term || request.progress.entry < memory.entry {
-            return Err(ImageRefusal::HasForgotten);
-        }
-        let reason = if self.repairs.has(Part::State) || *self.unchecked.borrow() {
-            "its state may be wrong"
-        } else if self.applied_index() < request.index_min.max(1) {
-            "it lacks entries that this member needs"
-        } else {
-            return Ok(());
-        };
-        Err(ImageRefusal::Other(reason.to_owned()))
+/// Checks that this member's store can replace that of the sender.
+pub(crate) fn check_image_request(
+    shared: &Shared,
+    request: &ImageRequest,
+) -> Result<(), ImageRefusal> {
+    // With a newer store, the sender's loss could not be seen any more.
+    let memory =
+        shared.history.guard().record().peers.get(&request.id).copied().unwrap_or_default().durable;
+    if request.progress.term < memory.term || request.progress.entry < memory.entry {
+        return Err(ImageRefusal::HasForgotten);
     }
+    let reason = if shared.repairs.has(Part::State) || shared.comparison.is_unchecked() {
+        "its state may be wrong"
+    } else if shared.applied_index() < request.index_min.max(1) {
+        "it lacks entries that this member needs"
+    } else {
+        return Ok(());
+    };
+    Err(ImageRefusal::Other(reason.to_owned()))
 }
 
 /// Fills `store.new` from a response. Nothing else changes.

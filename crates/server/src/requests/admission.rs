@@ -79,7 +79,7 @@ pub(crate) fn has_been_active(
     // A member publishes its name and URLs only after it has connected and acknowledged its first log entries.
     was_active(old, version)
         || matched.is_some_and(|matched| matched > 0)
-        || shared.guard().has_met(old.id)
+        || shared.history.guard().has_met(old.id)
 }
 
 impl Server {
@@ -120,7 +120,7 @@ impl Server {
         let learner = Member::new("", new.peer_urls.clone(), "", Some(now.as_secs()));
         let learner = Member { is_learner: true, ..learner };
         self.make_automatic_change(AutomaticChange::Add(&learner)).await?;
-        self.shared.promotions.record_admission(learner.id);
+        self.shared.changes.promotions.record_admission(learner.id);
         Ok(self.cluster())
     }
 

@@ -10,7 +10,7 @@ impl Server {
         &self,
         observer: impl Fn(AutomaticChange<'_>, Result<(), Error>) + Send + Sync + 'static,
     ) {
-        let _ = self.shared.change_observer.set(Box::new(observer));
+        let _ = self.shared.changes.observer.set(Box::new(observer));
     }
 
     /// Makes a membership change, and reports its result to the observer.
@@ -26,7 +26,7 @@ impl Server {
                 self.update_member(id, urls.to_vec()).await.map(drop)
             }
         };
-        if let Some(observer) = self.shared.change_observer.get() {
+        if let Some(observer) = self.shared.changes.observer.get() {
             observer(change, result.clone());
         }
         result

@@ -100,7 +100,7 @@ impl Server {
 
     /// Proposes a request of the old API (v2). Does not wait until it is applied, and does not report if it is lost.
     fn propose_v2(&self, path: String, value: String) -> Result<(), Error> {
-        let id = self.shared.ids.next();
+        let id = self.shared.requests.ids.next();
         let request = V2Request { id, method: "PUT".to_owned(), path, value };
         self.send_to_driver(Input::Propose { id, data: request.encode_to_vec().into() })
     }

@@ -117,7 +117,7 @@ impl Server {
         };
         let kind = Kind::Promotion { token };
         // Without a valid token, the leader requests a confirmation (`peer_api/promotion_check.rs`).
-        let _forwarding = self.shared.promotions.forward(id);
+        let _forwarding = self.shared.changes.promotions.forward(id);
         self.send_to_leader(&request, kind, deadline, |reply| match reply.status {
             200 => member::parse_members(&reply.body).ok().map(Ok),
             404 => Some(Err(api::Error::MemberNotFound.into())),
@@ -155,7 +155,7 @@ impl Server {
             Kind::Lease => None,
             Kind::Promotion { token } => token,
         };
-        let mut stopping = self.shared.stopping.subscribe();
+        let mut stopping = self.shared.life.stopping.subscribe();
         let attempts = async {
             let mut may_commit = false;
             loop {
@@ -216,7 +216,7 @@ impl Server {
 
     /// Returns the id of the leader, and waits until `deadline` if there is none (id 0).
     async fn wait_for_leader(&self, deadline: Instant) -> Result<u64, Error> {
-        let mut lead = self.shared.lead.subscribe();
+        let mut lead = self.shared.raft.lead.subscribe();
         match timeout_at(deadline, lead.wait_for(|lead| *lead != 0)).await {
             Ok(Ok(lead)) => Ok(*lead),
             // The sender lives as long as the member, so the deadline has passed without a leader.
@@ -267,7 +267,7 @@ mod tests {
         let leader = MockMember::start(|_, _| (500, Vec::new()));
         let (_dir, server) = leader.start_real_follower().await;
         let deadline = Instant::now() + Duration::from_secs(20);
-        let elect = async { server.shared.lead.send_replace(server.id()) };
+        let elect = async { server.shared.raft.lead.send_replace(server.id()) };
         let (reply, _) = tokio::join!(server.promote_at_leader(9, None, deadline), elect);
         assert_eq!(reply, Ok(None));
         server.stop().await;
@@ -315,8 +315,8 @@ mod tests {
             }
         });
         let (_dir, server) = leader.start_real_follower().await;
-        let lead = server.shared.lead.send_replace(0);
-        let elect = async { server.shared.lead.send_replace(lead) };
+        let lead = server.shared.raft.lead.send_replace(0);
+        let elect = async { server.shared.raft.lead.send_replace(lead) };
         let (renewed, _) = tokio::join!(server.lease_renew(7), elect);
         assert_eq!(renewed, Ok(57));
         assert_eq!(server.lease_renew(7).await, Err(api::Error::LeaseNotFound.into()));
@@ -336,9 +336,9 @@ mod tests {
         assert_eq!(server.promote_at_leader(9, None, Instant::now() + PAUSE).await, timeout);
         let times = server.times_at_leader(7, false, Instant::now() + PAUSE).await;
         assert_eq!(times, Err(api::Error::Timeout.into()));
-        server.shared.lead.send_replace(server.id());
+        server.shared.raft.lead.send_replace(server.id());
         assert_eq!(server.promote_at_leader(9, None, Instant::now()).await, timeout);
-        server.shared.lead.send_replace(0);
+        server.shared.raft.lead.send_replace(0);
         let without_leader = server.promote_at_leader(9, None, Instant::now()).await;
         assert_eq!(without_leader, Err(api::Error::NoLeader.into()));
         server.stop().await;
@@ -359,7 +359,7 @@ mod tests {
         let (_dir, server) = leader.start_real_follower().await;
         let lose_leader = async {
             received.notified().await;
-            server.shared.lead.send_replace(0);
+            server.shared.raft.lead.send_replace(0);
             drop(release);
         };
         let deadline = Instant::now() + Duration::from_secs(2);

@@ -164,7 +164,8 @@ impl Server {
     /// Waits for one election timeout at most: raft gives up a transfer after that time.
     pub(crate) async fn transfer_leadership_before_stop(&self) {
         let shared = &self.shared;
-        if !shared.leads() || *shared.stopping.borrow() || self.cluster().voters().count() == 1 {
+        if !shared.leads() || *shared.life.stopping.borrow() || self.cluster().voters().count() == 1
+        {
             return;
         }
         if self.has_failed() {
@@ -178,7 +179,7 @@ impl Server {
         }
         let began = Instant::now();
         let transferred = async {
-            let mut lead = shared.lead.subscribe();
+            let mut lead = shared.raft.lead.subscribe();
             let is_other = |lead: &u64| *lead != shared.id && *lead != raft::NONE;
             // `wait_for` cannot fail, because the sender of the channel lives as long as the member.
             let to = lead.wait_for(is_other).await.map_or(raft::NONE, |lead| *lead);
@@ -220,7 +221,7 @@ impl Server {
     /// # Errors
     /// [`api::Error::NotLeader`], `BadLeaderTransferee`; a timeout, as text.
     pub async fn move_leader(&self, to: u64) -> Result<(), Error> {
-        let mut lead = self.shared.lead.subscribe();
+        let mut lead = self.shared.raft.lead.subscribe();
         if *lead.borrow() != self.shared.id {
             return Err(api::Error::NotLeader.into());
         }
@@ -246,7 +247,7 @@ impl Server {
     async fn configure(&self, change: ConfChange) -> Result<Arc<Cluster>, Error> {
         let (kind, member) = (change.r#type(), change.node_id());
         let (waiter, result) = waiter();
-        self.shared.submit_conf_change(change, waiter);
+        submit_conf_change(&self.shared, change, waiter);
         result_of(result).await?;
         tracing::info!(
             local_member_id = peer::identity::format_id(self.shared.id),
@@ -308,19 +309,6 @@ fn log_transferred(from: u64, to: u64, began: Instant) {
     let [local_member_id, transferee_member_id] = [from, to].map(peer::identity::format_id);
     let took = format!("{:?}", began.elapsed());
     tracing::info!(local_member_id, transferee_member_id, took, "leadership transfer finished");
-}
-
-impl Shared {
-    /// Proposes a membership change, and returns its id. The waiter is called once raft uses the new configuration.
-    pub(crate) fn submit_conf_change(&self, change: ConfChange, waiter: Waiter) -> u64 {
-        let id = self.ids.next();
-        let change = ConfChange { id: Some(id), ..change };
-        if is_removal_of(&change, self.id) {
-            self.own_removal_requested(id);
-        }
-        self.register(id, RequestKind::Change, Input::Configure { id, change }, waiter);
-        id
-    }
 }
 
 /// Returns the change that adds a member.
@@ -417,6 +405,17 @@ fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
+/// Proposes a membership change, and returns its id. The waiter is called once raft uses the new configuration.
+pub(crate) fn submit_conf_change(shared: &Shared, change: ConfChange, waiter: Waiter) -> u64 {
+    let id = shared.requests.ids.next();
+    let change = ConfChange { id: Some(id), ..change };
+    if is_removal_of(&change, shared.id) {
+        shared.removal.requested(id);
+    }
+    shared.register(id, RequestKind::Change, Input::Configure { id, change }, waiter);
+    id
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -434,7 +433,7 @@ mod tests {
         let (_dir, server) = other.start_real_follower().await;
         let to = server.peers()[0].0;
         assert_eq!(server.move_leader(to).await, Err(api::Error::NotLeader.into()));
-        server.shared.lead.send_replace(server.id());
+        server.shared.raft.lead.send_replace(server.id());
         assert_eq!(server.move_leader(77).await, Err(api::Error::BadLeaderTransferee.into()));
         tokio::time::pause();
         let result = server.move_leader(to).await;

@@ -7,7 +7,6 @@
 use crate::shared::Shared;
 use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
-use std::sync::atomic::Ordering;
 
 /// Returns true if a NOSPACE alarm is active for this member. Alarms of other members do not count.
 pub(crate) fn is_active(shared: &Shared) -> bool {
@@ -32,7 +31,7 @@ impl Server {
         if size.saturating_add(u64::try_from(cost).unwrap_or_default()) < quota {
             return Ok(());
         }
-        self.shared.bytes_at_rejection.store(size, Ordering::Relaxed);
+        self.shared.rejected_for_space.set_file_bytes(size);
         if !is_active(&self.shared) {
             // This wakes `tasks/space.rs`. The closure does nothing, because the caller sends the response itself, through
             // `after_nospace_alarm`.
@@ -97,7 +96,7 @@ mod tests {
         };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
-        server.shared.bytes_at_rejection.store(quota, super::Ordering::Relaxed);
+        server.shared.rejected_for_space.set_file_bytes(quota);
         let (sender, activated) = oneshot::channel();
         server.after_nospace_alarm(move || sender.send(()).expect("the test waits"));
         assert_eq!(activated.await, Ok(()));

@@ -54,7 +54,7 @@ impl Server {
         request: InternalRaftRequest,
         waiter: Box<dyn FnOnce(Outcome, Vec<DeferredRange>) + Send>,
     ) {
-        let reads = Arc::clone(&self.shared.deferred_reads);
+        let reads = Arc::clone(&self.shared.requests.deferred_reads);
         let waiter = Box::new(move |outcome: Outcome| {
             let mut ranges = reads.take(apply::request_id(&outcome.data));
             // The apply stage calls this after its commit, and before the next step of a compaction.
@@ -65,7 +65,7 @@ impl Server {
             return self.submit_with_older_members(request, waiter);
         }
         self.shared.submit_with(request, waiter, |id, data| {
-            self.shared.deferred_reads.request(id);
+            self.shared.requests.deferred_reads.request(id);
             Input::Propose { id, data }
         });
     }
@@ -116,14 +116,17 @@ impl Shared {
     ) -> u64 {
         let op = Op::of(&request);
         if Priority::of(op) == Priority::Ordinary
-            && self.apply_lag.is_too_long(self.committed(), self.applied_index(), || self.now())
+            && self
+                .requests
+                .apply_lag
+                .is_too_long(self.committed(), self.applied_index(), || self.now())
         {
             let data = apply::encode_request(&request);
             let result = Err(api::Error::TooManyRequests.into());
             waiter(Outcome { data, ..Outcome::at_once(result) });
             return 0;
         }
-        let id = self.ids.next();
+        let id = self.requests.ids.next();
         request.header.get_or_insert_default().id = id;
         let data = apply::encode_request(&request);
         if data.len() > self.config.max_request_bytes {
@@ -145,7 +148,7 @@ impl Shared {
     /// Compat: a request that arrives without a leader waits for one. etcd reports `DeadlineExceeded` if no leader is
     /// elected in time. Such a request was never proposed.
     fn with_leaderless_error(&self, waiter: Waiter) -> Waiter {
-        if *self.lead.borrow() != raft::NONE {
+        if *self.raft.lead.borrow() != raft::NONE {
             return waiter;
         }
         let (metrics, changes_before) =
@@ -175,7 +178,7 @@ impl Shared {
     }
 
     fn send_to_driver(&self, input: Input, priority: Priority) -> Result<(), Error> {
-        self.inbox.try_request(input, priority).map_err(|error| match error {
+        self.queues.driver.try_request(input, priority).map_err(|error| match error {
             TrySendError::Full(_) => api::Error::TooManyRequests.into(),
             TrySendError::Disconnected(_) => api::Error::Stopped.into(),
         })
@@ -230,7 +233,7 @@ mod tests {
         // Lets a request time out, and returns its error. `lead` is the leader when the request arrives, and
         // `next_lead` the leader at the timeout; 0 means none.
         let time_out = |lead, next_lead| {
-            shared.lead.send_replace(lead);
+            shared.raft.lead.send_replace(lead);
             let result = single.submit(put("key", "value"));
             if next_lead != lead {
                 shared.metrics.leader_changes.inc();

@@ -26,7 +26,7 @@ impl Server {
         if self.has_local_reads() {
             return Ok(());
         }
-        let id = self.shared.ids.next();
+        let id = self.shared.requests.ids.next();
         self.send_and_wait(id, RequestKind::Read, Input::Read(id)).await.map(drop)
     }
 
@@ -74,16 +74,16 @@ impl Server {
     /// Returns true if this member knows a leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        *self.shared.lead.borrow() != 0
+        *self.shared.raft.lead.borrow() != 0
     }
 
     /// Waits until this member knows a leader, but at most until three election timeouts after it lost the last one.
     /// So the caller waits for an election that is running, and not for a cluster without a quorum.
     pub async fn wait_for_election(&self) {
-        let Some(lost_at) = *lock(&self.shared.leader_lost_at) else { return };
+        let Some(lost_at) = *lock(&self.shared.raft.leader_lost_at) else { return };
         let leaderless_max = LEADERLESS_TIMEOUTS_MAX.get() * self.config().election_timeout();
         let remaining = leaderless_max.saturating_sub(lost_at.elapsed());
-        let mut lead = self.shared.lead.subscribe();
+        let mut lead = self.shared.raft.lead.subscribe();
         // After a timeout, `has_leader` is false.
         let _ = tokio::time::timeout(remaining, lead.wait_for(|lead| *lead != 0)).await;
     }
@@ -108,14 +108,14 @@ impl Shared {
         if self.has_local_reads() {
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }
-        let id = self.ids.next();
+        let id = self.requests.ids.next();
         self.register(id, RequestKind::Read, Input::Read(id), waiter);
     }
 
     /// See [`Server::leader_lost`].
     async fn leader_lost(&self) {
         let leaderless_max = LEADERLESS_TIMEOUTS_MAX.get() * self.config.election_timeout();
-        let mut lead = self.lead.subscribe();
+        let mut lead = self.raft.lead.subscribe();
         loop {
             // The sender lives as long as the member.
             let _ = lead.wait_for(|lead| *lead == 0).await;
@@ -149,7 +149,7 @@ mod tests {
             // Each pair is a pause, and the id of the leader after the pause; 0 means no leader.
             for (seconds, lead) in [(5, 0), (3, 7), (10, 0)] {
                 sleep(Duration::from_secs(seconds)).await;
-                shared.lead.send_replace(lead);
+                shared.raft.lead.send_replace(lead);
             }
         };
         tokio::join!(shared.leader_lost(), leader_changes);

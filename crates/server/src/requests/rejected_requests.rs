@@ -3,6 +3,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// Responds to a rejected request. Must not block.
@@ -13,6 +14,8 @@ pub(crate) type Responder = Box<dyn FnOnce() + Send>;
 pub(crate) struct RejectedRequests {
     state: Mutex<State>,
     added: Notify,
+    /// The size of the store when it last rejected a request.
+    file_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -23,6 +26,15 @@ struct State {
 }
 
 impl RejectedRequests {
+    /// Records the size of the store that has caused a rejection.
+    pub(crate) fn set_file_bytes(&self, bytes: u64) {
+        self.file_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file_bytes.load(Ordering::Relaxed)
+    }
+
     /// Calls `respond` once the alarm is active, or after an attempt to activate it has failed. If the member is
     /// stopping, calls `respond` at once.
     pub(crate) fn add(&self, respond: Responder) {

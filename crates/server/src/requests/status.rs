@@ -115,7 +115,7 @@ impl Server {
         let usage = self.shared.usage();
         let size_bytes = usage.file_bytes + usage.overlay_bytes;
         Status {
-            lead: *self.shared.lead.borrow(),
+            lead: *self.shared.raft.lead.borrow(),
             term: self.shared.term(),
             committed: self.shared.committed(),
             applied: self.shared.applied_index(),
@@ -152,7 +152,7 @@ impl Server {
     /// Returns true if this member is a learner.
     #[must_use]
     pub fn is_learner(&self) -> bool {
-        self.shared.learner.load(Ordering::Acquire)
+        self.shared.is_learner()
     }
 
     /// Returns the members of the cluster, as last applied here.
@@ -166,7 +166,7 @@ impl Server {
     #[must_use]
     #[inline]
     pub fn rules_version(&self) -> u64 {
-        self.shared.rules_version.load(Ordering::Acquire)
+        self.shared.rules_version()
     }
 
     /// Returns the active alarms, as last applied here.
@@ -195,7 +195,7 @@ impl Server {
     /// before. A restarted member can serve clients earlier: see `has_data`.
     pub async fn ready(&self) -> bool {
         let (mut published, mut stopping) =
-            (self.shared.ready.subscribe(), self.shared.stopping.subscribe());
+            (self.shared.life.ready.subscribe(), self.shared.life.stopping.subscribe());
         tokio::select! {
             ready = published.wait_for(|published| *published) => ready.is_ok(),
             _ = stopping.wait_for(|stopping| *stopping) => false,
@@ -222,7 +222,7 @@ impl Server {
         let served_before = |applied: &u64| {
             // While `unchecked` is true, the store may contain writes that the other members have rejected
             // (`corruption/unchecked.rs`).
-            !*shared.unchecked.borrow()
+            !shared.comparison.is_unchecked()
                 && *applied >= shared.raft.committed.load(Ordering::Acquire)
                 && has_started(&shared.cluster())
                 && (shared.config.root_password_file.is_none() || self.is_auth_enabled())
@@ -237,13 +237,13 @@ impl Server {
     /// Waits until the member starts to stop, for any reason.
     pub async fn stopping(&self) {
         // The sender lives as long as this handle.
-        let _ = self.shared.stopping.subscribe().wait_for(|stopping| *stopping).await;
+        let _ = self.shared.life.stopping.subscribe().wait_for(|stopping| *stopping).await;
     }
 
     /// Returns true if the member is stopping. Callers can use this to explain errors that the stop has caused.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        *self.shared.stopping.borrow()
+        *self.shared.life.stopping.borrow()
     }
 
     /// Compacts the history before a revision. With `physical`, waits until the old revisions are removed.

@@ -1,6 +1,7 @@
 //! The comparison of the states of simulated members.
 
 use super::Member;
+use crate::corruption::digest;
 use crate::corruption::{Digest, Verdict};
 
 impl Member {
@@ -9,13 +10,13 @@ impl Member {
     #[must_use]
     pub fn digest(&self, index: u64) -> Option<Digest> {
         let state = self.apply().machine.recent_state(index)?;
-        self.shared().digest(&state, 0, u32::MAX)
+        digest::digest(self.shared(), &state, 0, u32::MAX)
     }
 
     /// Compares this member's digest with those of `others` for the same index. Reports the difference as damage if a
     /// majority contradicts this member, as it did in the `previous` verdict.
     #[must_use]
     pub fn judge(&self, previous: &Verdict, own: Digest, others: &[(u64, Digest)]) -> Verdict {
-        self.shared().judge(previous, own, others, false)
+        digest::judge(self.shared(), previous, own, others, false)
     }
 }

@@ -40,7 +40,7 @@ impl Member {
     /// Errors of the disk.
     pub fn poll_guard(&self) -> Result<Work, Fatal> {
         let (shared, cluster) = (self.shared(), self.cluster());
-        let mut work = shared.guard().poll(&cluster, shared.now());
+        let mut work = shared.history.guard().poll(&cluster, shared.now());
         work.save.take().map_or(Ok(()), |record| shared.save_record(record))?;
         Ok(work)
     }
@@ -48,7 +48,7 @@ impl Member {
     /// Returns true if the guard's task would be woken now.
     #[must_use]
     pub fn is_guard_urgent(&self) -> bool {
-        self.shared().guard().is_urgent()
+        self.shared().history.guard().is_urgent()
     }
 
     /// Does the last work of a member that stops, which can set its data aside.

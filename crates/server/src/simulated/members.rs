@@ -11,6 +11,7 @@ use crate::peers::Peers;
 use crate::requests::members;
 use crate::stages::driver::Input;
 use crate::sync::{Mutex, lock};
+use crate::tasks::own_removal;
 use crate::{Waiter, tasks};
 use apply::Image;
 use member::Cluster;
@@ -137,13 +138,13 @@ impl Member {
     /// Returns true if the member knows that it was removed, and rejects requests.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        *self.shared().leaving.borrow()
+        self.shared().removal.is_leaving()
     }
 
     /// Returns true if the member has started to stop.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        *self.shared().stopping.borrow()
+        *self.shared().life.stopping.borrow()
     }
 
     /// Returns true if the member is a learner, according to the entries that it has applied.
@@ -166,7 +167,7 @@ impl Member {
     /// Returns true if this member was removed, and the others no longer need it. `is_connected` receives member ids.
     #[must_use]
     pub fn can_exit(&self, is_connected: impl Fn(u64) -> bool) -> bool {
-        self.shared().can_exit(is_connected)
+        own_removal::can_exit(self.shared(), is_connected)
     }
 
     /// Stops a removed member. The simulation calls this once [`Member::can_exit`] returns true.
@@ -208,7 +209,7 @@ impl Member {
             Change::Remove(id) => members::removal(*id),
             Change::Promote(id) => members::promotion(*id),
         };
-        let id = self.shared().submit_conf_change(change.clone(), waiter);
+        let id = members::submit_conf_change(self.shared(), change.clone(), waiter);
         (id, ConfChange { id: Some(id), ..change })
     }
 

@@ -4,6 +4,7 @@
 //! as in [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
 
 use crate::assemble::Parts;
+use crate::backup::continuous;
 use crate::backup::image;
 use crate::data_dir::install;
 use crate::leases::expiry::expire_leases;
@@ -17,6 +18,7 @@ use crate::stages::snapshot::{self, SavedSnapshot};
 use crate::stages::stage::Stage as _;
 use crate::stages::store::{OpenNext, StoreHandle, StoreStage};
 use crate::sync::{Mutex, MutexGuard, lock};
+use crate::users;
 use crate::{Credentials, Error, Fatal, Identity, Waiter, WatchHandle, WatchOutbox};
 use api::etcdserverpb::InternalRaftRequest;
 use apply::{Image, StateMachine};
@@ -273,7 +275,7 @@ impl Member {
             Stage::Apply => {
                 let messages: Vec<Message> = self.parts.receivers.applies.try_iter().collect();
                 let installed =
-                    || self.shared().installed.load(std::sync::atomic::Ordering::Acquire);
+                    || self.shared().snapshots.installed.load(std::sync::atomic::Ordering::Acquire);
                 let before = installed();
                 self.apply().run(messages)?;
                 effects.snapshot_installed = installed() != before;
@@ -354,7 +356,7 @@ impl Member {
             match std::mem::replace(&mut self.snapshot_progress, SnapshotProgress::Idle) {
                 SnapshotProgress::Idle => {
                     let (reply, state) = oneshot::channel();
-                    let sent = self.shared().apply.send(ApplyRequest::Snapshot { reply });
+                    let sent = self.shared().queues.apply.send(ApplyRequest::Snapshot { reply });
                     sent.map_err(Fatal::ended("apply"))?;
                     SnapshotProgress::Requested(state)
                 }
@@ -410,7 +412,7 @@ impl Member {
 
     fn send_to_driver(&self, input: Input) {
         // An input that does not fit into the queue is lost, as on a connection.
-        let _ = self.shared().inbox.try_send(input);
+        let _ = self.shared().queues.driver.try_send(input);
     }
 
     /// Returns the messages to other members, except for snapshots: [`Member::take_images`] returns those later.
@@ -423,7 +425,7 @@ impl Member {
             .partition(|message| message.r#type() == MessageType::MsgSnap);
         for message in snapshots {
             let (reply, image) = oneshot::channel();
-            let sent = self.shared().apply.send(ApplyRequest::Image { reply });
+            let sent = self.shared().queues.apply.send(ApplyRequest::Image { reply });
             assert!(sent.is_ok(), "the member owns the receiver");
             self.pending_images.push((message, image));
         }
@@ -441,7 +443,7 @@ impl Member {
     /// As [`crate::Server::identify_now`].
     #[must_use]
     pub fn identify(&self, credentials: &Credentials) -> Option<Result<Identity, Error>> {
-        self.shared().identify_now(credentials)
+        users::identify_now(self.shared(), credentials)
     }
 
     /// Starts a linearizable read: calls the waiter once this member has all writes acknowledged before this call.
@@ -501,7 +503,7 @@ impl Member {
         target: Arc<dyn backup::Target>,
         random: u64,
     ) -> Option<(Arc<backup::Feed>, backup::Writer)> {
-        self.shared().backup_writer(target, random)
+        continuous::backup_writer(self.shared(), target, random)
     }
 
     /// Returns the state of raft.

@@ -2,6 +2,7 @@
 
 use super::Member;
 use crate::repair::records::Round;
+use crate::repair::records::messages;
 
 impl Member {
     /// Starts a round if records are reported as damaged. Call this at intervals: a later round reports the end of the
@@ -14,18 +15,18 @@ impl Member {
     /// Returns the request for the records that are still missing, if there are any.
     #[must_use]
     pub fn records_request(&self, round: &Round) -> Option<Vec<u8>> {
-        self.shared().records_request(round, 0)
+        messages::records_request(self.shared(), round, 0)
     }
 
     /// Returns the response to a peer's request.
     #[must_use]
     pub fn supply_records(&self, request: &[u8]) -> Vec<u8> {
-        self.shared().supply_records(request)
+        messages::supply_records(self.shared(), request)
     }
 
     /// Receives a peer's response. Returns true if that peer will never have the remaining records.
     pub fn accept_records(&self, round: &mut Round, request: &[u8], response: &[u8]) -> bool {
-        self.shared().accept_records(round, request, response)
+        messages::accept_records(self.shared(), round, request, response)
     }
 
     /// Ends a round with a search of the log. With `gives_up`, remaining records count as damage of the whole store.

@@ -2,6 +2,7 @@
 
 use super::{Member, Stage};
 use crate::boot::neighbours::{ImageRefusal, ImageRequest};
+use crate::repair::whole_store;
 use crate::sync::lock;
 use crate::{Fatal, RepairStatus};
 
@@ -17,7 +18,7 @@ impl Member {
     /// # Errors
     /// [`ImageRefusal`].
     pub fn image_response(&self, request: &ImageRequest) -> Result<Vec<u8>, ImageRefusal> {
-        self.shared().check_image_request(request)?;
+        whole_store::check_image_request(self.shared(), request)?;
         if self.is_stalled() {
             return Err(ImageRefusal::Other("it waits for a record".to_owned()));
         }

@@ -253,7 +253,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 }
             }
             let bytes = message.entries.iter().map(|entry| entry.data().len() as u64).sum();
-            self.shared.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.shared.snapshots.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
             let first = message.entries.first().map_or(0, Entry::index);
             self.shared.metrics.stages.applied(first, started, self.last_applied_at);
             self.finish(&message.entries, applied, replies);
@@ -276,7 +276,7 @@ impl<O: EventHandler> ApplyStage<O> {
             audit.before_entry(entry.data(), self.machine.lessor());
         }
         let revision = self.machine.mvcc().revision();
-        let mut deferred = self.shared.deferred_reads.is_requested(entry).then(Vec::new);
+        let mut deferred = self.shared.requests.deferred_reads.is_requested(entry).then(Vec::new);
         let has_waiter = |id| needs_response && waiters.has_waiter(id);
         let applied = match self.machine.apply_or_defer(entry, has_waiter, deferred.as_mut()) {
             Ok(applied) => applied,
@@ -292,7 +292,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 audit.after_entry(entry.data(), &applied);
             }
             if let Some(ranges) = deferred {
-                self.shared.deferred_reads.supply(applied.id, ranges);
+                self.shared.requests.deferred_reads.supply(applied.id, ranges);
             }
             self.measure(entry, &applied);
             replies.push((applied.id, applied.reply.map_err(|error| self.reply_error(error))));
@@ -405,11 +405,11 @@ impl<O: EventHandler> ApplyStage<O> {
         }
         let changed = self.machine.take_changes();
         if changed.iter().flat_map(|txn| &txn.list).any(|change| usage::rule::is_key(&change.key)) {
-            shared.rules_version.fetch_add(1, Ordering::Release);
+            shared.rules_changed();
         }
         let compacted = self.machine.mvcc().compact_revision();
         if let Some(last) = changed.last() {
-            if *shared.ready.borrow() {
+            if *shared.life.ready.borrow() {
                 shared.times.applied(last.revision);
             } else {
                 shared.times.caught_up(last.revision);
@@ -462,16 +462,16 @@ impl<O: EventHandler> ApplyStage<O> {
         })?;
         failpoint::hit("applyAfterOpenSnapshot");
         install::remove_databases(dirs, &self.snapshotter, index);
-        self.shared.installed.store(index, Ordering::Release);
+        self.shared.snapshots.installed.store(index, Ordering::Release);
         self.term = term;
         self.shared.expiry().load(self.machine.lessor().list());
         self.shared.lease_audit.forget_creators();
         // The snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
         // compared with those of the other members (`corruption/unchecked.rs`).
-        self.shared.unchecked.send_replace(self.machine.may_lack_permission_checks());
-        self.shared.suspected_from.send_replace(0);
+        self.shared.comparison.unchecked.send_replace(self.machine.may_lack_permission_checks());
+        self.shared.comparison.suspected_from.send_replace(0);
         self.shared.publish_cluster(&self.machine);
-        self.shared.rules_version.fetch_add(1, Ordering::Release);
+        self.shared.rules_changed();
         self.update_peers(&before);
         let mvcc = self.machine.mvcc();
         self.compacted = mvcc.compact_revision();
@@ -570,7 +570,7 @@ impl<O: EventHandler> ApplyStage<O> {
         // applied again.
         let term = self.machine.term();
         let conf_state = cluster.conf_state();
-        let applied_bytes = self.shared.applied_bytes.load(Ordering::Relaxed);
+        let applied_bytes = self.shared.snapshots.applied_bytes.load(Ordering::Relaxed);
         SnapshotState { index, term, data, conf_state, applied_bytes }
     }
 }

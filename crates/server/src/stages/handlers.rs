@@ -85,10 +85,10 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
                 self.shared.expiry().demote();
             }
             published.leads.store(state.leads, Ordering::Release);
-            if soft_state.lead == raft::NONE && *self.shared.lead.borrow() != raft::NONE {
-                *lock(&self.shared.leader_lost_at) = Some(Instant::now());
+            if soft_state.lead == raft::NONE && *self.shared.raft.lead.borrow() != raft::NONE {
+                *lock(&self.shared.raft.leader_lost_at) = Some(Instant::now());
             }
-            let previous = self.shared.lead.send_replace(soft_state.lead);
+            let previous = self.shared.raft.lead.send_replace(soft_state.lead);
             // Compat: as in etcd, the metric also increases if this member loses its leader, and then finds the same
             // leader again.
             if previous != soft_state.lead && soft_state.lead != raft::NONE {
@@ -185,7 +185,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
 
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>) {
         let shared = Arc::clone(&self.shared);
-        shared.bytes_at_rejection.store(shared.file_bytes(), Ordering::Relaxed);
+        shared.rejected_for_space.set_file_bytes(shared.file_bytes());
         let respond = move || shared.waiters.complete(|| shared.now(), rejected);
         // Queue the callback. `tasks/space.rs` calls it after it has tried to activate the NOSPACE alarm.
         self.shared.rejected_for_space.add(Box::new(respond));

@@ -5,8 +5,9 @@
 //! the snapshot. Then segments of the WAL, entries in memory and older files can be removed.
 
 use crate::Fatal;
+use crate::backup::continuous;
 use crate::metrics::Metrics;
-use crate::shared::{LastSnapshot, Shared};
+use crate::shared::{Shared, Snapshots};
 use crate::stages::driver::Input;
 use crate::stages::inputs::{ApplyRequest, SnapshotState, StoreRequest, WalSnapshot};
 use crate::stages::wakeup::WakingSender;
@@ -54,11 +55,13 @@ pub(crate) struct SavedSnapshot {
 /// counts as the last snapshot. Otherwise this member could write a snapshot with the same index and file name. A
 /// write first truncates the file, so a crash during the write would destroy the snapshot that the restart needs.
 pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
-    let LastSnapshot { index, applied_bytes, .. } = &shared.last_snapshot;
+    let Snapshots { last_index: index, applied_bytes_at_last: applied_bytes, .. } =
+        &shared.snapshots;
     // `installed` is the index of the last snapshot that this member received from a leader.
-    let last = index.load(Ordering::Relaxed).max(shared.installed.load(Ordering::Acquire));
-    let bytes =
-        shared.applied_bytes.load(Ordering::Relaxed) - applied_bytes.load(Ordering::Relaxed);
+    let last =
+        index.load(Ordering::Relaxed).max(shared.snapshots.installed.load(Ordering::Acquire));
+    let bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed)
+        - applied_bytes.load(Ordering::Relaxed);
     applied > last.saturating_add(shared.config.snapshot_count)
         || (bytes > SNAPSHOT_LOG_BYTES.get() && applied > last)
 }
@@ -66,14 +69,14 @@ pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
 /// Wakes [`SnapshotTask`] if a snapshot is due at the applied index `applied`.
 pub(crate) fn notify_if_due(shared: &Shared, applied: u64) {
     if is_due(shared, applied) {
-        shared.last_snapshot.next_due.notify_one();
+        shared.snapshots.next_due.notify_one();
     }
 }
 
 /// Makes a snapshot due once the current batch of entries is applied, by adding more than `SNAPSHOT_LOG_BYTES` to the
 /// count of applied bytes.
 pub(crate) fn request_snapshot(shared: &Shared) {
-    shared.applied_bytes.fetch_add(SNAPSHOT_LOG_BYTES.get() + 1, Ordering::Relaxed);
+    shared.snapshots.applied_bytes.fetch_add(SNAPSHOT_LOG_BYTES.get() + 1, Ordering::Relaxed);
 }
 
 impl SnapshotWriter {
@@ -95,9 +98,11 @@ impl SnapshotWriter {
         let snapshot = Snapshot { data: Some(state.data.clone()), metadata: Some(metadata) };
         save_snap(&self.shared.metrics, &self.snapshotter, &snapshot)?;
         let record = raftpb::wal::Snapshot { index, term, conf_state };
-        let last = &self.shared.last_snapshot;
-        let bytes = state.applied_bytes.saturating_sub(last.applied_bytes.load(Ordering::Relaxed));
-        let entries = state.index.saturating_sub(last.index.load(Ordering::Relaxed));
+        let snapshots = &self.shared.snapshots;
+        let bytes = state
+            .applied_bytes
+            .saturating_sub(snapshots.applied_bytes_at_last.load(Ordering::Relaxed));
+        let entries = state.index.saturating_sub(snapshots.last_index.load(Ordering::Relaxed));
         let fitting = LOCKED_LOG_BYTES.saturating_mul(entries) / bytes.max(1);
         let keep = self.shared.config.snapshot_catch_up_entries.min(fitting);
         let (lock_to, applied_bytes) = (state.index.saturating_sub(keep), state.applied_bytes);
@@ -107,12 +112,12 @@ impl SnapshotWriter {
     /// Removes older entries from memory, after the WAL has recorded the snapshot.
     pub(crate) fn finish(&self, saved: SavedSnapshot) {
         let (index, keep) = (saved.snapshot.index(), self.shared.config.snapshot_catch_up_entries);
-        let last = &self.shared.last_snapshot;
-        last.index.store(index, Ordering::Relaxed);
-        last.applied_bytes.store(saved.applied_bytes, Ordering::Relaxed);
+        let snapshots = &self.shared.snapshots;
+        snapshots.last_index.store(index, Ordering::Relaxed);
+        snapshots.applied_bytes_at_last.store(saved.applied_bytes, Ordering::Relaxed);
         let compact = Input::Compact { snapshot: Box::new(saved.snapshot), keep };
         // A full queue accepts this input, so the only possible error is that the driver has exited.
-        let _ = self.shared.inbox.try_send(compact);
+        let _ = self.shared.queues.driver.try_send(compact);
         tracing::info!(snapshot_index = index, "saved snapshot to disk");
     }
 
@@ -122,10 +127,14 @@ impl SnapshotWriter {
         self.snapshotter.purge(config.max_snapshots)?;
         // A database that a leader sent for an index below this member's last snapshot is no longer needed, because the
         // store already contains that state.
-        let last = self.shared.last_snapshot.index.load(Ordering::Relaxed);
+        let last = self.shared.snapshots.last_index.load(Ordering::Relaxed);
         self.snapshotter.release_snap_dbs(last)?;
         crate::data_dir::received_stores::remove_before(dirs, last)?;
-        wal::purge(&*dirs.fs, &dirs.wal, config.max_wals.max(self.shared.log_files_for_backup()))?;
+        wal::purge(
+            &*dirs.fs,
+            &dirs.wal,
+            config.max_wals.max(continuous::log_files_for_backup(&self.shared)),
+        )?;
         crate::repair::rewind::keep_possible(&self.shared);
         Ok(())
     }
@@ -160,7 +169,7 @@ impl SnapshotTask {
         self.purge().await;
         loop {
             while !is_due(shared, shared.applied_index()) {
-                shared.last_snapshot.next_due.notified().await;
+                shared.snapshots.next_due.notified().await;
             }
             if let Err(error) = self.make().await {
                 // This error does not stop the member. Its only effect is that old entries or
@@ -184,7 +193,7 @@ impl SnapshotTask {
     /// the queues, because the log must also be shortened while clients keep these full.
     async fn make(&self) -> Result<(), Fatal> {
         let (reply, state) = oneshot::channel();
-        let sent = self.snapshot_writer.shared.apply.send(ApplyRequest::Snapshot { reply });
+        let sent = self.snapshot_writer.shared.queues.apply.send(ApplyRequest::Snapshot { reply });
         sent.map_err(Fatal::ended("apply"))?;
         let state: SnapshotState = state.await.map_err(Fatal::ended("apply"))?;
         let saved = loop {
@@ -232,16 +241,16 @@ mod tests {
         let _limit = SNAPSHOT_LOG_BYTES.set(100);
         let mut single = SingleMember::start(Config { snapshot_count: 7, ..Config::default() });
         let shared = single.member.shared();
-        let last = shared.last_snapshot.index.load(Ordering::Relaxed);
+        let last = shared.snapshots.last_index.load(Ordering::Relaxed);
         let is_due = |entries, bytes| {
-            shared.applied_bytes.store(bytes, Ordering::Relaxed);
+            shared.snapshots.applied_bytes.store(bytes, Ordering::Relaxed);
             is_due(shared, last + entries)
         };
         // The arguments are the entries and the bytes since the last snapshot. One of them must exceed its limit.
         assert_eq!([is_due(7, 100), is_due(8, 0), is_due(1, 101)], [false, true, true]);
         assert!(!is_due(0, 101), "no snapshot is due without new entries");
         // A snapshot that the leader has sent must not be written again.
-        let installed = &single.member.shared().installed;
+        let installed = &single.member.shared().snapshots.installed;
         installed.store(last + 100, Ordering::Release);
         assert_eq!([is_due(107, 0), is_due(100, 101), is_due(108, 0)], [false, false, true]);
         installed.store(0, Ordering::Release);
@@ -254,9 +263,9 @@ mod tests {
     fn the_highest_snapshot_count_is_never_reached() {
         let single = SingleMember::start(Config { snapshot_count: u64::MAX, ..Config::default() });
         let shared = single.member.shared();
-        shared.installed.store(100, Ordering::Release);
-        let bytes = shared.last_snapshot.applied_bytes.load(Ordering::Relaxed);
-        shared.applied_bytes.store(bytes, Ordering::Relaxed);
+        shared.snapshots.installed.store(100, Ordering::Release);
+        let bytes = shared.snapshots.applied_bytes_at_last.load(Ordering::Relaxed);
+        shared.snapshots.applied_bytes.store(bytes, Ordering::Relaxed);
         assert!(!is_due(shared, 100) && !is_due(shared, u64::MAX));
     }
 
@@ -273,7 +282,7 @@ mod tests {
             server.propose(put("key", "value")).await.expect("puts use neither queue");
         }
         let deadline = Instant::now() + Duration::from_secs(60);
-        while server.shared.last_snapshot.index.load(Ordering::Relaxed) < 5 {
+        while server.shared.snapshots.last_index.load(Ordering::Relaxed) < 5 {
             assert!(Instant::now() < deadline, "the member makes no snapshot");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -327,10 +336,13 @@ mod tests {
     /// `made` snapshots (0 or 1).
     fn assert_snapshots_made(single: &mut SingleMember, value: &str, made: u64) {
         let shared = Arc::clone(single.member.shared());
-        let last = &shared.last_snapshot;
-        shared.applied_bytes.store(last.applied_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
-        let before = last.index.load(Ordering::Relaxed);
+        let snapshots = &shared.snapshots;
+        shared
+            .snapshots
+            .applied_bytes
+            .store(snapshots.applied_bytes_at_last.load(Ordering::Relaxed), Ordering::Relaxed);
+        let before = snapshots.last_index.load(Ordering::Relaxed);
         single.put("key", &value.repeat(20));
-        assert_eq!(u64::from(last.index.load(Ordering::Relaxed) > before), made);
+        assert_eq!(u64::from(snapshots.last_index.load(Ordering::Relaxed) > before), made);
     }
 }

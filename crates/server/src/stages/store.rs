@@ -169,7 +169,7 @@ impl StoreStage {
         if matches!(step, Step::Done { .. }) {
             let before = self.compactor.required_index(&live_revisions);
             // This fails only if the member stops.
-            drop(self.shared.apply.send(ApplyRequest::EndSegment { before }));
+            drop(self.shared.queues.apply.send(ApplyRequest::EndSegment { before }));
         }
         self.is_rewriting = matches!(step, Step::Working | Step::Done { .. });
         self.rewrite_waits = step == Step::Waiting;
@@ -343,7 +343,7 @@ mod tests {
         let _limit = REWRITE_STEP_BYTES.set(frames * frame + extra_bytes);
         let (reply, mut done) = oneshot::channel();
         let request = ApplyRequest::Defragment { reply };
-        assert!(single.member.shared().apply.try_send(request).is_ok());
+        assert!(single.member.shared().queues.apply.try_send(request).is_ok());
         single.settle();
         let mut steps = 0;
         while done.try_recv().is_err() {
@@ -375,7 +375,7 @@ mod tests {
         let before = file_bytes(&single);
         let (reply, mut done) = oneshot::channel();
         let request = ApplyRequest::Defragment { reply };
-        assert!(single.member.shared().apply.try_send(request).is_ok());
+        assert!(single.member.shared().queues.apply.try_send(request).is_ok());
         single.settle();
         while done.try_recv().is_err() {
             single.run(Stage::Store);

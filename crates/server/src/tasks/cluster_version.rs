@@ -24,7 +24,7 @@ limits::limit! {
 pub(crate) async fn decide(server: Server) {
     let shared = &server.shared;
     loop {
-        let mut lead = shared.lead.subscribe();
+        let mut lead = shared.raft.lead.subscribe();
         // A new leader must first apply the entries of earlier terms. Otherwise, it could miss that a downgrade has
         // started, and raise the version again. `linearizable` waits until all committed entries are applied.
         if shared.leads() && server.linearizable().await.is_ok() {

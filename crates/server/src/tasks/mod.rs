@@ -1,4 +1,4 @@
-//! Background tasks of a member, which `start.rs` spawns. They publish the member's name and URLs, set the version of
+//! Background tasks of a member, which [`spawn`] starts. They publish the member's name and URLs, set the version of
 //! the cluster, accelerate the first election, compact the store, and end requests that have timed out.
 
 pub(crate) mod cluster_version;
@@ -13,6 +13,7 @@ mod timeouts;
 
 pub(crate) use timeouts::expire_waiters;
 
+use crate::spawner::Spawner;
 use crate::stages::driver::Input;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::CompactionRequest;
@@ -28,6 +29,21 @@ const FIRST_PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time between two counts of the connected members before the first election (etcd `adjustTicks`).
 const PEERS_PERIOD: Duration = Duration::from_millis(50);
+
+/// Starts the tasks. `restored_alarms` is the result of [`space::restored_alarms`].
+pub(crate) fn spawn(spawner: &mut Spawner<'_>, restored_alarms: Vec<u64>) {
+    spawner.run(advance_ticks);
+    spawner.run(moved_members::run);
+    spawner.run(cluster_version::decide);
+    spawner.run(cluster_version::end_downgrade);
+    if let Some(keep) = spawner.server.config().auto_compaction {
+        spawner.run(|server| compact(server, keep));
+    }
+    spawner.run(expire_waiters);
+    spawner.run(own_removal::exit_after_removal);
+    spawner.run(space::reclaim);
+    spawner.run(|server| space::manage_alarms(server, restored_alarms));
+}
 
 /// Shortens the time until the first election of a member that has found peers. If there is a leader, its heartbeat
 /// arrives within the remaining ticks. Otherwise, the members elect a leader sooner.

@@ -141,7 +141,7 @@ fn can_propose_update(server: &Server) -> bool {
     let is_voter = cluster.voters().any(|voter| voter.id == server.id());
     let urls = &server.config().advertise_peer_urls;
     let mut others = cluster.members().filter(|member| member.id != server.id());
-    *server.shared.lead.borrow() != raft::NONE
+    *server.shared.raft.lead.borrow() != raft::NONE
         && (is_voter || cluster.version() >= Some(UPDATES_LEARNERS))
         && !others.any(|other| other.peer_urls.iter().any(|url| urls.contains(url)))
 }
@@ -176,7 +176,7 @@ async fn find_moved_peers(server: &Server) {
     }
     let mut redirected = BTreeSet::new();
     loop {
-        let (is_ready, cluster) = (*server.shared.ready.borrow(), server.cluster());
+        let (is_ready, cluster) = (*server.shared.life.ready.borrow(), server.cluster());
         let moved = cluster.members().map(|member| (member.id, unstored_urls(server, member)));
         let mut moved: Vec<_> = moved.filter(|(_, urls)| !urls.is_empty()).collect();
         if is_ready && moved.is_empty() {

@@ -13,47 +13,22 @@
 
 use crate::Server;
 use crate::shared::Shared;
-use crate::sync::lock;
-use apply::Reply;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-impl Shared {
-    /// Records that the request `id` removes this member.
-    pub(crate) fn own_removal_requested(&self, id: u64) {
-        lock(&self.own_removals).push(id);
-    }
-
-    /// Returns true if this member confirms to the member `id` that it was removed. A learner does not, because it can
-    /// know of the commit before any remaining voter.
-    pub(crate) fn confirms_removal_of(&self, id: u64) -> bool {
-        self.cluster().is_removed(id) && !self.learner.load(Ordering::Acquire)
-    }
-
-    /// Handles a voter's confirmation that this member was removed. This member may never receive the commit itself.
-    pub(crate) fn own_removal_confirmed(&self) {
-        self.leave();
-        let requests = lock(&self.own_removals).split_off(0);
-        self.waiters.complete(|| self.now(), requests.into_iter().map(|id| (id, Ok(Reply::Done))));
-        self.removal_confirmed_at.get_or_init(|| self.now());
-    }
-
-    /// Returns true if this member was removed, and the others no longer need it.
-    pub(crate) fn can_exit(&self, is_connected: impl Fn(u64) -> bool) -> bool {
-        let Some(confirmed_at) = self.removal_confirmed_at.get() else { return false };
-        self.now() > *confirmed_at + self.config.request_timeout()
-            || !self.cluster().voters().any(|voter| voter.id != self.id && is_connected(voter.id))
-    }
+/// Returns true if this member was removed, and the others no longer need it.
+pub(crate) fn can_exit(shared: &Shared, is_connected: impl Fn(u64) -> bool) -> bool {
+    let Some(confirmed_at) = shared.removal.confirmed_at() else { return false };
+    shared.now() > confirmed_at + shared.config.request_timeout()
+        || !shared.cluster().voters().any(|voter| voter.id != shared.id && is_connected(voter.id))
 }
 
 /// Stops a removed member once the others no longer need it.
 pub(crate) async fn exit_after_removal(server: Server) {
     let shared = &server.shared;
-    // This cannot fail, because the sender lives as long as this handle.
-    let _ = shared.leaving.subscribe().wait_for(|leaving| *leaving).await;
+    shared.removal.leaving().await;
     let wait = || async {
-        while !shared.can_exit(|id| server.transport.active_since(id).is_some()) {
+        while !can_exit(shared, |id| server.transport.active_since(id).is_some()) {
             sleep(EXIT_POLL_INTERVAL).await;
         }
     };
@@ -76,6 +51,7 @@ mod tests {
     use crate::requests::propose::waiter;
     use crate::simulated::Change;
     use crate::simulated::testing::SingleMember;
+    use apply::Reply;
     use raftpb::{Message, MessageType};
 
     #[tokio::test]
@@ -119,13 +95,13 @@ mod tests {
             single.settle();
         }
         let shared = single.member.shared();
-        assert!(single.member.is_leaving() && !shared.can_exit(|_| false));
+        assert!(single.member.is_leaving() && !can_exit(shared, |_| false));
         assert!(result.try_recv().is_err(), "the other voter may not know the commit");
         shared.own_removal_confirmed();
         assert_eq!(result.try_recv(), Ok(Ok(Reply::Done)));
-        assert!(!shared.can_exit(|id| id == other_id), "a voter is still connected");
-        assert!(shared.can_exit(|_| false));
+        assert!(!can_exit(shared, |id| id == other_id), "a voter is still connected");
+        assert!(can_exit(shared, |_| false));
         single.advance_clock(2 * shared.config.request_timeout());
-        assert!(shared.can_exit(|_| true), "the connected voter may be removed too");
+        assert!(can_exit(shared, |_| true), "the connected voter may be removed too");
     }
 }

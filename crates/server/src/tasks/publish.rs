@@ -73,11 +73,11 @@ pub(crate) async fn run(
     // `unchecked` is true while the store may contain writes whose permissions were not checked. The first version of
     // Quorate applied such writes, while the other members rejected them. To detect this, `corruption/unchecked.rs`
     // compares the keys with those of the other members, and then clears the flag. Serve no clients before that.
-    let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
+    let _ = server.shared.comparison.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
     if let Some(password) = root_password {
         password.require_authentication(&server).await;
     }
-    server.shared.ready.send_replace(true);
+    server.shared.life.ready.send_replace(true);
     let config = &server.shared.config;
     tracing::info!(
         local_member_id = peer::identity::format_id(server.shared.id),
@@ -100,7 +100,7 @@ pub(crate) async fn run(
 async fn published_by_snapshot(shared: &Shared) {
     // `installed` is the index of the last installed snapshot, or 0 if there is none.
     let is_in_snapshot =
-        |_: &u64| shared.installed.load(Ordering::Acquire) > 0 && is_published(shared);
+        |_: &u64| shared.snapshots.installed.load(Ordering::Acquire) > 0 && is_published(shared);
     // This cannot fail, because the sender lives as long as the member.
     let _ = shared.applied.subscribe().wait_for(is_in_snapshot).await;
 }
@@ -215,7 +215,7 @@ mod tests {
         let op = Op::of(&attributes_request(&server.shared));
         let request_count = || server.metrics().requests.of(op).good.read().count;
         // The member's name is already in the list of members. Pretend that it came from an installed snapshot.
-        server.shared.installed.store(1, Ordering::Release);
+        server.shared.snapshots.installed.store(1, Ordering::Release);
         for version_in_snapshot in ["3.4.0", "3.7.0"] {
             set_cluster_version(&server, version_in_snapshot).await;
             let before = request_count();

@@ -11,7 +11,6 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmType, CompactionRequest};
 use mvcc::{Read as _, SizeQuery};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -29,21 +28,19 @@ const GAIN_PERCENT: u64 = 5;
 /// this time after an operator has made room.
 const DISARM_DELAY: Duration = Duration::from_secs(2);
 
-impl Shared {
-    fn percent_of_quota(&self, percent: u64) -> u64 {
-        self.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
-    }
+fn percent_of_quota(shared: &Shared, percent: u64) -> u64 {
+    shared.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
+}
 
-    fn free_bytes(&self, file_bytes: u64) -> u64 {
-        self.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
-    }
+fn free_bytes(shared: &Shared, file_bytes: u64) -> u64 {
+    shared.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
 }
 
 /// Frees space in a store that is nearly full.
 pub(crate) async fn reclaim(server: Server) {
     let (shared, mut applied) = (&server.shared, server.shared.applied.subscribe());
     let (nearly_full, gain) =
-        (shared.percent_of_quota(NEARLY_FULL_PERCENT), shared.percent_of_quota(GAIN_PERCENT));
+        (percent_of_quota(shared, NEARLY_FULL_PERCENT), percent_of_quota(shared, GAIN_PERCENT));
     let (mut defragmented_at, mut examined_at) = (None, None);
     loop {
         sleep(PERIOD).await;
@@ -141,8 +138,8 @@ impl Alarms<'_> {
         let shared = &self.server.shared;
         if !is_active(shared) {
             // A rewrite may have ended since the rejection.
-            let file_bytes = shared.bytes_at_rejection.load(Ordering::Relaxed);
-            self.note(Some(shared.free_bytes(file_bytes))).await;
+            let file_bytes = shared.rejected_for_space.file_bytes();
+            self.note(Some(free_bytes(shared, file_bytes))).await;
             if let Err(error) = self.server.activate_alarm(AlarmType::Nospace, shared.id).await {
                 tracing::warn!(error = go::error_text(&error), "failed to raise the NOSPACE alarm");
             }
@@ -156,8 +153,8 @@ impl Alarms<'_> {
         };
         // Room for the largest request is always enough.
         let needed = free_at_alarm.min(shared.config.max_request_bytes as u64)
-            + shared.percent_of_quota(GAIN_PERCENT);
-        let has_room = is_active(shared) && shared.free_bytes(shared.file_bytes()) > needed;
+            + percent_of_quota(shared, GAIN_PERCENT);
+        let has_room = is_active(shared) && free_bytes(shared, shared.file_bytes()) > needed;
         self.has_room_since = has_room.then(|| self.has_room_since.unwrap_or_else(Instant::now));
         let delay = if shared.config.compact_near_quota { Duration::ZERO } else { DISARM_DELAY };
         if self.has_room_since.is_some_and(|since| since.elapsed() >= delay) {

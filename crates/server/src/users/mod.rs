@@ -166,7 +166,7 @@ impl Server {
     /// [`api::Error::InvalidAuthToken`] for an unknown token.
     #[must_use]
     pub fn identify_now(&self, credentials: &Credentials) -> Option<Result<Identity, Error>> {
-        self.shared.identify_now(credentials)
+        identify_now(&self.shared, credentials)
     }
 
     /// Returns the user with these credentials. A simple token (not a JWT) is only known to members that have applied
@@ -186,52 +186,46 @@ impl Server {
     }
 }
 
-impl Shared {
-    pub(crate) fn auth(&self) -> Arc<AuthStore> {
-        self.users.store()
+/// See [`Server::identify_now`].
+pub(crate) fn identify_now(
+    shared: &Shared,
+    credentials: &Credentials,
+) -> Option<Result<Identity, Error>> {
+    if !shared.users.is_enabled() {
+        return Some(Ok(Identity::default()));
     }
-
-    /// See [`Server::identify_now`].
-    pub(crate) fn identify_now(
-        &self,
-        credentials: &Credentials,
-    ) -> Option<Result<Identity, Error>> {
-        if !self.users.is_enabled() {
-            return Some(Ok(Identity::default()));
-        }
-        let Some(token) = &credentials.token else {
-            let username = credentials.common_name.clone();
-            let username = username.filter(|_| self.config.client_cert_auth);
-            let revision = if username.is_some() { self.auth().revision() } else { 0 };
-            return Some(Ok(Identity { username, revision, auth_was_enabled: true }));
-        };
-        let user_and_revision = match &self.config.auth_token {
-            AuthToken::Simple => {
-                // Read the revision before looking up the token. If users or roles change between the two steps,
-                // later checks notice the outdated revision.
-                let revision = self.auth().revision();
-                let mut user = self.users.tokens.user(token, self.now());
-                if user.is_none()
-                    && let Some(index) = login_index(token)
-                {
-                    if self.applied_index() < index {
-                        return None;
-                    }
-                    // The login may have been applied since the first lookup.
-                    user = self.users.tokens.user(token, self.now());
+    let Some(token) = &credentials.token else {
+        let username = credentials.common_name.clone();
+        let username = username.filter(|_| shared.config.client_cert_auth);
+        let revision = if username.is_some() { shared.auth().revision() } else { 0 };
+        return Some(Ok(Identity { username, revision, auth_was_enabled: true }));
+    };
+    let user_and_revision = match &shared.config.auth_token {
+        AuthToken::Simple => {
+            // Read the revision before looking up the token. If users or roles change between the two steps,
+            // later checks notice the outdated revision.
+            let revision = shared.auth().revision();
+            let mut user = shared.users.tokens.user(token, shared.now());
+            if user.is_none()
+                && let Some(index) = login_index(token)
+            {
+                if shared.applied_index() < index {
+                    return None;
                 }
-                user.map(|user| (user, revision))
+                // The login may have been applied since the first lookup.
+                user = shared.users.tokens.user(token, shared.now());
             }
-            AuthToken::Jwt(jwt) => jwt.user(token),
-            AuthToken::None => None,
-        };
-        Some(match user_and_revision {
-            Some((user, revision)) => {
-                Ok(Identity { username: Some(user), revision, auth_was_enabled: true })
-            }
-            None => Err(api::Error::InvalidAuthToken.into()),
-        })
-    }
+            user.map(|user| (user, revision))
+        }
+        AuthToken::Jwt(jwt) => jwt.user(token),
+        AuthToken::None => None,
+    };
+    Some(match user_and_revision {
+        Some((user, revision)) => {
+            Ok(Identity { username: Some(user), revision, auth_was_enabled: true })
+        }
+        None => Err(api::Error::InvalidAuthToken.into()),
+    })
 }
 
 /// Returns the log index of the login that issued a simple token, or `None` if the token is malformed. The token has

@@ -314,7 +314,7 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
     // `server` is a real follower, and the mock is its leader.
     let (_dir, server) = leader.start_real_follower().await;
     // `promote_itself` first waits until the member has published its name and URLs.
-    server.shared.ready.send_replace(true);
+    server.shared.life.ready.send_replace(true);
     let as_learner = |member: &Member| Member { is_learner: true, ..member.clone() };
     set_members(&server, server.cluster().members().map(as_learner).collect());
     promote_itself(server.clone()).await;

@@ -135,7 +135,7 @@ fn a_slice_has_a_limited_size_and_the_records_of_its_revisions() {
         let puts = [("e", "1"), ("d", "1"), ("c", third), ("b", "1"), ("a", "1")];
         let (index, _) = apply(&mut single, &puts.map(|(key, value)| put(key, value)));
         let state = single.member.apply().machine.recent_state(index).expect("the present state");
-        [0, 4, 6].map(|from| single.member.shared().digest(&state, from, 512).expect("no damage"))
+        [0, 4, 6].map(|from| digest(single.member.shared(), &state, from, 512).expect("no damage"))
     };
     let (one, other) = (slices("1"), slices("2"));
     assert_eq!(one.map(|digest| digest.to), [3, 5, 6]);
@@ -205,9 +205,9 @@ fn a_follower_is_not_blamed_without_a_majority_against_it() {
             apply(&mut single, &[Request { alarm, ..<_>::default() }]);
         }
         let shared = add_members(&single);
-        shared.lead.send_replace(1);
+        shared.raft.lead.send_replace(1);
         for previous in [&Verdict::Unknown, &verdict] {
-            assert_eq!(shared.judge(previous, own, &others, is_mixed), verdict);
+            assert_eq!(judge(shared, previous, own, &others, is_mixed), verdict);
         }
         assert_eq!(shared.metrics.histories_differ.get(), alerts, "{verdict:?}");
         assert!(!shared.repairs.has(Part::State), "{verdict:?}");

@@ -66,7 +66,7 @@ fn remaining_times_of_leases_fit_into_a_request() {
 async fn remaining_times_that_cannot_be_recorded_are_logged() {
     let single = with_leases([1000], Config { lease_checkpoints: true, ..Config::default() });
     single.advance_clock(Duration::from_secs(301));
-    while single.member.shared().inbox.try_request(Input::Tick, Priority::Upkeep).is_ok() {}
+    while single.member.shared().queues.driver.try_request(Input::Tick, Priority::Upkeep).is_ok() {}
     let logs = Logs::record("quorate_server");
     checkpoint(single.member.shared()).await;
     let error = api::Error::TooManyRequests.text();

@@ -50,66 +50,62 @@ impl Round {
     }
 }
 
-impl Shared {
-    /// Returns the request for a batch of missing records, or `None` if there are none from position `from` on.
-    pub(crate) fn records_request(&self, round: &Round, from: usize) -> Option<Vec<u8>> {
-        let batch = round.missing.iter().skip(from).take(round.batch(from).0);
-        let records: Vec<_> = batch
-            .map(|record| RecordId {
-                key: record.key.clone(),
-                main: record.revision.main,
-                sub: record.revision.sub,
-            })
-            .collect();
-        let request = RecordsRequest { member: self.id, ticket: self.repairs.ticket, records };
-        (!request.records.is_empty()).then(|| request.encode_to_vec())
-    }
+/// Returns the request for a batch of missing records, or `None` if there are none from position `from` on.
+pub(crate) fn records_request(shared: &Shared, round: &Round, from: usize) -> Option<Vec<u8>> {
+    let batch = round.missing.iter().skip(from).take(round.batch(from).0);
+    let records: Vec<_> = batch
+        .map(|record| RecordId {
+            key: record.key.clone(),
+            main: record.revision.main,
+            sub: record.revision.sub,
+        })
+        .collect();
+    let request = RecordsRequest { member: shared.id, ticket: shared.repairs.ticket, records };
+    (!request.records.is_empty()).then(|| request.encode_to_vec())
+}
 
-    /// Returns the response to a request whose ticket the caller has checked.
-    pub(crate) fn supply_records(&self, request: &[u8]) -> Vec<u8> {
-        // Values that may differ from those of the majority must not spread.
-        if self.repairs.has(Part::State) || *self.unchecked.borrow() {
-            return RecordsResponse { values: Vec::new(), is_incomplete: true }.encode_to_vec();
-        }
-        let (view, mut response, mut bytes) = (self.views.latest(), RecordsResponse::default(), 0);
-        for RecordId { key, main, sub } in
-            RecordsRequest::decode(request).unwrap_or_default().records
-        {
-            if bytes >= BATCH_BYTES || main < 0 {
-                break;
-            }
-            let value = view.value_for_peer(&key, Revision { main, sub }).unwrap_or_else(|error| {
-                response.is_incomplete |= matches!(error, mvcc::Error::FutureRev)
-                    || (error.is_damage() && self.record_repair.progress().is_repairing());
-                Vec::new()
-            });
-            bytes += value.len();
-            response.values.push(value);
-        }
-        response.encode_to_vec()
+/// Returns the response to a request whose ticket the caller has checked.
+pub(crate) fn supply_records(shared: &Shared, request: &[u8]) -> Vec<u8> {
+    // Values that may differ from those of the majority must not spread.
+    if shared.repairs.has(Part::State) || shared.comparison.is_unchecked() {
+        return RecordsResponse { values: Vec::new(), is_incomplete: true }.encode_to_vec();
     }
-
-    /// Patches the records in the response to `request`, and removes them from the round. Returns true if the peer will
-    /// never have the others.
-    pub(crate) fn accept_records(
-        &self,
-        round: &mut Round,
-        request: &[u8],
-        response: &[u8],
-    ) -> bool {
-        let Ok(response) = RecordsResponse::decode(response) else { return false };
-        let ids = RecordsRequest::decode(request).unwrap_or_default().records;
-        let revisions = ids.iter().map(|id| Revision { main: id.main, sub: id.sub });
-        let values: std::collections::BTreeMap<_, _> = revisions.zip(response.values).collect();
-        let Round { missing, reader, .. } = round;
-        let before = missing.len();
-        missing.retain(|record| {
-            !values.get(&record.revision).is_some_and(|value| reader.patch(record, value))
+    let (view, mut response, mut bytes) = (shared.views.latest(), RecordsResponse::default(), 0);
+    for RecordId { key, main, sub } in RecordsRequest::decode(request).unwrap_or_default().records {
+        if bytes >= BATCH_BYTES || main < 0 {
+            break;
+        }
+        let value = view.value_for_peer(&key, Revision { main, sub }).unwrap_or_else(|error| {
+            response.is_incomplete |= matches!(error, mvcc::Error::FutureRev)
+                || (error.is_damage() && shared.record_repair.progress().is_repairing());
+            Vec::new()
         });
-        if missing.len() < before {
-            self.record_repair.sources.lock().insert("a peer");
-            self.record_repair.wake_readers();
-        }
-        !response.is_incomplete
+        bytes += value.len();
+        response.values.push(value);
     }
+    response.encode_to_vec()
+}
+
+/// Patches the records in the response to `request`, and removes them from the round. Returns true if the peer will
+/// never have the others.
+pub(crate) fn accept_records(
+    shared: &Shared,
+    round: &mut Round,
+    request: &[u8],
+    response: &[u8],
+) -> bool {
+    let Ok(response) = RecordsResponse::decode(response) else { return false };
+    let ids = RecordsRequest::decode(request).unwrap_or_default().records;
+    let revisions = ids.iter().map(|id| Revision { main: id.main, sub: id.sub });
+    let values: std::collections::BTreeMap<_, _> = revisions.zip(response.values).collect();
+    let Round { missing, reader, .. } = round;
+    let before = missing.len();
+    missing.retain(|record| {
+        !values.get(&record.revision).is_some_and(|value| reader.patch(record, value))
+    });
+    if missing.len() < before {
+        shared.record_repair.sources.lock().insert("a peer");
+        shared.record_repair.wake_readers();
+    }
+    !response.is_incomplete
 }

@@ -4,6 +4,7 @@ use super::Round;
 use super::messages::{BATCH_BYTES, RecordsRequest};
 use crate::Server;
 use crate::peer_api::{Path, request_body};
+use crate::repair::records::messages;
 use crate::shared::Shared;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
@@ -55,7 +56,7 @@ async fn blocking<T: Send + 'static>(
 /// Requests the missing records from all peers at once. Returns true if no voter will have the remaining ones.
 async fn fetch(server: &Server, round: &mut Round) -> bool {
     let (mut from, mut is_final) = (0, true);
-    while let Some(body) = server.shared.records_request(round, from) {
+    while let Some(body) = messages::records_request(&server.shared, round, from) {
         let (count, bytes) = round.batch(from);
         let later_count = round.missing.len() - from - count;
         // The limit also has space for the text of an error.
@@ -78,7 +79,7 @@ async fn fetch(server: &Server, round: &mut Round) -> bool {
         {
             let has_no_more = match response {
                 Ok(Ok(response)) if response.status == 200 => {
-                    server.shared.accept_records(round, &request.body, &response.body)
+                    messages::accept_records(&server.shared, round, &request.body, &response.body)
                 }
                 // The peer runs etcd, or a release without this path.
                 Ok(Ok(response)) => response.status == 404,
@@ -110,7 +111,7 @@ pub(crate) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
     if !server.is_ticket_of(member, ticket).await {
         return http_error(StatusCode::FORBIDDEN, "the member does not confirm this request");
     }
-    match blocking(server, move |shared| shared.supply_records(&body)).await {
+    match blocking(server, move |shared| messages::supply_records(&shared, &body)).await {
         Some(response) => http_response(StatusCode::OK, "application/protobuf", response),
         None => http_error(StatusCode::SERVICE_UNAVAILABLE, "the member is stopping"),
     }

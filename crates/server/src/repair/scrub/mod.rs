@@ -7,7 +7,6 @@ mod target;
 
 use crate::repair::finding::Part;
 use crate::shared::Shared;
-use crate::sync::lock;
 use crate::{Fatal, background};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -39,7 +38,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut is_urgent = shared.repairs.has(Part::Records);
     let mut due = if is_urgent { Duration::ZERO } else { SCRUB_DELAY.get() };
     let reading = Arc::clone(&shared);
-    let saved = tokio::task::spawn_blocking(move || reading.load_scrub_progress());
+    let saved = tokio::task::spawn_blocking(move || load_scrub_progress(&reading));
     let mut after = saved.await.ok().filter(|_| !is_urgent).unwrap_or_default();
     loop {
         shared.sleep_until(due).await;
@@ -48,9 +47,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let (checked, after) = (Arc::clone(&shared), std::mem::take(&mut after));
         let needed = shared.file_bytes() * 2 / SCRUB_PERIOD.get().as_secs().max(1);
         let rate = if is_urgent { u64::MAX } else { SCRUB_BYTES_PER_SECOND.get().max(needed) };
-        let pass = move || checked.scrub(&after, is_urgent, &mut throttle(rate, stopped));
+        let work = move || pass(&checked, &after, is_urgent, &mut throttle(rate, stopped));
         // An error means that the thread has panicked, which is already logged.
-        let _ = background::start("scrub", pass).await;
+        let _ = background::start("scrub", work).await;
         is_urgent = false;
     }
 }
@@ -72,72 +71,69 @@ fn throttle(rate: u64, stopped: Receiver<()>) -> impl FnMut(u64) -> ControlFlow<
     }
 }
 
-impl Shared {
-    /// Checks the files whose names follow `after`, and reports damage. Returns the damaged files. With `clears_finding`,
-    /// an intact store ends a finding of [`Part::Records`].
-    pub(crate) fn scrub(
-        &self,
-        after: &str,
-        clears_finding: bool,
-        pace: &mut Pace<'_>,
-    ) -> Vec<PathBuf> {
-        let warn = |error: &Fatal| {
-            tracing::warn!(error = go::error_text(error), "cannot check a file for damage")
-        };
-        let Ok(targets) = Target::all(self).inspect_err(warn) else { return Vec::new() };
-        let (mut damaged, mut is_complete, mut is_stopped) = (Vec::new(), true, false);
-        for target in targets.iter().filter(|target| target.name().as_str() > after) {
-            let checked = target.check(self, &mut |bytes| {
-                self.metrics.scrub.bytes.add(bytes);
-                let flow = pace(bytes);
-                is_stopped |= flow.is_break();
-                flow
-            });
-            if is_stopped || *self.stopping.borrow() {
-                return damaged;
-            }
-            match checked.inspect_err(warn) {
-                Ok(true) => {}
-                Ok(false) => damaged.push(target.path().to_owned()),
-                Err(_) => is_complete = false,
-            }
-            self.save_scrub_progress(&target.name());
+/// Checks the files whose names follow `after`, and reports damage. Returns the damaged files. With `clears_finding`,
+/// an intact store ends a finding of [`Part::Records`].
+pub(crate) fn pass(
+    shared: &Shared,
+    after: &str,
+    clears_finding: bool,
+    pace: &mut Pace<'_>,
+) -> Vec<PathBuf> {
+    let warn = |error: &Fatal| {
+        tracing::warn!(error = go::error_text(error), "cannot check a file for damage")
+    };
+    let Ok(targets) = Target::all(shared).inspect_err(warn) else { return Vec::new() };
+    let (mut damaged, mut is_complete, mut is_stopped) = (Vec::new(), true, false);
+    for target in targets.iter().filter(|target| target.name().as_str() > after) {
+        let checked = target.check(shared, &mut |bytes| {
+            shared.metrics.scrub.bytes.add(bytes);
+            let flow = pace(bytes);
+            is_stopped |= flow.is_break();
+            flow
+        });
+        if is_stopped || *shared.life.stopping.borrow() {
+            return damaged;
         }
-        if is_complete {
-            if clears_finding
-                && self.record_repair.progress().findings == 0
-                && self.reader().damage().is_none()
-                && !damaged.iter().any(|path| path.starts_with(&self.dirs.store))
-            {
-                self.repairs.repaired(Part::Records, "the files are intact");
-            }
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            self.metrics.scrub.last_pass.set(now.as_secs().cast_signed());
+        match checked.inspect_err(warn) {
+            Ok(true) => {}
+            Ok(false) => damaged.push(target.path().to_owned()),
+            Err(_) => is_complete = false,
         }
-        self.save_scrub_progress("");
-        damaged
+        save_scrub_progress(shared, &target.name());
     }
+    if is_complete {
+        if clears_finding
+            && shared.record_repair.progress().findings == 0
+            && shared.reader().damage().is_none()
+            && !damaged.iter().any(|path| path.starts_with(&shared.dirs.store))
+        {
+            shared.repairs.repaired(Part::Records, "the files are intact");
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        shared.metrics.scrub.last_pass.set(now.as_secs().cast_signed());
+    }
+    save_scrub_progress(shared, "");
+    damaged
+}
 
-    /// Restores the time of the last pass, and returns the name after which an interrupted pass continues.
-    fn load_scrub_progress(&self) -> String {
-        let bytes = self.dirs.history_fs.read(&self.dirs.scrub_progress()).unwrap_or_default();
-        let mut lines = str::from_utf8(&bytes).unwrap_or_default().lines();
-        let Some(time) = lines.next().and_then(|time| time.parse().ok()) else {
-            return String::new();
-        };
-        self.metrics.scrub.last_pass.set(time);
-        lines.next().unwrap_or_default().to_owned()
-    }
+/// Restores the time of the last pass, and returns the name after which an interrupted pass continues.
+fn load_scrub_progress(shared: &Shared) -> String {
+    let bytes = shared.dirs.history_fs.read(&shared.dirs.scrub_progress()).unwrap_or_default();
+    let mut lines = str::from_utf8(&bytes).unwrap_or_default().lines();
+    let Some(time) = lines.next().and_then(|time| time.parse().ok()) else {
+        return String::new();
+    };
+    shared.metrics.scrub.last_pass.set(time);
+    lines.next().unwrap_or_default().to_owned()
+}
 
-    /// Does not sync, and ignores errors: without the file, a pass only starts from the beginning.
-    fn save_scrub_progress(&self, checked: &str) {
-        let text = format!("{}\n{checked}\n", self.metrics.scrub.last_pass.get());
-        let is_closed = lock(&self.is_directory_closed);
-        if !*is_closed {
-            let file = self.dirs.history_fs.open(&self.dirs.scrub_progress(), OpenMode::Truncate);
-            let _ = file.and_then(|file| file.write_at(text.as_bytes(), 0));
-        }
-    }
+/// Does not sync, and ignores errors: without the file, a pass only starts from the beginning.
+fn save_scrub_progress(shared: &Shared, checked: &str) {
+    let text = format!("{}\n{checked}\n", shared.metrics.scrub.last_pass.get());
+    shared.history.while_open(|| {
+        let file = shared.dirs.history_fs.open(&shared.dirs.scrub_progress(), OpenMode::Truncate);
+        file.and_then(|file| file.write_at(text.as_bytes(), 0))
+    });
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 use super::Pace;
 use crate::repair::finding::{Cause, Finding, Part};
 use crate::shared::Shared;
-use crate::sync::lock;
 use crate::{Fatal, RepairMode};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -31,8 +30,8 @@ impl Target {
         let (dirs, end) = (&shared.dirs, *shared.metrics.scrub.log_end.lock());
         // The log is listed first: its files are purged only after the file of a later snapshot exists.
         let log = end.map_or(Ok(Vec::new()), |end| end.segments(&*dirs.fs, &dirs.wal))?;
-        let written = shared.last_snapshot.index.load(Ordering::Acquire);
-        let written = written.max(shared.installed.load(Ordering::Acquire));
+        let written = shared.snapshots.last_index.load(Ordering::Acquire);
+        let written = written.max(shared.snapshots.installed.load(Ordering::Acquire));
         let names = match dirs.fs.read_dir(&dirs.snap) {
             Err(error) if error.is_not_found() => Vec::new(),
             names => names.map_err(Fatal::disk(&dirs.snap))?,
@@ -138,7 +137,7 @@ impl Target {
             (Self::Store(one), Self::Store(other)) => one.is_same_file(other),
             _ => self.name() == other.name(),
         };
-        Ok(Self::all(shared)?.into_iter().find(is_same).filter(|_| !*shared.stopping.borrow()))
+        Ok(Self::all(shared)?.into_iter().find(is_same).filter(|_| !*shared.life.stopping.borrow()))
     }
 
     pub(super) fn find_damage(
@@ -186,11 +185,11 @@ impl Target {
             if cached.read_at(&mut intact, at)? == len
                 && (disk.read_at(&mut stored, at).is_err() || stored != intact)
             {
-                let is_closed = lock(&shared.is_directory_closed);
-                if *is_closed {
+                let Some(written) = shared.history.while_open(|| cached.write_at(&intact, at))
+                else {
                     return Ok(false);
-                }
-                cached.write_at(&intact, at)?;
+                };
+                written?;
                 has_written = true;
             }
         }

@@ -35,7 +35,7 @@ fn work(single: &mut SingleMember) {
 }
 
 fn pass(shared: &Shared) -> Vec<PathBuf> {
-    shared.scrub("", false, &mut |_| ControlFlow::Continue(()))
+    super::pass(shared, "", false, &mut |_| ControlFlow::Continue(()))
 }
 
 /// Returns the files with their content, without the space that the log has reserved.
@@ -126,7 +126,7 @@ fn concurrent_work_and_a_full_disk_are_no_damage() {
     let before = files(&fs, &shared);
     for busy_step in 1..40 {
         let mut step = 0;
-        let damaged = shared.scrub("", false, &mut |_| {
+        let damaged = super::pass(&shared, "", false, &mut |_| {
             step += 1;
             if step == busy_step {
                 (0..=step % 3).for_each(|_| work(&mut single));
@@ -164,8 +164,8 @@ fn interrupted_passes_reach_all_files() {
     let single = member(MemFs::new());
     let (shared, mut starts) = (single.member.shared(), 0);
     while shared.metrics.scrub.last_pass.get() == 0 {
-        let after = shared.load_scrub_progress();
-        shared.scrub(&after, false, &mut |_| match shared.load_scrub_progress() == after {
+        let after = load_scrub_progress(shared);
+        super::pass(shared, &after, false, &mut |_| match load_scrub_progress(shared) == after {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         });
@@ -173,7 +173,7 @@ fn interrupted_passes_reach_all_files() {
         assert!(starts < 20);
     }
     assert_eq!(starts, Target::all(shared).unwrap().len());
-    assert_eq!(shared.load_scrub_progress(), "");
+    assert_eq!(load_scrub_progress(shared), "");
 }
 
 #[tokio::test]

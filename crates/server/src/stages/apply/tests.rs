@@ -30,7 +30,7 @@ fn requests_that_exceed_the_queue_of_the_apply_stage_are_rejected() {
     let mut single = SingleMember::start(Config::default());
     let request = |single: &SingleMember| {
         let (reply, leases) = oneshot::channel();
-        let sent = single.member.shared().apply.try_send(ApplyRequest::Leases { reply });
+        let sent = single.member.shared().queues.apply.try_send(ApplyRequest::Leases { reply });
         sent.is_ok().then_some(leases)
     };
     let mut replies = [(); 3].map(|()| request(&single));
@@ -55,7 +55,7 @@ fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
     let mut attached = |id, keys| {
         let (reply, mut attached) = oneshot::channel();
         let request = ApplyRequest::Lease { id, keys, reply };
-        assert!(single.member.shared().apply.try_send(request).is_ok());
+        assert!(single.member.shared().queues.apply.try_send(request).is_ok());
         single.settle();
         attached.try_recv().expect("the request was processed")
     };
@@ -64,7 +64,7 @@ fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
     assert_eq!(attached(8, false), None);
     let (reply, mut keys) = oneshot::channel();
     let request = ApplyRequest::LeaseKeys { ids: vec![6, 7, 8], reply };
-    assert!(single.member.shared().apply.try_send(request).is_ok());
+    assert!(single.member.shared().queues.apply.try_send(request).is_ok());
     single.settle();
     assert_eq!(keys.try_recv(), Ok(vec!["key".into()]));
 }
@@ -121,7 +121,9 @@ fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
     }
     assert!(single.member.with_machine(|machine| machine.mvcc().is_compacting()));
     let (reply, mut done) = oneshot::channel();
-    assert!(single.member.shared().apply.try_send(ApplyRequest::Defragment { reply }).is_ok());
+    assert!(
+        single.member.shared().queues.apply.try_send(ApplyRequest::Defragment { reply }).is_ok()
+    );
     single.run(Stage::ApplyRequests);
     single.install(&database, metadata);
     let is_done = (0..100).any(|_| {
@@ -198,7 +200,10 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     single.with_store(|store| store.defragment(reply));
     single.install(&database, metadata);
     assert_eq!(defragmented.try_recv(), Ok(()), "the new store has no unused space");
-    assert_eq!((single.member.applied(), shared.installed.load(Ordering::Acquire)), (index, index));
+    assert_eq!(
+        (single.member.applied(), shared.snapshots.installed.load(Ordering::Acquire)),
+        (index, index)
+    );
     let view = single.member.view();
     assert_eq!((view.revision(), view.compact_revision(), *shared.compacted.borrow()), (3, 3, 3));
     assert_eq!(shared.expiry().ids_by_deadline(), [7]);
@@ -256,7 +261,9 @@ fn a_defragmentation_waits_for_the_end_of_a_compaction() {
     }
     single.start_compaction();
     let (reply, mut done) = oneshot::channel();
-    assert!(single.member.shared().apply.try_send(ApplyRequest::Defragment { reply }).is_ok());
+    assert!(
+        single.member.shared().queues.apply.try_send(ApplyRequest::Defragment { reply }).is_ok()
+    );
     single.run(Stage::ApplyRequests);
     let run_store = |single: &mut SingleMember| {
         for _ in 0..100 {
@@ -340,7 +347,7 @@ fn a_downgrade_creates_a_snapshot_and_drops_earlier_entries() {
     // Returns whether the change has created a snapshot, and whether the start of the log is still in memory.
     let mut set_version = |version: &str| {
         let shared = Arc::clone(single.member.shared());
-        let last = || shared.last_snapshot.index.load(Ordering::Relaxed);
+        let last = || shared.snapshots.last_index.load(Ordering::Relaxed);
         let before = last();
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: version.to_owned() });
         let request = InternalRaftRequest { cluster_version_set, ..<_>::default() };

@@ -210,7 +210,7 @@ fn compact(shared: &Shared, revision: i64) {
 /// Makes a snapshot of the log, as `SnapshotTask` does.
 fn make_snapshot(member: &mut RunningMember) {
     let (reply, state) = oneshot::channel();
-    assert!(member.shared.apply.try_send(ApplyRequest::Snapshot { reply }).is_ok());
+    assert!(member.shared.queues.apply.try_send(ApplyRequest::Snapshot { reply }).is_ok());
     let state = block_on(state).expect("the apply stage responds");
     // `save` returns `None` until the store is synced up to the snapshot.
     let saved = loop {

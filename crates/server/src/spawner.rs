@@ -1,0 +1,32 @@
+//! [`Spawner`]: starts the background tasks of a member. Each subsystem has one function `spawn` that uses it.
+
+use crate::stages::threads::FailureReporter;
+use crate::{Fatal, Server};
+use net::boxed;
+use tokio::task::JoinSet;
+
+/// The tasks of a member that is starting.
+pub(crate) struct Spawner<'a> {
+    pub server: &'a Server,
+    pub reporter: FailureReporter,
+    pub tasks: JoinSet<()>,
+}
+
+impl Spawner<'_> {
+    /// Runs a task until the member stops.
+    pub(crate) fn run<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        task: impl FnOnce(Server) -> F,
+    ) {
+        self.tasks.spawn(boxed(task(self.server.clone_for_task())));
+    }
+
+    /// Runs a task whose error stops the member. `name` is for the log.
+    pub(crate) fn supervise<F>(&mut self, name: &'static str, task: impl FnOnce(Server) -> F)
+    where
+        F: Future<Output = Result<(), Fatal>> + Send + 'static,
+    {
+        let (task, reporter) = (task(self.server.clone_for_task()), self.reporter.clone());
+        self.tasks.spawn(boxed(async move { reporter.report(name, task.await) }));
+    }
+}
