@@ -120,6 +120,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-mixed",
+        property: "20,000 simulated clusters with mishaps and damage together lose only the writes that they must",
+        duration: "15 min",
+        steps: &[
+            "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",
+            "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",
+        ],
+    },
+    Long {
         name: "hours",
         property: "eight clusters, of Quorate and mixed with etcd, have faults for an hour each and \
                  lose nothing; two of etcd run next to them",

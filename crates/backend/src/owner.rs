@@ -102,8 +102,10 @@ pub(crate) fn update_labels(fs: &dyn Fs, dir: &Path) {
         let store =
             owners.id(dir)?.or(owners.saved_id).unwrap_or_else(|| RandomState::new().hash_one(dir));
         if owners.saved_id != Some(store) {
-            fs.open(&dir.join(ID_FILE), OpenMode::Truncate)?
-                .write_at(format!("{store:016x}\n").as_bytes(), 0)?;
+            // After a power failure, a copy over an older one must still replace that one's id.
+            let file = fs.open(&dir.join(ID_FILE), OpenMode::Truncate)?;
+            file.write_at(format!("{store:016x}\n").as_bytes(), 0)?;
+            file.sync_data()?;
         }
         let wanted: BTreeSet<Label> =
             owners.segments.iter().map(|segment| Label { store, segment: *segment }).collect();
@@ -112,6 +114,9 @@ pub(crate) fn update_labels(fs: &dyn Fs, dir: &Path) {
         }
         for label in wanted.difference(&owners.labels) {
             fs.open(&dir.join(label.file_name()), OpenMode::Create)?;
+        }
+        if owners.saved_id != Some(store) {
+            fs.sync_dir(dir)?;
         }
         Ok(())
     };

@@ -6,6 +6,7 @@ use server::Config;
 use server::simulated::{Disk, Member, Stage};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use vfs::{Fs as _, MemFs};
 
 const VALUE: &[u8] = b"the value that is damaged";
@@ -17,11 +18,17 @@ pub(crate) fn run(input: &[u8]) {
     let wal = wal::Options { segment_bytes: 4096, sync: true };
     let disk = Disk { fs: Arc::new(fs.clone()), wal, store: backend::Options::default() };
     let config = Config { data_dir: "/data".into(), ..Config::default() };
-    let mut member = Member::start(config, &disk, Arc::default(), None).expect("the disk is empty");
+    let clock = Arc::<AtomicU64>::default();
+    let mut member =
+        Member::start(config, &disk, Arc::clone(&clock), None).expect("the disk is empty");
     settle(&mut member);
     let put = Some(PutRequest { key: "key".into(), value: VALUE.into(), ..PutRequest::default() });
     member.submit(InternalRaftRequest { put, ..InternalRaftRequest::default() }, Box::new(drop));
     settle(&mut member);
+    while member.store_synced() < member.applied() {
+        clock.fetch_add(1000, Ordering::Relaxed);
+        member.run(Stage::Store).expect("the disk works");
+    }
     let _ = member.supply_records(input);
 
     let store = Path::new("/data/member/store");
@@ -52,5 +59,4 @@ fn settle(member: &mut Member) {
     while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage)) {
         member.run(stage).expect("the disk works");
     }
-    (0..3).for_each(|_| drop(member.run(Stage::Store).expect("the disk works")));
 }

@@ -107,6 +107,8 @@ impl Rewrite {
         let bytes = match input.read_indexed(offset, indexed) {
             Err(error) if error.is_damage() => {
                 shared.report(&input, offset.into(), &error);
+                // The offset may be known from a read error that has passed. An examination unblocks the file then.
+                input.damage.lock().is_examined = false;
                 return Err(Failure::Blocked { name: input.name, needs_sweep: false });
             }
             bytes => bytes?,

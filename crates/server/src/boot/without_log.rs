@@ -133,10 +133,13 @@ fn missing_log_error(
 /// files: it joins a cluster, or its store is empty.
 pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
     let Some(path) = leftover_file(dirs)? else { return Ok(()) };
+    let data = match path.parent().filter(|dir| *dir == dirs.store) {
+        Some(store) => format!("{} has the data of", store.display()),
+        None => format!("{} is from", path.display()),
+    };
     let reason = format!(
-        "{} is from an earlier member, whose log is not in {}. If the log is in another directory, name \
+        "{data} an earlier member, whose log is not in {}. If the log is in another directory, name \
          it with --wal-dir. If it is lost, restore a backup. To start without the old data, move {} away",
-        path.display(),
         dirs.wal.display(),
         dirs.member.display()
     );

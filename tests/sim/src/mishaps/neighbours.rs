@@ -61,6 +61,10 @@ impl Surroundings<'_> {
                 world.coverage.hit(Point::Joins);
                 return Some(JoinedCluster { id, cluster_id, version, members });
             }
+            // The leader would reject the change when it applies it.
+            Admission::Add if process.member.cluster().members().any(|other| other.is_learner) => {
+                return None;
+            }
             Admission::Add => Change::Add(member::Member { is_learner: true, ..new }),
             Admission::Replace(id) => {
                 if n > world.size {

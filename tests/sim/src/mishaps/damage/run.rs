@@ -387,7 +387,7 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
         let host = &self.world.hosts[n];
         let is_waiting =
             host.starting.as_ref().is_some_and(|(starting, ..)| starting.lost_id().is_some());
-        if self.disks[n].unreadable_until > self.world.now {
+        if self.disks[n].unreadable_until >= self.world.now {
             return self.facts(n).log_while_waiting = None;
         }
         let with_content = |path: PathBuf| (path.clone(), host.volume.fs.read(&path).ok());
