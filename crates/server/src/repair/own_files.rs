@@ -127,7 +127,10 @@ impl OwnFiles {
 
     /// Returns true if the store opens, and has all entries before the readable end of the log.
     pub(crate) fn has_usable_store(&self) -> bool {
-        self.store.as_ref().is_some_and(|store| store.applied.index >= self.log.start)
+        // Without its first entries, a single member would have no members, and wait for a leader forever.
+        let needs_entries = self.is_alone && self.log.last_index() == 0 && !self.has_promises();
+        let index_min = self.log.start.max(needs_entries.into());
+        self.store.as_ref().is_some_and(|store| store.applied.index >= index_min)
     }
 
     /// Returns the peer URLs of the other members that the files name.

@@ -38,9 +38,13 @@ async fn directories_of_every_format_open_completely() {
     let mut opened = Vec::new();
     for format in &formats {
         let unpacked = tempfile::tempdir().expect("a temporary directory can be created");
-        let mut tar = Command::new("tar");
-        tar.arg("-xJf").arg(format.join("data.tar.xz")).current_dir(unpacked.path());
-        assert!(tar.status().expect("tar can be started").success(), "{tar:?}");
+        let files =
+            format.read_dir().expect("the directory exists").flatten().map(|entry| entry.path());
+        for archive in files.filter(|path| path.extension().is_some_and(|suffix| suffix == "xz")) {
+            let mut tar = Command::new("tar");
+            tar.arg("-xJf").arg(archive).current_dir(unpacked.path());
+            assert!(tar.status().expect("tar can be started").success(), "{tar:?}");
+        }
         let file = format.join("expected.json");
         let text = std::fs::read_to_string(&file).expect("the file exists");
         let mut expected: Map<String, Value> =

@@ -63,6 +63,9 @@ impl World {
             return;
         }
         self.takes_part(from);
+        if is_vote {
+            self.votes(from);
+        }
         let forks = &self.hosts[from].volume.forks | &self.hosts[to].volume.forks;
         (self.hosts[from].volume.forks, self.hosts[to].volume.forks) = (forks.clone(), forks);
         let (Some(one), Some(other)) = (&self.hosts[from].process, &self.hosts[to].process) else {
@@ -121,6 +124,13 @@ impl World {
             }
             self.fork(n, loss);
             self.note(format_args!("{n} takes part, and has met no witness of its loss"));
+        }
+    }
+
+    /// Records a vote of host `n`. That of a clone can be the second one of its id in this term.
+    pub(super) fn votes(&mut self, n: usize) {
+        if n > self.size {
+            self.fork(n, Point::LostByRollback);
         }
     }
 

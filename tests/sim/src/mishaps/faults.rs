@@ -174,8 +174,17 @@ impl World {
             self.random_below(self.backups.len()),
         );
         let initial_cluster = self.hosts[self.size - 1].config.initial_cluster.clone();
+        let members = initial_cluster.members(&self.hosts[0].config.initial_cluster_token);
+        let ids: BTreeMap<_, _> = members
+            .expect("the URLs are valid")
+            .into_iter()
+            .map(|member| (member.name, member.id))
+            .collect();
         for n in 0..count {
-            let (volume, path) = (Volume::default(), Path::new("/backup"));
+            let (volume, path) = (
+                Volume { id: ids[&self.hosts[n].config.name], ..Volume::default() },
+                Path::new("/backup"),
+            );
             let file = volume.fs.open(path, OpenMode::CreateNew).expect("the disk works");
             file.write_at(&self.backups[index], 0).expect("the disk works");
             self.hosts[n].config.initial_cluster = initial_cluster.clone();
@@ -187,14 +196,7 @@ impl World {
         }
         // The members that were not restored have another history from now on.
         self.forks.push(Fork { kind: Point::LostByRestore, kept: Vec::new() });
-        let token = &self.hosts[0].config.initial_cluster_token;
-        self.damaged.extend(
-            initial_cluster
-                .members(token)
-                .expect("the URLs are valid")
-                .iter()
-                .map(|member| member.id),
-        );
+        self.damaged.extend(ids.values());
         if kind == Point::EqualBackups && count == self.size && self.hosts.len() == self.size + 1 {
             // This is the procedure of the manual, so the cluster must work afterwards.
             self.damaged.clear();

@@ -70,6 +70,8 @@ pub(super) struct DamageFacts {
     pub has_torn_log: bool,
     pub has_damaged_store: bool,
     pub is_old_copy: bool,
+    /// Whether no file of the log was left, which looks like a wrong mount.
+    pub had_no_log: bool,
     /// Whether reads have failed for a while, without any damage.
     pub had_read_errors: bool,
     /// The id and the random number of the last process.

@@ -304,6 +304,7 @@ impl World {
             (member.take_messages(), member.take_images(), member.raft());
         if raft.leads && !led {
             self.note(format_args!("{n} leads term {} from index {}", raft.term, raft.last_index));
+            self.votes(n);
             // A single voter elects itself in any case. It must not acknowledge a write.
             if self.hosts[n].volume.voters.len() > 1
                 || self.process(n).is_some_and(|process| !process.has_met_witness)

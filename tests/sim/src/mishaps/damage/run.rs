@@ -9,7 +9,7 @@ use crate::mishaps::host::{DamageFacts, Ticks};
 use crate::mishaps::world::{FAULT_PHASE, World, value_of};
 use crate::seeds::Simulated;
 use crate::world::Outcome;
-use lineage::{Position, Progress};
+use lineage::{Position, Progress, Relation};
 use server::DamagedPart;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -278,6 +278,7 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
             !matches!(harm, Point::FlippedBits | Point::ReadErrors) && paths.last() == Some(path);
         let disk = self.facts(n);
         disk.has_torn_log |= files == LOG && looks_torn;
+        disk.had_no_log |= harm::paths(&fs, LOG).is_empty();
         disk.has_damaged_store |= files == STORE;
         (disk.is_damaged, disk.log_while_waiting) = (true, None);
         self.maybe_interrupt(n);
@@ -372,7 +373,11 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
         if previous_id != process.member.id() || has_promises || host.volume.loss.is_some() {
             return;
         }
-        if disk.has_torn_log && (start.entry.index >= disk.stored.0 || disk.has_damaged_store) {
+        // A single member continues with all that it can read.
+        let is_alone = disk.is_damaged && process.member.cluster().members().len() == 1;
+        if is_alone
+            || (disk.has_torn_log && (start.entry.index >= disk.stored.0 || disk.has_damaged_store))
+        {
             self.coverage.hit(Point::HiddenLastWrites);
             (host.volume.loss, self.has_hidden_loss) = (Some(WorldPoint::LostByRollback), true);
         } else {
@@ -407,7 +412,7 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
             let volume = &self.world.hosts[n].volume;
             let is_removed = volume.damage.is_old_copy && self.world.removed.contains(&volume.id);
             if !is_removed
-                && !harm::paths(&volume.fs, LOG).is_empty()
+                && !volume.damage.had_no_log
                 && self.world.forks.is_empty()
                 && self.mishaps.is_empty()
             {
@@ -451,7 +456,17 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
                 .iter()
                 .filter(|host| host.volume.damage.is_damaged);
             self.world.damaged.extend(damaged.map(|host| host.volume.id));
-            return self.world.check_stalled_cluster();
+            let histories = Vec::from_iter(
+                (0..self.world.size)
+                    .filter_map(|n| Some(self.world.member(n)?.greeting(0).history)),
+            );
+            let has_split = histories.iter().any(|one| {
+                histories.iter().any(|other| one.relation(other) == Relation::Different)
+            });
+            if !has_split || self.world.forks.is_empty() {
+                self.world.check_stalled_cluster();
+            }
+            return;
         }
         if self.kind == Point::MajorityRuns
             && (0..self.world.size).all(|n| self.world.leader_of(n).is_none())
