@@ -127,9 +127,13 @@ impl World {
         }
     }
 
-    /// Records a vote of host `n`. That of a clone can be the second one of its id in this term.
+    /// Records a vote of host `n`. A clone and its original each lack the promises of the other.
     pub(super) fn votes(&mut self, n: usize) {
-        if n > self.size {
+        let id = self.hosts[n].volume.id;
+        if self.hosts[self.size + 1..]
+            .iter()
+            .any(|clone| clone.volume.id == id && clone.volume.loss.is_none())
+        {
             self.fork(n, Point::LostByRollback);
         }
     }

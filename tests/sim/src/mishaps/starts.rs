@@ -75,6 +75,10 @@ impl World {
         let remotes = members.map(|member| (member.id, member.peer_urls[0].clone())).collect();
         let is_joining = admitted.is_some();
         let (id, greeting) = (member.id(), member.greeting(0));
+        if is_joining && !self.forks.is_empty() {
+            // A restored cluster has the first ids again, with no promises.
+            host.volume.damage.promised = <_>::default();
+        }
         if is_joining && !self.damaged.contains(&id) {
             host.volume.loss = None;
         }

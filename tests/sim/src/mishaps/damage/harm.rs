@@ -44,7 +44,17 @@ pub(super) fn apply(harm: Point, fs: &MemFs, path: &Path, rng: &mut Rng) -> Opti
         Point::FlippedBits => fs.damage(path, at as u64, &[bytes[at] ^ 1 << (other % 8)]),
         Point::ZeroedSectors => fs.damage(path, sector(at) as u64, &[0; SECTOR_BYTES]),
         Point::MisdirectedWrites => {
-            fs.damage(path, sector(at) as u64, bytes[sector(other)..].chunks(SECTOR_BYTES).next()?)
+            let content = |at| bytes[sector(at)..].chunks(SECTOR_BYTES).next();
+            let first_value =
+                |at| content(at)?.windows(5).position(|start| start[0] == b'<' && start[4] == b'.');
+            // No checksum reveals a whole record in the exact place of another one (`docs/repairs.md`).
+            if path.starts_with(STORE.0)
+                && first_value(at).is_some()
+                && first_value(at) == first_value(other)
+            {
+                return None;
+            }
+            fs.damage(path, sector(at) as u64, content(other)?)
         }
         // All files are written from their start to their end, so a lost write leaves zeros or a short file.
         Point::LostWrites if other % 2 == 0 => {
