@@ -45,13 +45,10 @@ pub(super) fn apply(harm: Point, fs: &MemFs, path: &Path, rng: &mut Rng) -> Opti
         Point::ZeroedSectors => fs.damage(path, sector(at) as u64, &[0; SECTOR_BYTES]),
         Point::MisdirectedWrites => {
             let content = |at| bytes[sector(at)..].chunks(SECTOR_BYTES).next();
-            let first_value =
-                |at| content(at)?.windows(5).position(|start| start[0] == b'<' && start[4] == b'.');
+            let is_value = |start: &[u8]| start[0] == b'<' && start[4] == b'.';
+            let mut pairs = content(at)?.windows(5).zip(content(other)?.windows(5));
             // No checksum reveals a whole record in the exact place of another one (`docs/repairs.md`).
-            if path.starts_with(STORE.0)
-                && first_value(at).is_some()
-                && first_value(at) == first_value(other)
-            {
+            if path.starts_with(STORE.0) && pairs.any(|(old, new)| is_value(old) && is_value(new)) {
                 return None;
             }
             fs.damage(path, sector(at) as u64, content(other)?)
