@@ -24,6 +24,7 @@ use server::{Fatal, Server};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A put allocates memory some dozens of times on one thread, and another thread releases that memory. mimalloc
@@ -95,8 +96,9 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
     let result = memory_locked.and_then(|()| {
         let runtime = tokio::runtime::Runtime::new().context("starting threads")?;
         let result = runtime.block_on(run_with_repairs(&raw, settings));
-        // Do not wait for DNS lookups, which can take seconds. All other work is complete.
-        runtime.shutdown_background();
+        // A thread that is in a TLS handshake would abort the process when the library's exit handlers run. The limit
+        // is for DNS lookups, which can take seconds.
+        runtime.shutdown_timeout(Duration::from_millis(500));
         result
     });
     match result {

@@ -143,10 +143,10 @@ pub fn log_data_directory(raw: &RawSettings, settings: &ServerSettings) {
     let mut has_member = false;
     // If the directory does not exist, it is created later.
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let filename = entry.file_name().to_string_lossy().into_owned();
         if entry.path() == Layout::new(folder, None).member {
             has_member = true;
-        } else {
-            let filename = entry.file_name().to_string_lossy().into_owned();
+        } else if !filename.starts_with("member.removed") {
             tracing::warn!(filename, data_dir, "found invalid file under data directory");
         }
     }

@@ -158,7 +158,8 @@ fn block_on_boxed(work: Pin<Box<dyn Future<Output = Result<(), Exit>> + '_>>) ->
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Exit::error(format!("starting threads: {error}")))?;
     let result = runtime.block_on(work);
-    // Do not wait for the runtime's threads, because one may still be blocked on standard input.
-    runtime.shutdown_background();
+    // A thread that is in a TLS handshake would abort the process when the library's exit handlers run. The limit is
+    // for a thread that is blocked on standard input.
+    runtime.shutdown_timeout(std::time::Duration::from_millis(100));
     result
 }

@@ -79,7 +79,7 @@ pub enum Fatal {
     /// The member has lost a part of its data directory, or one part does not match the others.
     #[error(
         "{path}: {reason}. If the cluster has other members, replace this one: `etcdctl member \
-         remove`, `etcdctl member add`, then start it with an empty data directory and \
+         remove`, `etcdctl member add`, then start it with an empty data directory, an empty --wal-dir if it has one, and \
          --initial-cluster-state=existing. If it is the only member, restore a copy of its whole \
          data directory or a backup, or copy what can be read with `quorateutl salvage`"
     )]
@@ -101,7 +101,7 @@ pub enum Fatal {
         "member {id:x} has already been bootstrapped, but {path} contains no log: without the votes \
          and entries that it has acknowledged, the member could cause a loss of data, so it cannot \
          start with its old id. Mount its previous disk; or replace it: `etcdctl member \
-         remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then start it with \
+         remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then start it with an empty data directory and \
          --initial-cluster-state=existing"
     )]
     Forgotten {
@@ -120,7 +120,7 @@ pub enum Fatal {
          {store_end}: the log may also lack votes and entries that member {id:x} has acknowledged, \
          so the member cannot rejoin its cluster. Restore its newest log (check that --wal-dir has \
          not changed); or replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} \
-         --peer-urls={peer_urls}`, then start it with an empty data directory and \
+         --peer-urls={peer_urls}`, then start it with an empty data directory, an empty --wal-dir if it has one, and \
          --initial-cluster-state=existing"
     )]
     LogBehindStore {

@@ -5,7 +5,7 @@ use apply::{ImageError, RestoreError};
 use std::io::ErrorKind;
 
 const FOR_DAMAGE: &str = "If the cluster has other members, replace this one: `etcdctl member remove`, `etcdctl member \
-    add`, then start it with an empty data directory and --initial-cluster-state=existing. If it is the only member, \
+    add`, then start it with an empty data directory, an empty --wal-dir if it has one, and --initial-cluster-state=existing. If it is the only member, \
     restore a backup, or copy what can be read with `quorateutl salvage`";
 
 /// The cause of an error, as far as it matters for the remedy.

@@ -186,11 +186,13 @@ impl Files {
     ) -> Result<Booted, Fatal> {
         let (id, log_end) = (self.metadata.node_id(), self.log_end());
         if self.store_end() > log_end {
+            recover::check_not_restored(dirs, self.start.restored_at)?;
             let Self { wal, metadata, restored, .. } = self;
             if only_member(restored.machine.cluster()) != Some(id) && !intent.is_forced() {
                 return Err(log_behind_store_error(config, dirs, &restored.machine, id, log_end));
             }
             let state = *wal.hard_state();
+            recover::check_nothing_is_dropped(dirs, &restored.machine, log_end, state.term())?;
             wal.close()?;
             recover::continue_log(dirs, &restored.machine, metadata, (log_end, state))?;
             drop(restored);

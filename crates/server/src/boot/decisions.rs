@@ -280,12 +280,13 @@ impl Start<'_> {
     /// Tells an operator how to replace the member `id`.
     pub(crate) fn replacement_commands(&self, id: u64) -> String {
         if self.config.auto_join {
-            return "start it with an empty data directory".to_owned();
+            return "start it with an empty data directory, and an empty --wal-dir if it has one"
+                .to_owned();
         }
         let (name, peer_urls) = (&self.config.name, self.config.advertise_peer_urls.join(","));
         format!(
             "replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then \
-             start it with an empty data directory and --initial-cluster-state=existing"
+             start it with an empty data directory, an empty --wal-dir if it has one, and --initial-cluster-state=existing"
         )
     }
 

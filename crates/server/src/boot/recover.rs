@@ -8,6 +8,7 @@
 //! - If it is the only member, no other copy has more than its store, which lacks at most the last writes before the
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
 
+use super::etcd_directory;
 use crate::boot::intent::{FirstStart, Intent};
 use crate::boot::peer_urls::is_same_text;
 use crate::data_dir::Dirs;
@@ -53,6 +54,37 @@ pub(crate) fn check_same_history(
          to this log instead, move {store} away"
     );
     Err(Fatal::Config { field: "wal-dir", reason })
+}
+
+/// Like [`check_same_history`], for a log that ends before the store. The store has continued from its newest snapshot,
+/// so the log's later entries exist nowhere else.
+pub(super) fn check_nothing_is_dropped(
+    dirs: &Dirs,
+    machine: &StateMachine,
+    log_end: u64,
+    log_term: u64,
+) -> Result<(), Fatal> {
+    match dirs.snapshotter().load() {
+        Ok(fork) if fork.term() <= log_term && fork.index() < log_end => {
+            check_same_history(dirs, machine, log_term)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects the store of an earlier member beside a log and a database that a restore has written at `restored_at`.
+pub(super) fn check_not_restored(dirs: &Dirs, restored_at: u64) -> Result<(), Fatal> {
+    let database = etcd_directory::database_with_data(dirs).ok().flatten();
+    if restored_at == 0 || database.is_none_or(|database| database.index != restored_at) {
+        return Ok(());
+    }
+    let reason = format!(
+        "a restored directory was copied over the data of a member, whose store in {} has later entries. To serve \
+         the restored keys, move {} away, and copy the restored directory again",
+        dirs.store.display(),
+        dirs.member.display()
+    );
+    Err(Fatal::Config { field: "data-dir", reason })
 }
 
 /// Returns the member that may continue from this store without its log: the only one, or with `--force-new-cluster`

@@ -139,7 +139,8 @@ pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
     };
     let reason = format!(
         "{data} an earlier member, whose log is not in {}. If the log is in another directory, name \
-         it with --wal-dir. If it is lost, restore a backup. To start without the old data, move {} away",
+         it with --wal-dir. To start without the old data, as a new member of a running cluster does, move {} away. If \
+         no other member has the data, restore a backup",
         dirs.wal.display(),
         dirs.member.display()
     );

@@ -68,3 +68,22 @@ async fn a_backup_copied_into_the_data_directory_is_kept_and_the_log_has_the_com
         run(&server, &line["command"].as_str().unwrap().replace("NEW_DIRECTORY", dir));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_directory_that_is_copied_over_old_data_is_refused() {
+    let Some(mut server) = server_with_backup().await else { return };
+    run(&server, "quorate restore backup --data-dir=restored");
+    fill(&server, 10, 20).await;
+    server.terminate();
+    server.wait_for_exit();
+    let mut copy = Command::new("cp");
+    copy.arg("-a").arg(server.folder().join("restored/.")).arg(server.data_dir());
+    assert!(copy.status().unwrap().success());
+    let mut start = Command::new(subject().path);
+    start.arg("--data-dir").arg(server.data_dir());
+    start
+        .args(["--listen-peer-urls=http://127.0.0.1:0", "--listen-client-urls=http://127.0.0.1:0"]);
+    let output = start.arg("--advertise-client-urls=http://127.0.0.1:1").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(log.contains("copy the restored directory again"), "{log}");
+}

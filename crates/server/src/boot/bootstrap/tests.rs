@@ -425,7 +425,43 @@ fn an_old_log_is_rejected_after_the_member_has_written_without_it() {
     assert!(has(&member, "key-1") && has(&member, "late-19") && !has(&member, "new"));
 }
 
-/// Like the previous test, but `snap` keeps the raft snapshots that the member took after it had imported the database.
+/// The start without the log has added more entries than the store had lacked.
+#[test]
+fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
+    for has_late_write in [false, true] {
+        let separate = Config { wal_dir: Some("/log".into()), ..Config::default() };
+        let mut directory = Directory::filled(separate);
+        if has_late_write {
+            let before = directory.copy();
+            let mut member = directory.start().unwrap();
+            put(&mut member, "late");
+            stop(member);
+            directory.remove("store");
+            directory.fs.create_dir_all(Path::new("/data/member/store")).unwrap();
+            for name in before.names("store") {
+                let path = format!("{MEMBER}/store/{name}");
+                directory.write(&path, &before.fs.read(Path::new(&path)).unwrap());
+            }
+        }
+        let wal_dir = directory.config.wal_dir.take();
+        let mut member = directory.start().expect("a single member starts without its log");
+        (0..10).for_each(|number| put(&mut member, &format!("new-{number}")));
+        stop(member);
+        directory.config.wal_dir = wal_dir;
+        if has_late_write {
+            let error = error_text(&directory.start().expect_err("only the log has `late`"));
+            assert!(error.contains("move /data/member/store away"), "{error}");
+            directory.remove("store");
+        }
+        let member = directory.start().unwrap();
+        assert_eq!(
+            (has(&member, "late"), has(&member, "new-1")),
+            (has_late_write, !has_late_write)
+        );
+    }
+}
+
+/// `snap` keeps the raft snapshots that the member took after it had imported the database.
 #[test]
 fn an_old_log_is_also_rejected_if_snapshots_are_newer_than_the_database() {
     let config = Config { snapshot_count: 5, max_wals: 100, ..Config::default() };
