@@ -122,7 +122,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "simulated-mixed",
         property: "20,000 simulated clusters with mishaps and damage together lose only the writes that they must",
-        duration: "15 min",
+        duration: "10 min",
         steps: &[
             "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",
             "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",

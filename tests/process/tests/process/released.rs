@@ -148,7 +148,7 @@ async fn content(server: &Server, expected: &Value) -> Value {
         "revision": revision,
         "keys": { "count": past.len(), "sha256": digest(&past) },
         "hashes": hashes,
-        "history": history(server, compacted + 1, revision).await,
+        "history": history(server, compacted.max(0) + 1, revision).await,
         "leases": leases(server).await,
         "answered": later_writes(&now, revision, &expected["answered"]),
     })

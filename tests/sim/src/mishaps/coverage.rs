@@ -19,6 +19,7 @@ crate::coverage::points! {
     EmptiedStopped "emptied members stopped",
     RolledBackStopped "rolled-back members stopped",
     OtherHistoryStopped "members with another history stopped",
+    ExpelledStopped "expelled members stopped for good",
     DuplicatesStopped "second processes stopped",
     Recoveries "members voting again after all reports",
     SetAside "directories set aside",

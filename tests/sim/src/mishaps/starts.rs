@@ -143,6 +143,7 @@ impl World {
                 });
                 self.refused(n);
                 self.hosts[n].volume.is_expelled = self.has_learned_expulsion(&process, exit);
+                self.coverage.add(Point::ExpelledStopped, self.hosts[n].volume.is_expelled.into());
                 let others_lead =
                     (0..self.size).filter_map(|n| self.member(n)).any(|other| other.raft().leads);
                 if matches!(exit, Exit::OtherHistory(_))

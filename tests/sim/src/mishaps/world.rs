@@ -214,10 +214,11 @@ impl World {
             if !self.has_damage {
                 self.start_or_search(n);
             }
+            let is_unrelated = n == self.size;
             let Some(process) = self.process(n) else { continue };
             process.clock.store((now - process.started) * TICK_MILLIS, Ordering::Relaxed);
             process.member.tick();
-            if process.member.raft().lead != 0 {
+            if process.member.raft().lead != 0 && !is_unrelated {
                 let forced_at = process.member.greeting(0).history.forced_at;
                 self.led_at.insert(forced_at, now);
             }
