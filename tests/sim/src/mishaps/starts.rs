@@ -120,7 +120,8 @@ impl World {
             (self.hosts[n].volume.loss, self.hosts[n].volume.damage.promised) =
                 (None, <_>::default());
             self.fork(n, Point::LostByForce);
-        } else if was_expelled {
+        } else if was_expelled && greeting.at_start.term > 1 {
+            // A log that has lost all its elections equals one that an operator has just restored.
             self.violated("an expelled member does not start again", format!("{n} starts"));
         }
         Ok(())

@@ -111,7 +111,7 @@ pub(crate) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
     if !server.is_ticket_of(member, ticket).await {
         return http_error(StatusCode::FORBIDDEN, "the member does not confirm this request");
     }
-    match blocking(server, move |shared| messages::supply_records(&shared, &body)).await {
+    match blocking(server, move |shared| messages::supply_records(shared, &body)).await {
         Some(response) => http_response(StatusCode::OK, "application/protobuf", response),
         None => http_error(StatusCode::SERVICE_UNAVAILABLE, "the member is stopping"),
     }
