@@ -1318,11 +1318,22 @@ spec:
     - alert: quorateBackupLags
       annotations:
         description: According to {{ $labels.instance }}, the backup of {{ $labels.job
-          }} lacks the last {{ $value | humanizeDuration }}. The members log the reason
-          in the line "failed to write the backup".
-        summary: Changes do not reach the continuous backup.
+          }} has lacked changes or objects for {{ $value | humanizeDuration }}. The
+          members log the reason in the line "failed to write the backup".
+        summary: The continuous backup cannot restore the present state.
       expr: quorate_backup_lag_seconds{namespace="default",job="quorate-peers"} > 120
       for: 3m
+      labels:
+        severity: warning
+    - alert: quorateBackupFails
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} may be unable to take
+          over the backup, or to delete its old objects. It logs the reason in the line
+          "failed to write the backup".'
+        summary: A member keeps failing at the continuous backup.
+      expr: increase(quorate_backup_failures_total{namespace="default",job="quorate-peers"}[15m])
+        > 0
+      for: 30m
       labels:
         severity: warning
     - alert: quorateRepairWaits

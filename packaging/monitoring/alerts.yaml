@@ -297,10 +297,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Changes do not reach the continuous backup.
+          summary: The continuous backup cannot restore the present state.
           description: >-
-            According to {{ $labels.instance }}, the backup of {{ $labels.job }} lacks the last
+            According to {{ $labels.instance }}, the backup of {{ $labels.job }} has lacked changes or objects for
             {{ $value | humanizeDuration }}. The members log the reason in the line "failed to write the backup".
+
+      - alert: quorateBackupFails
+        expr: increase(quorate_backup_failures_total{job=~".*(etcd|quorate).*"}[15m]) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member keeps failing at the continuous backup.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} may be unable to take over the backup, or to delete its old
+            objects. It logs the reason in the line "failed to write the backup".
 
       - alert: quorateRepairWaits
         expr: quorate_repair_waiting{job=~".*(etcd|quorate).*"} == 1

@@ -217,7 +217,8 @@ pub const TESTS: &[Long] = &[
         property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
         duration: "20 min",
         steps: &[
-            "QUORATE_BACKUP_FAULTS=50 cargo xtask test -p quorate-process --test process backups::faults",
+            "cargo build --release -p quorate --features quorate/failpoints",
+            "QUORATE_BIN=$PWD/target/release/quorate QUORATE_BACKUP_FAULTS=50 cargo xtask test -p quorate-process --test process backups::faults",
             "cargo xtask test -p quorate-kubernetes --test long continuous_backup::",
         ],
     },

@@ -43,11 +43,19 @@ pub(crate) struct Header {
     pub retention_millis: i64,
     #[prost(string, tag = "9")]
     pub release: String,
-    /// A hash of the public keys. The keys themselves would let a reader of the target forge objects.
+    /// See [`keys::recipients`](crate::keys::recipients).
     #[prost(bytes = "vec", tag = "10")]
     pub recipients: Vec<u8>,
     #[prost(bytes = "vec", repeated, tag = "11")]
     pub wrapped_keys: Vec<Vec<u8>>,
+    /// 0 if the writer's release has not recorded this and the next two fields.
+    #[prost(uint64, tag = "12")]
+    pub cluster_id: u64,
+    #[prost(string, tag = "13")]
+    pub writer_name: String,
+    /// The number of keys when the block was written.
+    #[prost(int64, tag = "14")]
+    pub key_count: i64,
 }
 
 /// The time at which the writer's member had applied an entry, and the revision after it.
@@ -228,6 +236,14 @@ pub(crate) fn download(
 /// Checks a whole object, and returns its last block.
 pub(crate) fn last_block(target: &dyn Target, object: Name) -> Result<Block> {
     download(target, object)?.last().expect("there is a block or an error")
+}
+
+/// Like [`last_block`], but returns `None` for an object that is damaged or unreadable.
+pub(crate) fn last_block_if_intact(target: &dyn Target, object: Name) -> Result<Option<Block>> {
+    match last_block(target, object) {
+        Err(error) if error.bad_object().is_some() => Ok(None),
+        block => block.map(Some),
+    }
 }
 
 /// Counts the items of a block even if its checksum is wrong, for the fuzzer.

@@ -1,6 +1,7 @@
 //! Arranges the names of a target's objects in timelines.
 
-use crate::name::{Kind, Name, Run};
+use crate::clock_check::SET_BACK_MAX_MILLIS;
+use crate::name::{Kind, Name, Root, Run};
 use crate::target::UNFINISHED_SUFFIX;
 use crate::{Position, Result, Target};
 use std::cmp::Reverse;
@@ -26,6 +27,8 @@ pub struct Timeline {
     pub id: u64,
     /// The last state.
     pub end: Position,
+    /// The time of the last object, which can be a sign of life.
+    pub(crate) alive_until: i64,
     pub(crate) last_object: Name,
     pub(crate) runs: Vec<Run>,
     pub(crate) parts: Vec<Part>,
@@ -71,7 +74,8 @@ impl Catalog {
                 catalog.runs.entry(name.run.id).or_default().push(name);
             } else if let Some(name) = text.strip_suffix(UNFINISHED_SUFFIX).and_then(Name::parse) {
                 catalog.unfinished.push(name);
-            } else {
+            } else if bytes > 0 || !(text.is_empty() || Root::parse(&text).is_some()) {
+                // The other objects are those with which a console of S3 shows a folder.
                 catalog.foreign.push(text);
             }
         }
@@ -117,7 +121,7 @@ impl Catalog {
                 .extend(own.iter().filter(|_| !is_duplicate).map(|part| (part.name, part.end)));
             !is_duplicate
         });
-        timelines.sort_by_key(|timeline| timeline.end.time);
+        timelines.sort_by_key(|timeline| timeline.alive_until);
         timelines
     }
 
@@ -130,10 +134,13 @@ impl Catalog {
         runs.reverse();
 
         let (mut parts, mut bases, mut end) = (Vec::new(), Vec::new(), Position::default());
+        let mut last_sign = 0;
         for (position, run) in runs.iter().enumerate() {
             let limit = runs.get(position + 1).map_or(u64::MAX, |next| next.start);
             for &name in &self.runs[&run.id] {
-                if name.kind.has_entries()
+                if name.is_sign_of_life() {
+                    last_sign = name.end.time.max(last_sign);
+                } else if name.kind.has_entries()
                     && name.after < limit
                     && name.end.index.min(limit) > end.index
                 {
@@ -152,7 +159,8 @@ impl Catalog {
         let last_base =
             bases.last().filter(|base| base.end.index > end.index).map(|base| (*base, base.end));
         let (last_object, end) = last_base.or(parts.last().map(|part| (part.name, end)))?;
-        Some(Timeline { id, end, last_object, runs, parts, bases })
+        let alive_until = end.time.max(last_sign);
+        Some(Timeline { id, end, alive_until, last_object, runs, parts, bases })
     }
 
     pub(crate) fn is_complete_base(&self, name: Name) -> bool {
@@ -191,10 +199,35 @@ impl Timeline {
         self.spans().pop().filter(|span| span.end.index == self.end.index)?.bases.last().copied()
     }
 
+    pub(crate) fn root(&self) -> Root {
+        self.last_object.run.root
+    }
+
+    /// Returns the time of the oldest object.
+    pub(crate) fn began(&self) -> i64 {
+        let (base, part) = (self.bases.first(), self.parts.first());
+        let first = [base.map(|base| base.end.time), part.map(|part| part.end.time)];
+        first.into_iter().flatten().fold(self.end.time, i64::min)
+    }
+
+    /// Returns true if the clusters of both timelines have run at the same time.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.began() < other.alive_until && other.began() < self.alive_until
+    }
+
+    /// Returns the object that shows whether this timeline has the last request of a shorter one. That request is the
+    /// entry `request`, and the shorter timeline ends with the entry `end`.
+    pub(crate) fn witness(&self, request: u64, end: u64) -> Option<Name> {
+        let part =
+            self.parts.iter().find(|part| part.name.after < request && request <= part.end.index);
+        let base = self.bases.iter().find(|base| (request..=end).contains(&base.end.index));
+        part.map(|part| part.name).or(base.copied())
+    }
+
     /// Returns the name of the folder with the timeline's objects.
     #[must_use]
     pub fn folder(&self) -> String {
-        self.last_object.run.root.to_string()
+        self.root().to_string()
     }
 }
 
@@ -203,7 +236,12 @@ impl Span<'_> {
     pub fn time_gaps(&self) -> impl Iterator<Item = Range<i64>> {
         let starts = std::iter::once(self.start).chain(self.parts.iter().map(|part| part.end));
         let late = starts.zip(self.parts).filter(|(_, part)| part.name.kind == Kind::LatePart);
-        late.map(|(start, part)| start.time.saturating_add(1)..part.end.time)
-            .filter(|gap| !gap.is_empty())
+        late.map(|(start, part)| {
+            // Times never decrease. So if they stand still, the earlier ones can be from a clock that was ahead.
+            let is_stopped = part.end.time == start.time && part.end.revision > start.revision;
+            let doubt = if is_stopped { SET_BACK_MAX_MILLIS } else { 0 };
+            start.time.saturating_add(1 - doubt)..part.end.time
+        })
+        .filter(|gap| !gap.is_empty())
     }
 }

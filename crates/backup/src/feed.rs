@@ -1,8 +1,12 @@
 //! The state that a member shares with its writer: the times of the applied entries, and the reports of its peers.
 
 use crate::block::Mark;
-use crate::{Position, Settings};
+use crate::clock_check::{ClockCheck, Now, origin};
+use crate::name::Name;
+use crate::peers::{Peers, Report};
+use crate::{Position, Settings, millis};
 use apply::{Image, StateMachine};
+use mvcc::{KeyRange, Read as _};
 use parking_lot::{Mutex, MutexGuard};
 use raftpb::Entry;
 use std::time::Duration;
@@ -13,6 +17,12 @@ pub const POLL_PERIOD: Duration = Duration::from_secs(1);
 /// A member may lack entries if the leader has not confirmed its state for this long.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(3);
 
+/// The time for which [`Status`] has the text of an error.
+const ERROR_AGE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The time between two log lines with the same error.
+const LOG_PERIOD: Duration = Duration::from_secs(60);
+
 /// Only the last batch of each such period has a note.
 const RESOLUTION_MILLIS: i64 = 100;
 
@@ -21,34 +31,10 @@ limits::limit! {
     const BACKUP_NOTES_MAX: usize = 16_384, random_min 8;
 }
 
-/// The readings of a member's clocks.
-#[derive(Debug, Clone, Copy)]
-pub struct Now {
-    /// The time since the start of the member.
-    pub monotonic: Duration,
-    /// The time of day, which can jump.
-    pub unix_millis: i64,
-}
-
-/// The message with which members agree on one writer. A wrong one only causes duplicates or a delay.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Report {
-    #[prost(uint64, tag = "1")]
-    pub(crate) member: u64,
-    /// A hash. Members with different locations write separate backups.
-    #[prost(bytes = "vec", tag = "2")]
-    location: Vec<u8>,
-    #[prost(bool, tag = "3")]
-    pub(crate) is_writing: bool,
-    /// The last index that this member's writer has found restorable.
-    #[prost(uint64, tag = "4")]
-    saved: u64,
-}
-
 /// The state of the backup, as one member knows it.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
-    /// The age of the oldest change that may be missing from the backup.
+    /// The age of the oldest change that may be missing from the backup, or of a doubt that it can be restored.
     pub lag: Duration,
     /// The last entry that any member has uploaded.
     pub saved_index: u64,
@@ -56,7 +42,7 @@ pub struct Status {
     pub is_writing: bool,
     /// The number of this process's failed attempts.
     pub failures: u64,
-    /// The reason for the last of them.
+    /// The reason for the last of them, if it is recent.
     pub last_error: String,
 }
 
@@ -68,6 +54,9 @@ pub(crate) struct Note {
     pub last_request: Mark,
     /// Whether the entries since the previous note can be much older than this one.
     pub is_late: bool,
+    /// Whether the time is from a clock that no poll has confirmed yet.
+    pub is_unconfirmed: bool,
+    pub key_count: i64,
     applied_at: Duration,
 }
 
@@ -85,15 +74,24 @@ pub(crate) struct State {
     pub image: Option<(Image, Note)>,
     /// The member has all entries that were committed before this time.
     pub confirmed_at: Option<Duration>,
-    pub peers: Vec<Report>,
+    pub peers: Peers,
+    pub clock: ClockCheck,
     pub saved_by_peers: u64,
     pub saved: u64,
     pub claimed_until: Duration,
+    /// The base from which this member's writer would restore the newest state.
+    pub base: Option<Name>,
+    in_doubt_since: Option<Duration>,
     failures: u64,
-    last_error: String,
+    last_error: Option<(Duration, String)>,
 }
 
 impl State {
+    /// Records whether the saved entries are known to be restorable.
+    pub(crate) fn set_restorable(&mut self, is_restorable: bool, now: Duration) {
+        self.in_doubt_since = self.in_doubt_since.or(Some(now)).filter(|_| !is_restorable);
+    }
+
     pub(crate) fn is_current(&self, now: Duration) -> bool {
         self.confirmed_at.is_some_and(|confirmed| now <= confirmed + CONFIRMATION_AGE_MAX)
     }
@@ -121,6 +119,7 @@ impl State {
                 let is_coarse = last.applied_at > first.applied_at + CONFIRMATION_AGE_MAX;
                 Note {
                     is_late: first.is_late || last.is_late || is_coarse,
+                    is_unconfirmed: first.is_unconfirmed || last.is_unconfirmed,
                     applied_at: first.applied_at,
                     ..last
                 }
@@ -138,7 +137,8 @@ impl Feed {
         settings: Settings,
         clock: impl Fn() -> Now + Send + Sync + 'static,
     ) -> Self {
-        Self { member, settings, clock: Box::new(clock), state: Mutex::default() }
+        let state = Mutex::new(State { clock: ClockCheck::new(clock()), ..State::default() });
+        Self { member, settings, clock: Box::new(clock), state }
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -170,9 +170,13 @@ impl Feed {
             term: machine.term(),
             last_request: request.or(previous.map(|note| note.last_request)).unwrap_or_default(),
             is_late: previous.is_none() || !state.is_current(now.monotonic),
+            is_unconfirmed: !state.clock.trusts(now),
+            key_count: machine.mvcc().views().latest().count(KeyRange::From(b"\0")),
             applied_at: now.monotonic,
         };
-        let period = |note: &Note| (note.position.time / RESOLUTION_MILLIS, note.is_late);
+        let period = |note: &Note| {
+            (note.position.time / RESOLUTION_MILLIS, note.is_late, note.is_unconfirmed)
+        };
         if let Some(replaced) = state.notes.pop_if(|last| period(last) == period(&note)) {
             note.applied_at = replaced.applied_at;
         }
@@ -187,17 +191,25 @@ impl Feed {
         let mut state = self.lock();
         let note =
             state.notes.last().filter(|note| note.position.index == machine.consistent_index());
-        state.image = note.map(|note| (machine.image(), *note));
+        state.image = note.filter(|note| !note.is_unconfirmed).map(|note| (machine.image(), *note));
     }
 
-    /// Receives the reports that were requested at `started`. `is_confirmed` is the result of a linearizable read that
-    /// followed them.
-    pub fn polled(&self, started: Duration, mut peers: Vec<Report>, is_confirmed: bool) {
-        let own = self.report();
-        peers.retain(|peer| peer.location == own.location && peer.member != own.member);
-        let mut state = self.lock();
+    /// Receives a reply or `None` for each other member, which were requested at `started`. `is_confirmed` is the result
+    /// of a linearizable read that followed them.
+    pub fn polled(&self, started: Duration, replies: Vec<Option<Report>>, is_confirmed: bool) {
+        let peers = Peers::new(&self.report(), replies);
+        let state = &mut *self.lock();
+        let now = self.now();
+        if let Some(right_origins) = state.clock.compare(now, started, &peers) {
+            for note in state.notes.iter_mut().filter(|note| note.is_unconfirmed) {
+                if !right_origins.contains(&origin(note.position.time, note.applied_at)) {
+                    (note.position.time, note.is_late) = (now.unix_millis, true);
+                }
+                note.is_unconfirmed = false;
+            }
+        }
         state.saved_by_peers =
-            peers.iter().map(|peer| peer.saved).fold(state.saved_by_peers, u64::max);
+            peers.reports.iter().map(|peer| peer.saved).fold(state.saved_by_peers, u64::max);
         state.peers = peers;
         state.confirmed_at = state.confirmed_at.max(is_confirmed.then_some(started));
     }
@@ -207,12 +219,17 @@ impl Feed {
         let location =
             crate::block::checksum(self.settings.location.trim_end_matches('/').as_bytes())
                 .to_vec();
-        let state = self.lock();
+        let (now, state) = (self.now(), self.lock());
         Report {
             member: self.member,
             location,
-            is_writing: state.is_writing(self.now().monotonic),
+            is_writing: state.is_writing(now.monotonic),
             saved: state.saved,
+            retention_millis: millis(self.settings.retention),
+            encrypts: !self.settings.keys.is_empty(),
+            time: now.unix_millis,
+            base: state.base.map(|base| base.to_string()).unwrap_or_default(),
+            has_doubt: state.in_doubt_since.is_some(),
         }
     }
 
@@ -221,24 +238,42 @@ impl Feed {
         let (now, state) = (self.now().monotonic, self.lock());
         let known_until =
             if state.is_current(now) { now } else { state.confirmed_at.unwrap_or_default() };
+        let doubts = [state.unsaved().first().map(|note| note.applied_at), state.in_doubt_since];
+        let recent = state.last_error.as_ref().filter(|(at, _)| now < *at + ERROR_AGE_MAX);
         Status {
-            lag: now.saturating_sub(
-                state
-                    .unsaved()
-                    .first()
-                    .map_or(known_until, |note| note.applied_at.min(known_until)),
-            ),
+            lag: now.saturating_sub(doubts.into_iter().flatten().fold(known_until, Duration::min)),
             saved_index: state.saved.max(state.saved_by_peers),
             is_writing: state.is_writing(now),
             failures: state.failures,
-            last_error: state.last_error.clone(),
+            last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }
     }
 
+    /// Returns an error if this member must leave the backup to the others.
+    pub(crate) fn check_may_upload(&self) -> crate::Result<()> {
+        let state = self.lock();
+        let reason = if self.settings.keys.is_empty() && state.peers.any_encrypts() {
+            "other members encrypt the backup: give it their --backup-public-key-file"
+        } else if state.clock.is_outvoted {
+            "its clock differs from those of most members: correct it"
+        } else {
+            return Ok(());
+        };
+        Err(crate::Error::Other(format!("this member uploads nothing, because {reason}")))
+    }
+
     pub(crate) fn failed(&self, error: &crate::Error) {
-        let mut state = self.lock();
-        (state.failures, state.last_error) = (state.failures + 1, error.to_string());
+        let (now, text, mut state) = (self.now().monotonic, go::error_text(error), self.lock());
+        state.failures += 1;
+        if state
+            .last_error
+            .as_ref()
+            .is_some_and(|(at, last)| *last == text && now < *at + LOG_PERIOD)
+        {
+            return;
+        }
+        state.last_error = Some((now, text.clone()));
         drop(state);
-        tracing::warn!(error = go::error_text(error), "failed to write the backup");
+        tracing::warn!(error = text, "failed to write the backup");
     }
 }

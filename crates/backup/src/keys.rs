@@ -3,6 +3,7 @@
 
 use crate::{Error, Result};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::digest::{SHA256, digest};
 use bech32::{Bech32, Hrp};
 use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_AES_256 as HPKE;
 use rustls::crypto::hpke::{EncapsulatedSecret, Hpke as _, HpkePrivateKey, HpkePublicKey};
@@ -61,13 +62,30 @@ fn read_keys(path: &Path, prefix: Hrp, expected: &str) -> Result<Vec<Vec<u8>>> {
     }
 }
 
-/// Returns a new public key and its private key, as texts.
-pub fn generate_keys() -> Result<(String, String)> {
+/// Returns a hash that identifies a list of keys. The keys themselves would let a reader of the target forge objects.
+pub(crate) fn recipients(keys: &[PublicKey]) -> Vec<u8> {
+    let keys = Vec::from_iter(keys.iter().flat_map(|key| key.0.clone()));
+    digest(&SHA256, &keys).as_ref()[..8].to_vec()
+}
+
+/// Returns the name under which `quorate backup list` and the doctor show a list of keys.
+#[must_use]
+pub fn fingerprint(keys: &[PublicKey]) -> String {
+    hex(&recipients(keys))
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns a new public key, its private key and their [`fingerprint`], as texts.
+pub fn generate_keys() -> Result<(String, String, String)> {
     let (public, private) = HPKE.generate_key_pair().map_err(Error::other)?;
     Ok((
         bech32::encode::<Bech32>(PUBLIC_PREFIX, &public.0).map_err(Error::other)?,
         bech32::encode_upper::<Bech32>(PRIVATE_PREFIX, private.secret_bytes())
             .map_err(Error::other)?,
+        fingerprint(&[PublicKey(public.0)]),
     ))
 }
 

@@ -7,17 +7,22 @@
 //! Invariants:
 //! - a name is written with only one content, so writers need no lock;
 //! - a writer continues a timeline only if its own log has that timeline's last request;
+//! - a restore chooses between two timelines only if one is the ancestor or a duplicate of the other;
 //! - an object is deleted only after the one that replaces it was read back.
 //!
 //! This crate is not part of the API.
 
 mod block;
 mod catalog;
+mod clock_check;
 mod feed;
 mod keys;
 mod name;
+mod peers;
 mod plan;
 mod replay;
+mod select;
+mod summary;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -26,14 +31,18 @@ mod writer;
 
 pub use block::read_unchecked;
 pub use catalog::{Catalog, Span, Timeline};
-pub use feed::{Feed, Now, POLL_PERIOD, Report, Status};
-pub use keys::{PrivateKey, PublicKey, generate_keys};
+pub use clock_check::Now;
+pub use feed::{Feed, POLL_PERIOD, Status};
+pub use keys::{PrivateKey, PublicKey, fingerprint, generate_keys};
 pub use name::Position;
+pub use peers::Report;
 pub use plan::Goal;
-pub use replay::{Replayed, Request, replay};
-pub use target::{Folder, Target, open};
+pub use replay::{Replayed, replay};
+pub use select::{Request, locate};
+pub use summary::Summary;
+pub use target::{Folder, Notify, Patient, Target, open};
 pub use verify::verify;
-pub use writer::{Job, Step, Writer};
+pub use writer::{Job, Source, Step, Writer};
 
 use std::time::Duration;
 
@@ -65,6 +74,20 @@ pub enum Error {
     /// The object with this name has the wrong content.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
+    /// The target works, but does not return the object with this name. It may be in an archive.
+    #[error("{0} cannot be read: {1}")]
+    Unreadable(String, String),
+    /// The target has an outage that can end without an operator.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The request is for a state after the last one of this timeline.
+    #[error("the backup ends with revision {}", end.revision)]
+    AfterEnd {
+        /// The id of the newest timeline.
+        timeline: u64,
+        /// Its last state.
+        end: Position,
+    },
     /// The backup has no single state that matches a request.
     #[error("{0}")]
     NoState(String),
@@ -76,6 +99,14 @@ pub enum Error {
 impl Error {
     fn other(error: impl std::error::Error) -> Self {
         Self::Other(go::error_text(&error))
+    }
+
+    /// Returns the name of an object that exists, but is of no use.
+    fn bad_object(&self) -> Option<&str> {
+        match self {
+            Self::Damaged(name, _) | Self::Unreadable(name, _) => Some(name),
+            _ => None,
+        }
     }
 }
 

@@ -107,6 +107,11 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
+    /// Returns true for a part without entries. It only shows that its cluster was running at its time.
+    pub(crate) fn is_sign_of_life(&self) -> bool {
+        self.kind == Kind::Part && self.after == self.end.index
+    }
+
     pub(crate) fn damaged(&self, reason: &'static str) -> crate::Error {
         crate::Error::Damaged(self.to_string(), reason)
     }

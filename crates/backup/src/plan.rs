@@ -1,8 +1,8 @@
-//! Selects the objects from which a state is restored. It never guesses between histories.
+//! Selects the objects of a timeline from which a state is restored.
 
 use crate::catalog::Part;
 use crate::name::Name;
-use crate::{Catalog, Error, Position, Result, Span, Target, Timeline, block};
+use crate::{Error, Position, Result, Span, Target, Timeline, block};
 
 /// The state to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,12 +25,9 @@ pub(crate) struct Plan {
     pub revision: i64,
 }
 
-fn no_state(text: &str) -> Error {
+pub(crate) fn no_state(text: &str) -> Error {
     Error::NoState(text.to_owned())
 }
-
-const NOT_COVERED: &str =
-    "the backup does not contain the requested state: select another time or revision";
 
 impl Goal {
     /// Returns whether a position is before, at or after the goal.
@@ -43,15 +40,32 @@ impl Goal {
         }
     }
 
-    fn span(self, timeline: &Timeline) -> Option<Span<'_>> {
+    pub(crate) fn span(self, timeline: &Timeline) -> Option<Span<'_>> {
         timeline
             .spans()
             .into_iter()
             .find(|span| self.order_of(span.start).is_le() && self.order_of(span.end).is_ge())
     }
 
+    /// Returns the reason why the goal is in no span of a timeline.
+    pub(crate) fn not_in(self, timeline: &Timeline) -> Error {
+        let first = timeline.parts.first().map(|part| part.end).into_iter();
+        let first = first.chain(timeline.bases.first().map(|base| base.end)).min();
+        if self.order_of(timeline.end).is_lt() {
+            Error::AfterEnd { timeline: timeline.id, end: timeline.end }
+        } else if first.is_some_and(|first| self.order_of(first).is_le()) {
+            no_state(
+                "a base or a part of the requested state is missing or has expired: select another time or revision",
+            )
+        } else {
+            no_state(
+                "the backup does not contain the requested state: select another time or revision",
+            )
+        }
+    }
+
     /// Returns the first object that reaches the goal. Timelines that share it have the same state.
-    fn object(self, timeline: &Timeline) -> Option<Name> {
+    pub(crate) fn object(self, timeline: &Timeline) -> Option<Name> {
         let span = self.span(timeline)?;
         let part = span.parts.iter().find(|part| self.order_of(part.end).is_ge());
         Some(
@@ -61,39 +75,8 @@ impl Goal {
     }
 }
 
-/// Returns the only timeline that has the goal and contains `run`, or an error.
-pub(crate) fn select(catalog: &Catalog, goal: Goal, run: Option<u64>) -> Result<Timeline> {
-    let mut timelines = catalog.timelines();
-    if let Some(id) = run {
-        let is_exact =
-            matches!(goal, Goal::Index(_)) || timelines.iter().any(|timeline| timeline.id == id);
-        timelines.retain(|timeline| !is_exact && timeline.runs.iter().any(|run| run.id == id));
-        if timelines.is_empty() {
-            return catalog.timeline(id).ok_or_else(|| no_state("the backup has no such timeline"));
-        }
-    }
-    if timelines.is_empty() {
-        return Err(no_state("there is no backup at this location"));
-    }
-    timelines.retain(|timeline| goal == Goal::Newest || goal.span(timeline).is_some());
-    let newest = timelines.pop().ok_or_else(|| no_state(NOT_COVERED))?;
-    let origin = newest.last_object.run.root;
-    let competes = |other: &Timeline| match goal {
-        // A cluster that was started by mistake is newer, but has started below the revision of the real one.
-        Goal::Newest => {
-            !other.bases.is_empty()
-                && (other.end.revision > origin.revision || other.last_object.run.root == origin)
-        }
-        _ => goal.object(other) != goal.object(&newest),
-    };
-    match timelines.iter().any(competes) {
-        true => Err(no_state("several timelines match: select one with --timeline")),
-        false => Ok(newest),
-    }
-}
-
 pub(crate) fn plan(target: &dyn Target, timeline: &Timeline, goal: Goal) -> Result<Plan> {
-    let span = goal.span(timeline).ok_or_else(|| no_state(NOT_COVERED))?;
+    let span = goal.span(timeline).ok_or_else(|| goal.not_in(timeline))?;
     let (index, revision) = match goal {
         Goal::Newest => (timeline.end.index, i64::MAX),
         Goal::Index(index) => (index, i64::MAX),

@@ -3,8 +3,9 @@
 use crate::block::{self, Block, Checksum, take_item};
 use crate::catalog::pieces;
 use crate::name::Name;
-use crate::plan::{Plan, plan, select};
-use crate::{Catalog, Error, Goal, Position, PrivateKey, ProgressCallback, Result, Target};
+use crate::plan::{Plan, plan};
+use crate::select::{Request, select};
+use crate::{Catalog, Error, Goal, Position, ProgressCallback, Result};
 use api::mvccpb::KeyValue;
 use apply::{RestoredMachine, StateMachine};
 use backend::{Flusher, Liveness, Opened, Revision};
@@ -22,18 +23,6 @@ use vfs::Fs;
 const READERS_MIN: u64 = 3;
 const READERS_MAX: u64 = 16;
 const READ_AHEAD_BYTES: u64 = 4 << 20;
-
-/// The arguments of [`replay`].
-pub struct Request<'a> {
-    /// The location of the backup.
-    pub target: &'a dyn Target,
-    /// The state to build.
-    pub goal: Goal,
-    /// The id of one of the timeline's runs.
-    pub timeline: Option<u64>,
-    /// The keys to try on encrypted objects.
-    pub keys: &'a [PrivateKey],
-}
 
 /// A store that was built from a backup.
 #[derive(Debug)]
@@ -57,7 +46,7 @@ pub fn replay(
     progress: &mut ProgressCallback<'_>,
 ) -> Result<Replayed> {
     let mut catalog = Catalog::read(request.target)?;
-    let mut timeline = select(&catalog, request.goal, request.timeline)?;
+    let mut timeline = select(request, &catalog)?;
     let goal =
         if request.goal == Goal::Newest { Goal::Index(timeline.end.index) } else { request.goal };
     let (mut unusable, mut first_error) = (BTreeSet::new(), None);
@@ -70,8 +59,9 @@ pub fn replay(
             Err(error) => error,
         };
         match &error {
-            Error::Missing(name) | Error::Damaged(name, _) if unusable.insert(name.clone()) => {}
-            Error::NoState(_) => return Err(first_error.unwrap_or(error)),
+            Error::Missing(name) | Error::Damaged(name, _) | Error::Unreadable(name, _)
+                if unusable.insert(name.clone()) => {}
+            Error::NoState(_) | Error::AfterEnd { .. } => return Err(first_error.unwrap_or(error)),
             _ => return Err(error),
         }
         if fs.exists(dir).map_err(Error::other)? {
@@ -295,6 +285,16 @@ impl Replayed {
             )
         {}
         Ok(())
+    }
+
+    /// Compacts the store up to a revision, unless it is already compacted that far. Returns the hash of its keys.
+    pub fn hash_after_compaction(&mut self, revision: i64) -> Result<mvcc::KeyHash> {
+        let (mvcc, store) = self.store.machine.mvcc_and_store();
+        if revision > mvcc.compact_revision() {
+            mvcc.compact(store, revision).map_err(Error::other)?;
+            self.commit()?;
+        }
+        self.store.views.latest().hash_by_revision(0).map_err(Error::other)
     }
 
     /// Returns the number of keys at the last revision.

@@ -6,8 +6,11 @@ use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use apply::{RestoredMachine, StateMachine};
 use raftpb::{Entry, HardState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use vfs::{Fs, MemFs};
+
+mod members;
+mod timelines;
 
 const SECOND: u64 = 1000;
 const RETENTION: u64 = 70 * SECOND;
@@ -24,6 +27,10 @@ struct Member {
     log: wal::Wal,
     store: RestoredMachine,
     process: Option<(Arc<Feed>, Writer)>,
+    id: u64,
+    cluster_id: u64,
+    /// The error of the member's clock, in milliseconds.
+    clock_error: Arc<AtomicI64>,
 }
 
 impl Member {
@@ -44,16 +51,37 @@ impl Member {
             persist_checkpoints: true,
             quota_bytes: None,
         };
-        Self { fs, log, store: StateMachine::restore(opened, settings).unwrap(), process: None }
+        Self {
+            fs,
+            log,
+            store: StateMachine::restore(opened, settings).unwrap(),
+            process: None,
+            id: 1,
+            cluster_id: 1,
+            clock_error: Arc::default(),
+        }
+    }
+
+    fn three() -> [Self; 3] {
+        [1, 2, 3].map(|id| Self { id, ..Self::new() })
+    }
+
+    fn feed(&self) -> &Feed {
+        &self.process.as_ref().unwrap().0
     }
 
     fn put(&mut self, value: u64) {
-        let (machine, put) = (
-            &mut self.store.machine,
-            Some(PutRequest { key: "k".into(), value: value.to_string().into(), ..<_>::default() }),
-        );
-        let data =
-            Some(apply::encode_request(&InternalRaftRequest { id: value, put, ..<_>::default() }));
+        let put =
+            Some(PutRequest { key: "k".into(), value: value.to_string().into(), ..<_>::default() });
+        self.append(Some(apply::encode_request(&InternalRaftRequest {
+            id: value,
+            put,
+            ..<_>::default()
+        })));
+    }
+
+    fn append(&mut self, data: Option<bytes::Bytes>) {
+        let machine = &mut self.store.machine;
         let entries = [Entry {
             index: Some(machine.consistent_index() + 1),
             term: Some(1),
@@ -76,7 +104,7 @@ impl Site {
     }
 
     fn use_new_keys(&mut self) {
-        let ((public, private), file) =
+        let ((public, private, _), file) =
             (generate_keys().unwrap(), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, format!("\u{feff}# a comment\r\n\r\n {public}\r\n")).unwrap();
         self.settings.keys = PublicKey::read(file.path()).unwrap();
@@ -95,37 +123,82 @@ impl Site {
     }
 
     fn idle(&self, member: &mut Member) {
-        let (feed, writer) = member.process.get_or_insert_with(|| {
-            let clock = Arc::clone(&self.clock);
-            let now = move || Now {
-                monotonic: Duration::from_millis(clock.load(Relaxed)),
-                unix_millis: clock.load(Relaxed).cast_signed(),
-            };
-            let feed = Arc::new(Feed::new(1, self.settings.clone(), now));
-            (
-                feed.clone(),
-                Writer::new(
-                    feed,
-                    self.target.clone(),
-                    (member.fs.clone(), "/wal".into()),
-                    1,
-                    self.clock.load(Relaxed),
-                ),
-            )
-        });
+        self.idle_together(std::slice::from_mut(member), true);
+    }
+
+    /// Starts the member's process with the site's present settings, unless it runs.
+    fn start(&self, member: &mut Member) {
+        if member.process.is_some() {
+            return;
+        }
+        let (clock, error) = (Arc::clone(&self.clock), Arc::clone(&member.clock_error));
+        let now = move || Now {
+            monotonic: Duration::from_millis(clock.load(Relaxed)),
+            unix_millis: clock.load(Relaxed).cast_signed() + error.load(Relaxed),
+        };
+        let feed = Arc::new(Feed::new(member.id, self.settings.clone(), now));
+        let source = Source {
+            fs: member.fs.clone(),
+            log_dir: "/wal".into(),
+            cluster_id: member.cluster_id,
+            name: "m".into(),
+            min_lease_ttl: 1,
+        };
+        let random = (self.clock.load(Relaxed) << 8) + (member.id << 48);
+        member.process =
+            Some((feed.clone(), Writer::new(feed, self.target.clone(), source, random)));
+    }
+
+    /// Runs the members of one cluster for half a second. Without `hear_each_other`, all reports are lost.
+    fn idle_together(&self, members: &mut [Member], hear_each_other: bool) {
+        members.iter_mut().for_each(|member| self.start(member));
         for _ in 0..10 {
             self.clock.fetch_add(SECOND / 20, Relaxed);
-            feed.polled(feed.now().monotonic, Vec::new(), true);
-            match writer.step() {
-                Step::NeedsImage => feed.supply_image(&member.store.machine),
-                Step::Start(job) => job.run(),
-                Step::Wait(_) | Step::NeedsPoll => {}
+            for number in 0..members.len() {
+                let others = members.iter().filter(|other| other.id != members[number].id);
+                let replies =
+                    others.map(|other| hear_each_other.then(|| other.feed().report())).collect();
+                let Member { process, store, .. } = &mut members[number];
+                let (feed, writer) = process.as_mut().unwrap();
+                feed.polled(feed.now().monotonic, replies, true);
+                match writer.step() {
+                    Step::NeedsImage => feed.supply_image(&store.machine),
+                    Step::Start(job) => job.run(),
+                    Step::Wait(_) | Step::NeedsPoll => {}
+                }
             }
         }
     }
 
+    /// Like [`Site::write`], for a cluster.
+    fn write_together(
+        &self,
+        members: &mut [Member],
+        values: impl IntoIterator<Item = u64>,
+        hear_each_other: bool,
+    ) {
+        for value in values {
+            self.idle_together(members, hear_each_other);
+            members.iter_mut().for_each(|member| member.put(value));
+            self.idle_together(members, hear_each_other);
+        }
+    }
+
+    fn now(&self) -> i64 {
+        self.clock.load(Relaxed).cast_signed()
+    }
+
+    fn error(&self, goal: Goal) -> String {
+        self.value(goal, None).unwrap_err().to_string()
+    }
+
     fn value(&self, goal: Goal, timeline: Option<u64>) -> Result<u64> {
-        let request = Request { target: &*self.target, goal, timeline, keys: &self.private_keys };
+        self.value_of(None, goal, timeline)
+    }
+
+    fn value_of(&self, cluster_id: Option<u64>, goal: Goal, timeline: Option<u64>) -> Result<u64> {
+        let request =
+            Request { target: &*self.target, goal, timeline, cluster_id, keys: &self.private_keys };
         let replayed =
             replay(&request, &(Arc::new(MemFs::new()) as _), "/store".as_ref(), &mut |_, _| {})?;
         Ok(String::from_utf8_lossy(&replayed.page("k".into(), "".into(), 1)?[0].value)

@@ -29,7 +29,7 @@ pub fn verify(
                 read_links(target, name)
                     .inspect_err(|error| has_changed |= matches!(error, Error::Missing(_)))
             });
-            if let Err(error @ Error::Other(_)) = result {
+            if let Err(error @ (Error::Other(_) | Error::Unavailable(_))) = result {
                 return Err(error.clone());
             }
             done += bytes;

@@ -3,12 +3,15 @@
 use crate::commands::times::{time_flag, time_text};
 use crate::progress::Progress;
 use crate::{Call, Command, Exit, Flag, path, size};
-use backup::{Catalog, Error, Goal, PrivateKey, ProgressCallback, Replayed, Request, Target};
+use backup::{
+    Catalog, Error, Goal, Patient, Position, PrivateKey, ProgressCallback, Replayed, Request,
+    Summary, Target,
+};
 use cli::stop::Stop;
 use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 use tempfile::TempDir;
 
 pub const FROM: Flag = Flag::text("from", "continuous backup: a folder or s3://bucket/prefix");
@@ -22,7 +25,7 @@ pub static BACKUP: Command = Command::group(
         &Command::leaf(list, "list", "<backup>", "Prints the times and revisions that can be restored")
             .examples(&["backup list s3://backups/prod # the value of the members' --backup-to"])
             .takes_one_argument(),
-        &Command::leaf(verify, "verify", "<backup>", "Names all damaged, missing and foreign objects")
+        &Command::leaf(verify, "verify", "<backup>", "Names all damaged, unreadable, missing and foreign objects")
             .details("It reads the whole backup, and needs no key. The exit code is 1 if it finds a problem.")
             .takes_one_argument(),
         &Command::leaf(keygen, "keygen", "<private-key-file>", "Creates a private key, and prints its public key")
@@ -35,24 +38,34 @@ fn failed(error: Error) -> Exit {
     Exit::from_error(&error)
 }
 
+fn warn(text: &str) {
+    // An error cannot be reported without stderr.
+    let _ = writeln!(std::io::stderr(), "Warning: {text}");
+}
+
 fn open_argument(call: &Call) -> Result<Arc<dyn Target>, Exit> {
-    backup::open(&String::from_utf8_lossy(&call.args[0])).map_err(failed)
+    backup::open(&String::from_utf8_lossy(&call.args[0]), warn).map_err(failed)
 }
 
 fn list(call: &mut Call) -> Result<(), Exit> {
-    match describe(&Catalog::read(&*open_argument(call)?).map_err(failed)?) {
+    let target = open_argument(call)?;
+    match describe(&*target, &Catalog::read(&*target).map_err(failed)?) {
         text if text.is_empty() => Err(Exit::error("there is no backup at this location")),
         text => call.io.print(text),
     }
 }
 
-fn describe(catalog: &Catalog) -> String {
+fn describe(target: &dyn Target, catalog: &Catalog) -> String {
     let gap = |from, to, reason: &str| {
         format!("  gap         {}  to  {}  {reason}\n", time_text(from), time_text(to))
     };
     let (mut text, mut covered_to) = (String::new(), None);
     for timeline in catalog.timelines() {
         text += &format!("timeline {:016x}, in the folder {}\n", timeline.id, timeline.folder());
+        text += &match Summary::read(target, &timeline) {
+            Ok(summary) => format!("  cluster     {summary}\n"),
+            Err(error) => format!("  cluster     unknown: {error}\n"),
+        };
         let spans = timeline.spans();
         for (number, span) in spans.iter().enumerate() {
             let (start, end) = (span.start, span.end);
@@ -82,12 +95,12 @@ fn describe(catalog: &Catalog) -> String {
 }
 
 fn verify(call: &mut Call) -> Result<(), Exit> {
-    let (catalog, problems) =
-        backup::verify(&*open_argument(call)?, &mut terminal_progress()).map_err(failed)?;
+    let target = Patient::new(open_argument(call)?, warn);
+    let (catalog, problems) = backup::verify(&target, &mut terminal_progress()).map_err(failed)?;
     if problems.is_empty() {
         return call.io.print(format!(
             "{}All objects are intact ({}).\n",
-            describe(&catalog),
+            describe(&target, &catalog),
             size(catalog.total_bytes().cast_signed())
         ));
     }
@@ -98,10 +111,12 @@ fn verify(call: &mut Call) -> Result<(), Exit> {
 }
 
 fn keygen(call: &mut Call) -> Result<(), Exit> {
-    let ((public, private), path) = (backup::generate_keys().map_err(failed)?, path(&call.args[0]));
+    let ((public, private, fingerprint), path) =
+        (backup::generate_keys().map_err(failed)?, path(&call.args[0]));
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| {
-        writeln!(file, "# public key: {public}\n{private}").and_then(|()| file.sync_all())
+        writeln!(file, "# public key: {public}\n# fingerprint: {fingerprint}\n{private}")
+            .and_then(|()| file.sync_all())
     })
     .map_err(|error| {
         Exit::error(format!("cannot create {}: {}", path.display(), go::io_error_text(&error)))
@@ -117,9 +132,12 @@ pub(crate) fn terminal_progress() -> impl FnMut(u64, u64) {
 }
 
 /// A state in a backup.
+#[derive(Clone)]
 pub struct Selection {
     target: Arc<dyn Target>,
-    keys: Vec<PrivateKey>,
+    keys: Arc<[PrivateKey]>,
+    /// The running cluster to which the state must belong, unless `timeline` is set.
+    pub(crate) cluster_id: Option<u64>,
     pub goal: Goal,
     pub timeline: Option<u64>,
 }
@@ -127,10 +145,10 @@ pub struct Selection {
 impl Selection {
     /// Returns `None` without `--from`. `time` and `revision` are names of flags.
     pub fn from_flags(call: &Call, time: &str, revision: &str) -> Result<Option<Self>, Exit> {
-        let Some(location) = call.optional_text(FROM.name)? else {
+        if call.optional_text(FROM.name)?.is_none() {
             return reject_flags(call, &[TIMELINE.name, PRIVATE_KEY_FILE.name], "requires --from")
                 .map(|()| None);
-        };
+        }
         let goal = if call.is_set(time) {
             reject_flags(call, &[revision], &format!("cannot be combined with --{time}"))?;
             Goal::Time(time_flag(call, time)?.timestamp_millis())
@@ -139,6 +157,15 @@ impl Selection {
         } else {
             Goal::Newest
         };
+        Self::new(call, goal).map(Some)
+    }
+
+    /// Reads `--from`, `--timeline` and `--private-key-file`.
+    pub(crate) fn new(call: &Call, goal: Goal) -> Result<Self, Exit> {
+        let location =
+            call.optional_text(FROM.name)?.ok_or_else(|| Exit::bad_args("--from is required"))?;
+        let target = backup::open(location, warn)
+            .map_err(|error| Exit::bad_flag_value(format!("--from: {error}")))?;
         let timeline = call
             .optional_text(TIMELINE.name)?
             .map(|id| u64::from_str_radix(id.trim_end_matches(','), 16))
@@ -147,41 +174,57 @@ impl Selection {
             .optional_text(PRIVATE_KEY_FILE.name)?
             .map(|path| PrivateKey::read(path.as_ref()))
             .transpose();
-        Ok(Some(Self {
-            target: backup::open(location)
-                .map_err(|error| Exit::bad_flag_value(format!("--from: {error}")))?,
-            keys: keys.map_err(failed)?.unwrap_or_default(),
+        Ok(Self {
+            target: Arc::new(Patient::new(target, warn)),
+            keys: keys.map_err(failed)?.unwrap_or_default().into(),
+            cluster_id: None,
             goal,
             timeline: timeline.map_err(|_| {
                 Exit::bad_flag_value("--timeline must be an id from `quorate backup list`")
             })?,
-        }))
+        })
     }
 
-    /// Builds the state in `dir`. If the backup does not have it, the error lists the states that it has.
+    fn request(&self) -> Request<'_> {
+        let Self { target, keys, cluster_id, goal, timeline } = self;
+        Request {
+            target: &**target,
+            goal: *goal,
+            timeline: *timeline,
+            cluster_id: *cluster_id,
+            keys,
+        }
+    }
+
+    /// See [`backup::locate`].
+    pub(crate) fn locate(&self) -> Result<(u64, Position), Error> {
+        backup::locate(&self.request())
+    }
+
+    /// If the backup does not have the state, the error lists the states that it has.
+    pub(crate) fn explain(&self, error: Error) -> Exit {
+        let text = match error {
+            Error::NoState(text) => text,
+            Error::AfterEnd { timeline, end } => format!(
+                "the requested state is after the last one of the backup, and changes may be missing. The newest \
+                 point is revision {} of {}, in the timeline {timeline:016x}",
+                end.revision,
+                time_text(end.time)
+            ),
+            error => return failed(error),
+        };
+        let states = describe(&*self.target, &Catalog::read(&*self.target).unwrap_or_default());
+        Exit::error(format!("{text}\n{states}").trim_end())
+    }
+
+    /// Builds the state in `dir`.
     pub fn replay(
         &self,
         dir: &Path,
         progress: &mut ProgressCallback<'_>,
     ) -> Result<Replayed, Exit> {
-        let request = Request {
-            target: &*self.target,
-            goal: self.goal,
-            timeline: self.timeline,
-            keys: &self.keys,
-        };
-        backup::replay(&request, &(Arc::new(vfs::OsFs) as _), dir, progress).map_err(|error| {
-            match error {
-                Error::NoState(text) => Exit::error(
-                    format!(
-                        "{text}\n{}",
-                        describe(&Catalog::read(request.target).unwrap_or_default())
-                    )
-                    .trim_end(),
-                ),
-                error => failed(error),
-            }
-        })
+        let replayed = backup::replay(&self.request(), &(Arc::new(vfs::OsFs) as _), dir, progress);
+        replayed.map_err(|error| self.explain(error))
     }
 
     /// Builds the state in a directory that is removed with the result, or by a signal. It has the decrypted data.
@@ -189,8 +232,9 @@ impl Selection {
         self,
         mut progress: impl FnMut(u64, u64) + Send + 'static,
     ) -> Result<(Replayed, TempDir), Exit> {
-        static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-        Stop::clean_up_before_end(|| drop(DIRECTORY.get().map(std::fs::remove_dir_all)));
+        static DIRECTORY: Mutex<Option<PathBuf>> = Mutex::new(None);
+        let directory = || DIRECTORY.lock().unwrap_or_else(PoisonError::into_inner);
+        Stop::clean_up_before_end(move || drop(directory().as_ref().map(std::fs::remove_dir_all)));
         let dir = tempfile::Builder::new()
             .prefix("quorate-")
             .permissions(std::fs::Permissions::from_mode(0o700))
@@ -198,7 +242,7 @@ impl Selection {
         let dir = dir.map_err(|error| {
             Exit::error(format!("set TMPDIR to a folder with space for the store: {error}"))
         })?;
-        DIRECTORY.get_or_init(|| dir.path().to_owned());
+        *directory() = Some(dir.path().to_owned());
         let replay = tokio::task::spawn_blocking(move || {
             Ok((self.replay(&dir.path().join("store"), &mut progress)?, dir))
         });

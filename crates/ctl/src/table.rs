@@ -10,6 +10,7 @@ mod additional;
 mod cluster;
 mod explore;
 mod keys;
+mod rehearse;
 pub(crate) mod requests;
 mod usage;
 mod users;
@@ -65,6 +66,7 @@ pub static ROOT: Command = {
             &explore::LS,
             &explore::SEARCH,
             &explore::UNDO,
+            &rehearse::REHEARSE,
         ],
     );
     root.flags = GLOBAL;

@@ -71,6 +71,10 @@ continuousBackup:
 restore:
   # A point of the continuous backup, from `quorate restore --dry-run`. It is used like `file`.
   point: ""
+  # The location to read, and a Secret with its variables. The defaults are those of `continuousBackup`. The members do not
+  # write to this location.
+  from: ""
+  credentialsSecret: ""
   # A Secret with the entry backup.key. Only the restore receives it.
   privateKeySecret: ""
   # Name of a backup, such as 2026-05-31T180000Z.db, for the first start of a new release with one member. See "Restore" in

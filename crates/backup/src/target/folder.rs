@@ -3,8 +3,10 @@
 use crate::name::Root;
 use crate::{Error, Result, Target};
 use bytes::Bytes;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use vfs::{Fs, OpenMode};
 
 pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
@@ -49,19 +51,31 @@ fn or_default_if_missing<T: Default>(result: vfs::Result<T>) -> vfs::Result<T> {
     result.or_else(|error| if error.is_not_found() { Ok(T::default()) } else { Err(error) })
 }
 
+fn read_error(name: &str, error: vfs::Error) -> Error {
+    if error.is_not_found() {
+        Error::Missing(name.to_owned())
+    } else if error.is_unreadable() {
+        Error::Damaged(name.to_owned(), "the disk cannot read it")
+    } else if error.source.kind() == std::io::ErrorKind::PermissionDenied {
+        Error::Unreadable(name.to_owned(), go::io_error_text(&error.source))
+    } else {
+        Error::other(error)
+    }
+}
+
 impl Target for Folder {
     fn list(&self) -> Result<Vec<(String, u64)>> {
         self.files().map_err(Error::other)
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
-        match self.fs.read(&self.dir.join(name)) {
-            Err(error) if error.is_not_found() => Err(Error::Missing(name.to_owned())),
-            Err(error) if error.is_unreadable() => {
-                Err(Error::Damaged(name.to_owned(), "the disk cannot read it"))
-            }
-            content => content.map(Bytes::from).map_err(Error::other),
-        }
+        self.fs.read(&self.dir.join(name)).map(Bytes::from).map_err(|error| read_error(name, error))
+    }
+
+    fn probe(&self, name: &str) -> Result<()> {
+        let file = self.fs.open(&self.dir.join(name), OpenMode::Read);
+        let read = file.and_then(|file| file.read_at(&mut [0], 0));
+        read.map(drop).map_err(|error| read_error(name, error))
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<()> {
@@ -74,5 +88,61 @@ impl Target for Folder {
 
     fn delete(&self, name: &str) -> Result<()> {
         or_default_if_missing(self.fs.remove(&self.dir.join(name))).map_err(Error::other)
+    }
+}
+
+/// A folder of this machine. It fails after its disk was unmounted, instead of filling the one below.
+pub(super) struct MountedFolder {
+    folder: Folder,
+    most_mounts: AtomicUsize,
+}
+
+impl MountedFolder {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        Self { folder: Folder { fs: Arc::new(vfs::OsFs), dir }, most_mounts: AtomicUsize::new(0) }
+    }
+
+    fn mounted(&self) -> Result<&Folder> {
+        let mounts = mounts_on_the_way_to(&self.folder.dir);
+        if self.most_mounts.fetch_max(mounts, Ordering::Relaxed) <= mounts {
+            return Ok(&self.folder);
+        }
+        Err(Error::Other(format!(
+            "the disk of {} is no longer mounted: mount it, or restart the member to use the folder as it is",
+            self.folder.dir.display()
+        )))
+    }
+}
+
+/// Counts the file systems from the root to a path. Unlike the number of a device, this is the same after a new mount.
+fn mounts_on_the_way_to(path: &Path) -> usize {
+    let path = std::path::absolute(path).unwrap_or_default();
+    let existing = path.ancestors().find_map(|dir| dir.canonicalize().ok()).unwrap_or_default();
+    // The dot makes an automounter mount the directory.
+    let dirs = existing.ancestors().filter_map(|dir| dir.join(".").metadata().ok());
+    let mut devices = Vec::from_iter(dirs.map(|dir| dir.dev()));
+    devices.dedup();
+    devices.len()
+}
+
+impl Target for MountedFolder {
+    fn list(&self) -> Result<Vec<(String, u64)>> {
+        self.mounted()?.list()
+    }
+
+    fn get(&self, name: &str) -> Result<Bytes> {
+        self.mounted()?.get(name)
+    }
+
+    fn probe(&self, name: &str) -> Result<()> {
+        self.mounted()?.probe(name)
+    }
+
+    fn put(&self, name: &str, content: Bytes) -> Result<()> {
+        self.mounted()?.put(name, content)
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        self.mounted()?.delete(name)
     }
 }

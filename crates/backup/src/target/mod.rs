@@ -1,15 +1,20 @@
 //! The places in which a backup can be stored.
 
 mod folder;
+mod patient;
 #[cfg(feature = "s3")]
 mod s3;
 
 pub use folder::Folder;
 pub(crate) use folder::UNFINISHED_SUFFIX;
+pub use patient::Patient;
 
 use crate::{Error, Result};
 use bytes::Bytes;
 use std::sync::Arc;
+
+/// Shows a warning to the user.
+pub type Notify = fn(&str);
 
 /// A place that stores named objects.
 pub trait Target: Send + Sync {
@@ -18,6 +23,16 @@ pub trait Target: Send + Sync {
 
     /// Fails with [`Error::Missing`] if the object does not exist.
     fn get(&self, name: &str) -> Result<Bytes>;
+
+    /// Like [`Target::get`], but may read only a part of the object.
+    fn probe(&self, name: &str) -> Result<()> {
+        self.get(name).map(drop)
+    }
+
+    /// Returns true if a call that makes no progress fails after some time.
+    fn has_time_limits(&self) -> bool {
+        false
+    }
 
     /// Stores an object atomically and durably. After an error, the object may still appear.
     fn put(&self, name: &str, content: Bytes) -> Result<()>;
@@ -28,12 +43,13 @@ pub trait Target: Send + Sync {
 
 /// Returns the target for a folder or `s3://bucket/prefix`, without accessing it. No error quotes the location, because
 /// it may contain a secret.
-pub fn open(location: &str) -> Result<Arc<dyn Target>> {
+#[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "only a bucket has warnings"))]
+pub fn open(location: &str, notify: Notify) -> Result<Arc<dyn Target>> {
     let (scheme, rest) = location.split_once("://").unwrap_or(("file", location));
     match &*scheme.to_ascii_lowercase() {
-        "file" if !rest.is_empty() && !rest.starts_with("s3:") => Ok(Arc::new(Folder { fs: Arc::new(vfs::OsFs), dir: rest.into() })),
+        "file" if !rest.is_empty() && !rest.starts_with("s3:") => Ok(Arc::new(folder::MountedFolder::new(rest.into()))),
         #[cfg(feature = "s3")]
-        "s3" => Ok(Arc::new(s3::Bucket::new(rest)?)),
+        "s3" => Ok(Arc::new(s3::Bucket::new(rest, notify)?)),
         #[cfg(not(feature = "s3"))]
         "s3" => Err(Error::Other("this program was built without the Cargo feature `programs`: use a folder".to_owned())),
         _ => Err(Error::Other("the location must be a folder or s3://bucket/prefix; the variable AWS_ENDPOINT_URL selects the server".to_owned())),

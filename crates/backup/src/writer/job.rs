@@ -1,4 +1,5 @@
-//! Long work that must not delay the parts: the upload of a base, and the merging of small parts.
+//! Long work that must not delay the parts: the upload of a base, the merging of small parts, and the listing that
+//! shows whether the timeline is still complete.
 
 use super::base::Base;
 use super::{Context, FAILURE_PAUSE, Step, retention};
@@ -6,7 +7,7 @@ use crate::block::{self, BACKUP_OBJECT_BYTES, Header};
 use crate::catalog::{Part, pieces};
 use crate::feed::Note;
 use crate::name::{Kind, Name, Run};
-use crate::{Catalog, Error, Feed, Result, Timeline};
+use crate::{Catalog, Error, Feed, Position, Result, Timeline};
 use apply::Image;
 use bolt::Source as _;
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,6 +22,8 @@ type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
 pub(super) enum Task {
     Base(Box<Image>, Note),
     Cleanup,
+    /// Only lists the target, because the cluster is idle.
+    Check,
 }
 
 /// Starts one job at a time.
@@ -30,7 +33,8 @@ pub(super) struct Jobs {
     next_pause: Duration,
     cleanup_period: Duration,
     cleanup_at: Duration,
-    last_base: (u64, i64),
+    check_at: Duration,
+    last_base: Position,
 }
 
 impl Jobs {
@@ -44,7 +48,8 @@ impl Jobs {
             next_pause: FAILURE_PAUSE,
             cleanup_period,
             cleanup_at,
-            last_base: (0, 0),
+            check_at: cleanup_at + cleanup_period / 10,
+            last_base: Position::default(),
         }
     }
 
@@ -56,23 +61,42 @@ impl Jobs {
         now >= self.cleanup_at
     }
 
+    pub(super) fn is_check_due(&self, now: Duration) -> bool {
+        now >= self.check_at
+    }
+
+    pub(super) fn saw_base(&mut self, end: Position) {
+        self.last_base = self.last_base.max(end);
+    }
+
     pub(super) fn request_cleanup(&mut self) {
         self.cleanup_at = Duration::ZERO;
     }
 
-    pub(super) fn start(&mut self, context: &Context, run: Run, mut task: Task) -> Step {
+    /// `uploaded` is the end of the run.
+    pub(super) fn start(
+        &mut self,
+        context: &Context,
+        run: Run,
+        uploaded: Position,
+        mut task: Task,
+    ) -> Step {
+        let next_cleanup = context.feed.now().monotonic + self.cleanup_period;
+        // In a busy cluster, the cleanup comes first.
+        self.check_at = next_cleanup + self.cleanup_period / 10;
         match &mut task {
-            Task::Cleanup => self.cleanup_at = context.feed.now().monotonic + self.cleanup_period,
+            Task::Check => {}
+            Task::Cleanup => self.cleanup_at = next_cleanup,
             Task::Base(_, Note { position, .. }) => {
-                // A second attempt needs other names.
-                if position.index == self.last_base.0 {
-                    position.time = self.last_base.1 + 1;
+                // A second base of the same state needs other names, which sort last.
+                if position.index == self.last_base.index {
+                    position.time = self.last_base.time + 1;
                 }
-                self.last_base = (position.index, position.time);
+                self.last_base = *position;
             }
         }
         let outcome = Arc::downgrade(self.running.insert(Arc::default()));
-        Step::Start(Box::new(Job { context: context.clone(), run, task, outcome }))
+        Step::Start(Box::new(Job { context: context.clone(), run, uploaded, task, outcome }))
     }
 
     pub(super) fn take_result(&mut self, now: Duration) -> Option<(Run, Option<Base>)> {
@@ -93,6 +117,7 @@ impl Jobs {
 pub struct Job {
     context: Context,
     run: Run,
+    uploaded: Position,
     task: Task,
     outcome: Weak<Outcome>,
 }
@@ -107,7 +132,8 @@ impl Job {
     }
 
     fn work(&mut self) -> Result<Option<Base>> {
-        let is_base = matches!(self.task, Task::Base(..));
+        let (is_base, is_check) =
+            (matches!(self.task, Task::Base(..)), matches!(self.task, Task::Check));
         if let Task::Base(image, note) = std::mem::replace(&mut self.task, Task::Cleanup) {
             let mut name =
                 Name { run: self.run, after: 0, end: note.position, kind: Kind::BasePiece };
@@ -122,9 +148,20 @@ impl Job {
             tracing::info!(revision = name.end.revision, "uploaded a base of the backup");
         }
         let catalog = Catalog::read(&*self.context.target)?;
-        let Some(timeline) = catalog.timeline(self.run.id) else { return Ok(None) };
+        // A run has no objects until its first upload.
+        let timeline = catalog.timeline(self.run.id).or_else(|| catalog.timeline(self.run.parent));
+        let is_complete = |timeline: &Timeline| {
+            timeline.end.index >= self.uploaded.index && timeline.current_base().is_some()
+        };
+        let Some(timeline) = timeline.filter(is_complete) else {
+            let reason = "objects of the newest state have disappeared from the target: uploading a new base";
+            self.context.feed.failed(&Error::Other(reason.to_owned()));
+            return Ok(None);
+        };
         let cleaned = if is_base {
             retention::expire(&self.context, &catalog, &timeline)
+        } else if is_check {
+            self.show_life(&catalog, &timeline)
         } else {
             self.merge(&catalog, &timeline)
         };
@@ -134,8 +171,26 @@ impl Job {
         let is_needed = |name: Name| {
             current.is_some_and(|base| name.run.root == base.run.root && name.end > base.end)
         };
-        let needs_base = matches!(error, Some(Error::Damaged(name, _)) if Name::parse(&name).is_some_and(is_needed));
+        let needs_base =
+            error.as_ref().and_then(Error::bad_object).and_then(Name::parse).is_some_and(is_needed);
         Ok(Base::of(&catalog, &timeline).filter(|_| !needs_base))
+    }
+
+    /// Uploads a sign of life if another timeline has begun since the last object. Otherwise, this idle cluster would
+    /// look like the ancestor of that one.
+    fn show_life(&self, catalog: &Catalog, own: &Timeline) -> Result<()> {
+        let Context { target, feed, header } = &self.context;
+        let now = feed.now();
+        let is_new = |other: &Timeline| {
+            other.root() != own.root()
+                && (own.alive_until..now.unix_millis).contains(&other.began())
+        };
+        if feed.lock().clock.trusts(now) && catalog.timelines().iter().any(is_new) {
+            let end = Position { time: now.unix_millis, ..self.uploaded };
+            let name = Name { run: self.run, after: end.index, end, kind: Kind::Part };
+            block::upload(&**target, name, header.clone(), &[], &feed.settings.keys)?;
+        }
+        Ok(())
     }
 
     fn upload_base(&self, mut image: Image, note: &Note, name: &mut Name) -> Result<()> {
@@ -145,10 +200,12 @@ impl Job {
             self.outcome
                 .upgrade()
                 .ok_or_else(|| Error::Other("the member has stopped".to_owned()))?;
+            feed.check_may_upload()?;
             name.kind = kind;
             let header = Header {
                 previous: previous.clone(),
                 last_request: note.last_request,
+                key_count: note.key_count,
                 ..header.clone()
             };
             previous =
@@ -196,7 +253,7 @@ impl Job {
                 _ => Ok(()),
             };
             match merged {
-                Err(Error::Damaged(..)) => result = merged,
+                Err(error) if error.bad_object().is_some() => result = Err(error),
                 merged => merged?,
             }
         }
@@ -217,7 +274,7 @@ impl Job {
     fn delete_originals(&self, catalog: &Catalog, merged: Name) -> Result<()> {
         let later = catalog
             .sizes
-            .range(Name { end: crate::Position::default(), ..merged }..)
+            .range(Name { end: Position::default(), ..merged }..)
             .map(|(name, _)| name);
         let within =
             later.take_while(|name| name.run == merged.run && name.after < merged.end.index);

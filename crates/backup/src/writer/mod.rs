@@ -11,16 +11,19 @@
 
 mod base;
 mod job;
+mod probe;
 mod retention;
 mod run;
 
 pub use job::Job;
 
-use crate::block::{self, Header, Mark};
+use crate::block::{self, Block, Header, Mark};
+use crate::clock_check::SET_BACK_MAX_MILLIS;
 use crate::name::{Root, Run};
 use crate::{Catalog, Error, Feed, POLL_PERIOD, Result, Target, Timeline, millis};
 use base::Base;
 use job::Jobs;
+use probe::Probe;
 use run::OpenRun;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,17 +31,17 @@ use std::time::Duration;
 use vfs::Fs;
 use wal::Tail;
 
-/// Another member takes over if an upload takes longer.
+/// Another member takes over if the time between two steps is longer.
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);
+
+/// Another member takes over if a step takes longer, and the target has no time limits of its own.
+const STEP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The time for the other members to try, after this one has failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 
 /// The number of the newest timelines that a writer tries to continue.
 const CANDIDATES_MAX: usize = 8;
-
-/// Times never decrease within a timeline. So it ends if it is further ahead of the clock.
-const CLOCK_DIFFERENCE_MAX_MILLIS: i64 = 60_000;
 
 /// The work that the caller must start before the next step.
 pub enum Step {
@@ -62,13 +65,13 @@ enum Phase {
 /// A change of the claim, which follows from the reports of the peers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transition {
-    /// Nothing is unsaved, another member writes, or this one pauses or lags.
+    /// Another member writes, or this one pauses, lags or must not upload.
     StayOut,
     Claim,
     /// A member with a higher id has claimed too. The next reports show whether it has yielded.
     Repeat,
     Renew,
-    /// A rival has precedence or has saved more, or this member lags.
+    /// A rival has precedence or has saved more, or this member lags or must not upload.
     Yield,
 }
 
@@ -81,6 +84,20 @@ struct Context {
     header: Header,
 }
 
+/// The member whose entries a writer uploads.
+pub struct Source {
+    /// The disk with the log.
+    pub fs: Arc<dyn Fs>,
+    /// The directory of the log.
+    pub log_dir: PathBuf,
+    /// The id of the member's cluster.
+    pub cluster_id: u64,
+    /// The member's name.
+    pub name: String,
+    /// The shortest time to live of a lease, in seconds. A replay needs it.
+    pub min_lease_ttl: i64,
+}
+
 /// A member's part in writing the backup.
 pub struct Writer {
     context: Context,
@@ -88,6 +105,7 @@ pub struct Writer {
     log_dir: PathBuf,
     phase: Phase,
     jobs: Jobs,
+    probe: Probe,
     last_run_id: u64,
     /// The progress of the peers when the target was last listed.
     saved_by_peers: u64,
@@ -98,24 +116,20 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer that reads the log in `log_dir`. `random` makes the names of its runs unique.
-    pub fn new(
-        feed: Arc<Feed>,
-        target: Arc<dyn Target>,
-        (fs, log_dir): (Arc<dyn Fs>, PathBuf),
-        min_lease_ttl: i64,
-        random: u64,
-    ) -> Self {
-        let keys = Vec::from_iter(feed.settings.keys.iter().flat_map(|key| key.0.clone()));
+    /// Creates a writer. `random` makes the names of its runs unique.
+    pub fn new(feed: Arc<Feed>, target: Arc<dyn Target>, source: Source, random: u64) -> Self {
+        let Source { fs, log_dir, cluster_id, name, min_lease_ttl } = source;
         let header = Header {
             min_lease_ttl,
-            retention_millis: millis(feed.settings.retention),
             release: api::version::QUORATE_VERSION.to_owned(),
-            recipients: block::checksum(&keys)[..8].to_vec(),
+            recipients: crate::keys::recipients(&feed.settings.keys),
+            cluster_id,
+            writer_name: name,
             ..Header::default()
         };
         Self {
             jobs: Jobs::new(&feed),
+            probe: Probe::default(),
             context: Context { feed, target, header },
             fs,
             log_dir,
@@ -129,13 +143,32 @@ impl Writer {
 
     /// Does the work that is due. A failure is reported to the feed, and ends the claim.
     pub fn step(&mut self) -> Step {
-        let now = self.context.feed.now().monotonic;
-        self.update_claim(now);
+        let feed = Arc::clone(&self.context.feed);
+        self.update_claim(feed.now().monotonic);
+        self.agree_on_retention(0);
+        let step = self.work().unwrap_or_else(|error| {
+            feed.failed(&error);
+            let now = feed.now().monotonic;
+            feed.lock().set_restorable(false, now);
+            self.stand_by(FAILURE_PAUSE)
+        });
+        let (now, mut state) = (feed.now().monotonic, feed.lock());
+        state.claimed_until = match self.phase {
+            Phase::Standby { .. } => Duration::ZERO,
+            _ => now + CLAIM_PERIOD,
+        };
+        step
+    }
+
+    fn work(&mut self) -> Result<Step> {
         let image = self.context.feed.lock().image.take();
         let confirmed_at = self.context.feed.lock().confirmed_at;
-        let step = match &mut self.phase {
+        match &mut self.phase {
             Phase::Standby { .. } if confirmed_at.is_none() => Ok(Step::Wait(POLL_PERIOD / 20)),
-            Phase::Standby { .. } => Ok(Step::Wait(POLL_PERIOD / 2)),
+            Phase::Standby { .. } => {
+                self.probe.check_as_standby(&self.context);
+                Ok(Step::Wait(POLL_PERIOD / 2))
+            }
             Phase::Claimed { at } if confirmed_at <= Some(*at) => Ok(Step::NeedsPoll),
             Phase::Claimed { .. } => self.take_over(),
             Phase::StartsTimeline => {
@@ -143,15 +176,11 @@ impl Writer {
             }
             Phase::Writing(run) => {
                 run.image = run.image.take().or(image);
-                let step = run.step(&self.context, &mut self.jobs);
+                let step = run.step(&self.context, &mut self.jobs, &mut self.probe);
                 self.unreadable_after = if run.is_log_unreadable { run.end.index } else { 0 };
                 step
             }
-        };
-        step.unwrap_or_else(|error| {
-            self.context.feed.failed(&error);
-            self.stand_by(FAILURE_PAUSE)
-        })
+        }
     }
 
     /// Uploads the last entries of a member that has stopped.
@@ -167,14 +196,18 @@ impl Writer {
 
     fn update_claim(&mut self, now: Duration) {
         let feed = Arc::clone(&self.context.feed);
+        let may_upload = feed.check_may_upload().is_ok();
         let mut state = feed.lock();
-        let rival = state.peers.iter().filter(|peer| peer.is_writing).map(|peer| peer.member).min();
+        let rival = state.peers.writer().map(|peer| peer.member);
         let was_overtaken = state.saved_by_peers > self.saved_by_peers;
         self.has_waited &= !was_overtaken;
-        let may_claim = rival.is_none() && !state.unsaved().is_empty() && state.is_current(now);
+        // An idle cluster has a writer too, which notices the loss of objects.
+        let may_claim =
+            may_upload && rival.is_none() && !state.notes.is_empty() && state.is_current(now);
         let transition = match self.phase {
             Phase::Standby { until } if may_claim && now >= until => Transition::Claim,
             Phase::Standby { .. } => Transition::StayOut,
+            _ if !may_upload => Transition::Yield,
             _ if rival.is_some_and(|rival| rival < feed.member || !state.is_writing(now)) => {
                 Transition::Yield
             }
@@ -184,20 +217,27 @@ impl Writer {
             _ => Transition::Renew,
         };
         match transition {
-            Transition::StayOut => {}
-            Transition::Claim | Transition::Repeat => {
-                (self.phase, state.claimed_until) = (Phase::Claimed { at: now }, now + CLAIM_PERIOD)
-            }
-            Transition::Renew => state.claimed_until = now + CLAIM_PERIOD,
-            Transition::Yield => {
-                (self.phase, state.claimed_until) = (Phase::Standby { until: now }, Duration::ZERO)
-            }
+            Transition::StayOut | Transition::Renew => {}
+            Transition::Claim | Transition::Repeat => self.phase = Phase::Claimed { at: now },
+            Transition::Yield => self.phase = Phase::Standby { until: now },
         }
+        state.claimed_until = match self.phase {
+            Phase::Standby { .. } => Duration::ZERO,
+            _ if self.context.target.has_time_limits() => Duration::MAX,
+            _ => now + STEP_TIME_MAX,
+        };
+    }
+
+    /// Sets the retention for the next objects. `recorded` is the one that an earlier writer has used, or 0.
+    fn agree_on_retention(&mut self, recorded: i64) {
+        let Context { feed, header, .. } = &mut self.context;
+        let (own, previous) =
+            (millis(feed.settings.retention), header.retention_millis.max(recorded));
+        header.retention_millis = feed.lock().peers.retention(own, previous);
     }
 
     fn stand_by(&mut self, pause: Duration) -> Step {
         self.phase = Phase::Standby { until: self.context.feed.now().monotonic + pause };
-        self.context.feed.lock().claimed_until = Duration::ZERO;
         Step::Wait(Duration::ZERO)
     }
 
@@ -205,8 +245,18 @@ impl Writer {
         self.saved_by_peers = self.context.feed.lock().saved_by_peers;
         let catalog = Catalog::read(&*self.context.target)?;
         let timelines = catalog.timelines();
+        // The last header of this cluster, or else of the newest timeline.
+        let mut previous: Option<Header> = None;
+        let cluster_id = self.context.header.cluster_id;
         for timeline in timelines.iter().rev().take(CANDIDATES_MAX) {
-            if let Some(mut run) = self.try_continue(timeline)? {
+            let last = block::last_block_if_intact(&*self.context.target, timeline.last_object)?;
+            let Some(last) = last else { continue };
+            let is_own = |header: &Header| header.cluster_id == cluster_id;
+            if previous.as_ref().is_none_or(|previous| !is_own(previous) && is_own(&last.header)) {
+                previous = Some(last.header.clone());
+            }
+            if let Some(mut run) = self.try_continue(timeline, &last) {
+                self.adopt_settings(previous.as_ref())?;
                 run.base = Base::of(&catalog, timeline);
                 tracing::info!(
                     folder = timeline.folder(),
@@ -216,7 +266,9 @@ impl Writer {
                 return Ok(self.write(run));
             }
         }
-        if !self.has_waited && !timelines.is_empty() && !self.context.feed.lock().peers.is_empty() {
+        self.adopt_settings(previous.as_ref())?;
+        let has_peers = !self.context.feed.lock().peers.reports.is_empty();
+        if !self.has_waited && !timelines.is_empty() && has_peers {
             self.has_waited = true;
             return Ok(self.stand_by(FAILURE_PAUSE));
         }
@@ -224,26 +276,38 @@ impl Writer {
         Ok(Step::NeedsImage)
     }
 
-    fn try_continue(&mut self, timeline: &Timeline) -> Result<Option<OpenRun>> {
-        let (Context { feed, target, header }, end) = (&self.context, timeline.end);
+    /// Keeps the retention and the encryption of the previous writer, unless all members agree on others.
+    fn adopt_settings(&mut self, previous: Option<&Header>) -> Result<()> {
+        self.agree_on_retention(previous.map_or(0, |header| header.retention_millis));
+        let feed = &self.context.feed;
+        let peers = &feed.lock().peers;
+        let reason = match previous {
+            _ if !feed.settings.keys.is_empty() => return Ok(()),
+            Some(header) if !header.wrapped_keys.is_empty() && !peers.are_all_known() => {
+                "the backup is encrypted: set --backup-public-key-file. To end the encryption, run all members without it"
+            }
+            None if !peers.is_majority_known() => "most members do not report whether they encrypt",
+            _ => return Ok(()),
+        };
+        Err(Error::Other(format!("this member has no key and uploads nothing, because {reason}")))
+    }
+
+    fn try_continue(&mut self, timeline: &Timeline, last: &Block) -> Option<OpenRun> {
+        let (Context { feed, header, .. }, end) = (&self.context, timeline.end);
         let applied =
             feed.lock().notes.last().map_or((0, 0), |note| (note.position.index, note.term));
         if !(self.unreadable_after + 1..=applied.0).contains(&end.index)
-            || end.time > feed.now().unix_millis + CLOCK_DIFFERENCE_MAX_MILLIS
+            || end.time > feed.now().unix_millis + SET_BACK_MAX_MILLIS
         {
-            return Ok(None);
+            return None;
         }
-        let last = match block::last_block(&**target, timeline.last_object) {
-            Err(Error::Damaged(..)) => return Ok(None),
-            last => last?,
-        };
         let mark = last.header.last_request;
         let has_same_settings = (last.header.min_lease_ttl, &last.header.recipients)
             == (header.min_lease_ttl, &header.recipients);
         let (true, Ok(mut tail)) =
             (has_same_settings && last.name.end == end && mark.id != 0, self.tail(mark.index))
         else {
-            return Ok(None);
+            return None;
         };
         let (mut own_mark, mut index) = (None, 0);
         let read = tail.read(applied, &mut |entry| {
@@ -251,7 +315,7 @@ impl Writer {
             index < end.index
         });
         if read.is_err() || (own_mark, index) != (Some(mark), end.index) {
-            return Ok(None);
+            return None;
         }
         let run = Run {
             root: last.name.run.root,
@@ -260,7 +324,7 @@ impl Writer {
             start: end.index,
         };
         let previous = last.name.kind.has_entries().then_some(last.checksum);
-        Ok(Some(OpenRun::new(run, tail, end, mark, previous)))
+        Some(OpenRun::new(run, tail, end, mark, previous))
     }
 
     fn start_timeline(&mut self, (image, note): (apply::Image, crate::feed::Note)) -> Result<Step> {
@@ -285,6 +349,8 @@ impl Writer {
 
     fn write(&mut self, run: OpenRun) -> Step {
         (self.phase, self.has_waited) = (Phase::Writing(Box::new(run)), false);
+        self.probe = Probe::default();
+        self.context.feed.lock().base = None;
         Step::Wait(Duration::ZERO)
     }
 

@@ -3,6 +3,7 @@
 
 use super::Context;
 use super::base::BASES_PER_RETENTION;
+use crate::block::Header;
 use crate::catalog::pieces;
 use crate::name::{Kind, Name};
 use crate::target::UNFINISHED_SUFFIX;
@@ -43,15 +44,17 @@ impl Ages {
 
 pub(super) fn expire(context: &Context, catalog: &Catalog, own: &Timeline) -> Result<()> {
     let (target, timelines) = (&*context.target, catalog.timelines());
-    // A cluster that was started by mistake may have other flags, so it cannot shorten the retention of a timeline.
-    let retentions =
-        timelines.iter().map(|timeline| match block::last_block(target, timeline.last_object) {
-            Err(Error::Damaged(..)) => Ok(i64::MAX),
-            block => Ok(block?.header.retention_millis.max(context.header.retention_millis)),
-        });
+    let mut headers = Vec::new();
+    for timeline in &timelines {
+        headers.push(
+            block::last_block_if_intact(target, timeline.last_object)?.map(|block| block.header),
+        );
+    }
     let (mut kept, mut expired) = (BTreeSet::new(), BTreeSet::new());
-    for (timeline, retention) in timelines.iter().zip(retentions) {
-        let retention = retention?;
+    for (timeline, header) in timelines.iter().zip(&headers) {
+        // A cluster that was started by mistake may have other flags, so it cannot shorten the retention of a timeline.
+        let recorded = header.as_ref().map_or(i64::MAX, |header| header.retention_millis);
+        let retention = recorded.max(context.header.retention_millis);
         let ages = Ages::new(catalog, own.end.time, retention);
         let related =
             catalog.sizes.keys().filter(|name| name.run.root == timeline.last_object.run.root);
@@ -79,7 +82,13 @@ pub(super) fn expire(context: &Context, catalog: &Catalog, own: &Timeline) -> Re
                 .filter(|part| part.end.index > first.end.index)
                 .map(|part| part.name),
         );
-        kept.extend(mark_expired(context, catalog, timeline, *bases[0], first)?);
+        let mut oldest = witnesses(timeline, header.as_ref(), timelines.iter().zip(&headers));
+        kept.extend(oldest.iter().flat_map(|name| match name.kind {
+            Kind::LastBasePiece => Vec::from_iter(pieces(*name)),
+            _ => vec![*name],
+        }));
+        oldest.push(*bases[0]);
+        kept.extend(mark_expired(context, catalog, timeline, &oldest, first)?);
         expired.extend(
             related.filter(|name| name.end.index <= first.end.index && ages.of(name) >= retention),
         );
@@ -94,6 +103,20 @@ pub(super) fn expire(context: &Context, catalog: &Catalog, own: &Timeline) -> Re
     let mut abandoned =
         catalog.unfinished.iter().filter(|name| ages.of(name) >= context.header.retention_millis);
     abandoned.try_for_each(|name| target.delete(&format!("{name}{UNFINISHED_SUFFIX}")))
+}
+
+/// Returns the objects with which a restore proves that other timelines are only duplicates of this one.
+fn witnesses<'a>(
+    timeline: &Timeline,
+    header: Option<&Header>,
+    all: impl Iterator<Item = (&'a Timeline, &'a Option<Header>)>,
+) -> Vec<Name> {
+    let witness = |(other, last): (&Timeline, &Option<Header>)| {
+        let (own, last) = (header?.cluster_id, last.as_ref()?);
+        let may_be_duplicate = other.id != timeline.id && [0, own].contains(&last.cluster_id);
+        timeline.witness(last.last_request.index, other.end.index).filter(|_| may_be_duplicate)
+    };
+    all.filter_map(witness).collect()
 }
 
 fn check_last_state_stays(timeline: &Timeline, expired: &BTreeSet<Name>) -> Result<()> {
@@ -122,25 +145,30 @@ fn first_needed_base(
         match pieces(*base)
             .try_for_each(|piece| block::last_block(&*context.target, piece).map(drop))
         {
-            Err(error @ Error::Damaged(..)) => context.feed.failed(&error),
+            Err(error) if error.bad_object().is_some() => context.feed.failed(&error),
             checked => return checked.map(|()| Some(*base)),
         }
     }
     Ok(None)
 }
 
-/// Gives a marker to each run from `oldest` to `first`. The markers tell `verify` that the earlier parts are not lost,
+/// Gives a marker to each run from the first of `oldest` to `first`. The markers tell `verify` that the earlier parts are not lost,
 /// and keep runs without other objects in the timeline.
 fn mark_expired(
     context: &Context,
     catalog: &Catalog,
     timeline: &Timeline,
-    oldest: Name,
+    oldest: &[Name],
     first: Name,
 ) -> Result<Vec<Name>> {
     let mut markers = Vec::new();
     let ends = timeline.runs.iter().skip(1).map(|next| next.start).chain([u64::MAX]);
-    for (&run, end) in timeline.runs.iter().zip(ends).skip_while(|(run, _)| **run != oldest.run) {
+    for (&run, end) in timeline
+        .runs
+        .iter()
+        .zip(ends)
+        .skip_while(|(run, _)| oldest.iter().all(|name| name.run != **run))
+    {
         if run.start <= first.end.index {
             let end = Position { index: end.min(first.end.index), ..Position::default() };
             markers.push(Name { run, after: 0, end, kind: Kind::Expired });

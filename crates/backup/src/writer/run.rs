@@ -2,8 +2,10 @@
 
 use super::base::{BASES_PER_RETENTION, Base};
 use super::job::{Jobs, Task};
-use super::{CLOCK_DIFFERENCE_MAX_MILLIS, Context, Step};
+use super::probe::Probe;
+use super::{Context, Step};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Checksum, Header, Mark};
+use crate::clock_check::{SET_BACK_MAX_MILLIS, TOLERANCE_MILLIS};
 use crate::feed::Note;
 use crate::name::{Kind, Name, Run};
 use crate::{Error, POLL_PERIOD, Position, Result};
@@ -55,22 +57,31 @@ impl OpenRun {
         }
     }
 
-    pub(super) fn step(&mut self, context: &Context, jobs: &mut Jobs) -> Result<Step> {
+    pub(super) fn step(
+        &mut self,
+        context: &Context,
+        jobs: &mut Jobs,
+        probe: &mut Probe,
+    ) -> Result<Step> {
         let (now, start) = (context.feed.now().monotonic, self.end.index);
         match jobs.take_result(now) {
             Some((run, base)) if run == self.run => self.base = base,
             Some((run, Some(_))) if run.root == self.run.root => jobs.request_cleanup(),
             _ => {}
         }
+        if let Some(base) = self.base {
+            jobs.saw_base(base.name.end);
+            if probe.check_as_writer(context, base.name)? {
+                self.base = None;
+            }
+        }
         if now >= self.next_part_at && !self.upload_part(context)? {
             self.next_part_at = now + context.feed.settings.interval;
         }
-        if self.base.is_some() {
-            context.feed.lock().saved = self.end.index;
-        }
+        self.publish(context, probe);
         let needs_base = self.base.is_none_or(|base| {
             base.later_bytes > base.bytes.max(BACKUP_REPLAY_BYTES.get())
-                || self.end.time - base.end.time
+                || self.end.time - base.name.end.time
                     > context.header.retention_millis / BASES_PER_RETENTION
         });
         if !jobs.can_start(now) || !needs_base {
@@ -78,13 +89,20 @@ impl OpenRun {
         }
         if jobs.can_start(now) {
             if self.end.index > start && jobs.is_cleanup_due(now) {
-                return Ok(jobs.start(context, self.run, Task::Cleanup));
+                return Ok(jobs.start(context, self.run, self.end, Task::Cleanup));
             } else if let Some((image, note)) =
                 self.image.take_if(|(_, note)| note.position.index <= self.end.index)
             {
-                return Ok(jobs.start(context, self.run, Task::Base(Box::new(image), note)));
+                return Ok(jobs.start(
+                    context,
+                    self.run,
+                    self.end,
+                    Task::Base(Box::new(image), note),
+                ));
             } else if needs_base && self.image.is_none() {
                 return Ok(Step::NeedsImage);
+            } else if !needs_base && jobs.is_check_due(now) {
+                return Ok(jobs.start(context, self.run, self.end, Task::Check));
             }
         }
         Ok(Step::Wait(
@@ -92,22 +110,42 @@ impl OpenRun {
         ))
     }
 
+    /// Tells the feed what can be restored.
+    fn publish(&self, context: &Context, probe: &Probe) {
+        let (now, mut state) = (context.feed.now().monotonic, context.feed.lock());
+        state.base = self.base.map(|base| base.name);
+        if self.base.is_some() {
+            state.saved = self.end.index;
+        }
+        // The target may have lost parts that a peer has reported as saved.
+        let is_complete = self.base.is_some() && self.end.index >= state.saved_by_peers;
+        state.set_restorable(is_complete && probe.misses == 0, now);
+    }
+
     /// Uploads the next entries, if there are any. Returns true if more should follow at once.
     pub(super) fn upload_part(&mut self, context: &Context) -> Result<bool> {
         let mut notes = context.feed.lock().notes_after(self.end.index).to_vec();
         let Some(&newest) = notes.last() else { return Ok(false) };
-        if self.end.time > context.feed.now().unix_millis + CLOCK_DIFFERENCE_MAX_MILLIS {
+        notes.truncate(notes.iter().take_while(|note| !note.is_unconfirmed).count());
+        let Some(last_confirmed) = notes.last().map(|note| note.position) else { return Ok(false) };
+        if self.end.time
+            > last_confirmed.time.max(context.feed.now().unix_millis) + SET_BACK_MAX_MILLIS
+        {
             return Err(Error::Other("the clock was set back".to_owned()));
         }
         let mut previous = self.end;
         for note in &mut notes {
+            note.is_late |= note.position.time < previous.time - TOLERANCE_MILLIS;
             // Otherwise, each restart would make the idle time before it a gap.
             note.is_late &= note.position.revision != previous.revision;
             note.position.time = note.position.time.max(previous.time);
             previous = note.position;
         }
-        let is_late = notes[0].is_late;
-        notes.truncate(notes.iter().take_while(|note| note.is_late == is_late).count());
+        // Late entries whose time stands still need a part of their own: see `Span::time_gaps`.
+        let kind =
+            |note: &Note| (note.is_late, note.is_late && note.position.time == self.end.time);
+        let (first, is_late) = (notes[0], notes[0].is_late);
+        notes.truncate(notes.iter().take_while(|note| kind(note) == kind(&first)).count());
         let last_index = notes[notes.len() - 1].position.index;
 
         let read = self.read_entries(context, &newest, last_index);
@@ -127,7 +165,8 @@ impl OpenRun {
             previous: self.previous.map(Vec::from).unwrap_or_default(),
             moments: notes.iter().map(|note| note.position.into()).collect(),
             last_request: self.last_request,
-            base: self.base.map_or(0, |base| base.end.index),
+            base: self.base.map_or(0, |base| base.name.end.index),
+            key_count: notes.last().unwrap_or(&first).key_count,
             ..context.header.clone()
         };
         let (checksum, bytes) =
@@ -136,7 +175,7 @@ impl OpenRun {
         if let Some(base) = &mut self.base {
             base.later_bytes += bytes;
         }
-        Ok(items.len() >= BACKUP_OBJECT_BYTES.get() || last_index < newest.position.index)
+        Ok(items.len() >= BACKUP_OBJECT_BYTES.get() || last_index < last_confirmed.index)
     }
 
     /// Returns the items of a part, and its last index.

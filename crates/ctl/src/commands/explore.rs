@@ -106,7 +106,10 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
-    let response = if let Some(selection) = selection {
+    let response = if let Some(mut selection) = selection {
+        // Every user who may undo this key may read it.
+        let header = client.get(&request.key[..]).count_only().await?.header;
+        selection.cluster_id = header.map(|header| header.cluster_id);
         let (backup, _directory) = selection.replay_temporarily(terminal_progress()).await?;
         call.io.print_error(&format!("Note: the backup has {}", describe_state(&backup)));
         request.revision = backup.position.revision;

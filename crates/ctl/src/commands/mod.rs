@@ -19,6 +19,7 @@ pub(crate) mod lock;
 pub(crate) mod mirror;
 mod pages;
 mod put_batch;
+pub(crate) mod rehearse;
 pub(crate) mod roles;
 pub(crate) mod scale_down;
 pub(crate) mod snapshot;

@@ -45,19 +45,20 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
         .filter(|facts| facts.snapshot_time > 0)
         .map(|facts| facts.end_time.saturating_sub(facts.snapshot_time) as f64 / 1e3)
         .reduce(f64::min);
+    let error = all.iter().map(|facts| &*facts.backup_error).find(|error| !error.is_empty());
     if lag > checks.thresholds.backup_seconds {
         checks
             .problem("backup", format!("The continuous backup lacks the last {}.", duration(lag)))
-            .evidence(
-                all.iter()
-                    .map(|facts| &*facts.backup_error)
-                    .find(|error| !error.is_empty())
-                    .unwrap_or("the uploads are slow, and report no error"),
-            )
+            .evidence(error.unwrap_or("the uploads are slow, and report no error"))
             .remedy(
-                "Make the target of --backup-to available again. The members then \
+                "Make the same target of --backup-to available to all members. They then \
                      continue by themselves.",
             );
+    } else if let Some(error) = error {
+        checks
+            .advice("backup", "The continuous backup has recently reported an error.")
+            .evidence(error)
+            .remedy("Correct the cause, and test the backup with `quoratectl rehearse`.");
     } else if !all.is_empty()
         && !all.iter().any(|facts| facts.has_continuous_backup)
         && snapshot_age.is_none_or(|age| age > DAY)

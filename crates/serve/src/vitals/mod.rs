@@ -249,7 +249,7 @@ fn shared_settings(config: &Config) -> Vec<String> {
         Some(AutoCompaction::Revision(count)) => count.to_string(),
         None => "none".to_owned(),
     };
-    vec![
+    let mut settings = vec![
         format!("--auto-compaction-retention={retention}"),
         format!("--backup-to={}", config.backup.as_ref().map_or("none", |backup| &backup.location)),
         format!("--client-cert-auth={}", config.client_cert_auth),
@@ -259,5 +259,15 @@ fn shared_settings(config: &Config) -> Vec<String> {
         format!("--max-request-bytes={}", config.max_request_bytes),
         format!("--max-txn-ops={}", config.max_txn_ops),
         format!("--pre-vote={}", config.pre_vote),
-    ]
+    ];
+    if let Some(backup) = &config.backup {
+        let keys = if backup.keys.is_empty() {
+            "none".to_owned()
+        } else {
+            backup::fingerprint(&backup.keys)
+        };
+        settings.push(format!("--backup-public-key-file={keys}"));
+        settings.push(format!("--backup-retention={}", go::format_duration(backup.retention)));
+    }
+    settings
 }

@@ -3,21 +3,24 @@
 use super::thread::BackupThread;
 use crate::background::{self, Priority};
 use crate::peer_api::Path;
-use crate::peers::join_all_small::join_all_small;
 use crate::shared::Shared;
 use crate::stages::inputs::ApplyRequest;
 use crate::{Config, Fatal, Server};
-use backup::{Feed, POLL_PERIOD, Report, Step, Target, Writer};
+use backup::{Feed, POLL_PERIOD, Report, Source, Step, Target, Writer};
 use peer::PeerRequest;
 use prost::Message as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 const REPORT_BYTES_MAX: usize = 4 << 10;
+
+/// A peer is silent if its report takes longer.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time between two steps while the writer waits for the member.
 const RESPONSE_PAUSE: Duration = Duration::from_millis(50);
@@ -27,8 +30,9 @@ const LOG_FILES_MAX: usize = 16;
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
 pub(crate) fn open_target(config: &Config) -> Result<Option<Arc<dyn Target>>, Fatal> {
+    let warn = |warning: &str| tracing::warn!(warning, "a setting for the bucket is not used");
     let target =
-        config.backup.as_ref().map(|settings| backup::open(&settings.location)).transpose();
+        config.backup.as_ref().map(|settings| backup::open(&settings.location, warn)).transpose();
     target.map_err(|error| Fatal::Config {
         field: "backup-to",
         reason: format!("--backup-to: {error}"),
@@ -65,29 +69,66 @@ impl BackupThread {
 
 async fn poll(server: Server, feed: Arc<Feed>, needs_poll: Arc<Notify>) {
     server.ready().await;
-    let request = PeerRequest::get(&Path::Backup.to_string(), REPORT_BYTES_MAX);
+    let mut replies = Replies::default();
     loop {
-        let (started, cluster) = (server.shared.now(), server.cluster());
-        let reports = join_all_small(cluster.members().map(|member| async {
-            // A member with another history is never active.
-            server.transport.active_since(member.id)?;
-            let reply = timeout(POLL_PERIOD / 2, server.transport.request(member.id, &request))
-                .await
-                .ok()?
-                .ok()?;
-            Report::decode(&reply.body[..]).ok()
-        }));
-        let reports = reports.await.into_iter().flatten().collect();
-        feed.polled(
-            started,
-            reports,
-            matches!(timeout(2 * POLL_PERIOD, server.linearizable()).await, Ok(Ok(_))),
-        );
-        let _ = timeout(
-            (started + POLL_PERIOD).saturating_sub(server.shared.now()),
-            needs_poll.notified(),
-        )
-        .await;
+        let started = server.shared.now();
+        let reports = replies.request(&server).await;
+        let is_confirmed =
+            matches!(timeout(2 * POLL_PERIOD, server.linearizable()).await, Ok(Ok(_)));
+        feed.polled(started, reports, is_confirmed);
+        let rest = (started + POLL_PERIOD).saturating_sub(server.shared.now());
+        let _ = timeout(rest, needs_poll.notified()).await;
+    }
+}
+
+/// The reports of the peers. A slow peer neither delays a poll, nor counts as one that has stopped writing.
+#[derive(Default)]
+struct Replies {
+    requests: JoinSet<(u64, Option<Report>)>,
+    /// The members whose request is in progress.
+    pending: BTreeSet<u64>,
+    last: BTreeMap<u64, Option<Report>>,
+}
+
+impl Replies {
+    /// Returns the last reply of each other member, or `None` if its last request has failed.
+    async fn request(&mut self, server: &Server) -> Vec<Option<Report>> {
+        let others = server.cluster().members().map(|member| member.id).collect::<Vec<_>>();
+        let others = Vec::from_iter(others.into_iter().filter(|id| *id != server.shared.id));
+        while let Some(Ok((id, report))) = self.requests.try_join_next() {
+            self.receive(id, report.as_ref());
+        }
+        let mut asked = BTreeSet::new();
+        for &id in others.iter().filter(|id| self.pending.insert(**id)) {
+            asked.insert(id);
+            let server = server.clone_for_task();
+            self.requests.spawn(net::boxed(async move { (id, report_of(&server, id).await) }));
+        }
+        let (deadline, mut fresh) = (Instant::now() + POLL_PERIOD / 2, BTreeMap::new());
+        while let Ok(Some(Ok((id, report)))) = timeout_at(deadline, self.requests.join_next()).await
+        {
+            self.receive(id, report.as_ref());
+            fresh.extend(report.filter(|_| asked.contains(&id)).map(|report| (id, report)));
+        }
+        others.iter().map(|id| fresh.remove(id).or_else(|| self.last.get(id)?.clone())).collect()
+    }
+
+    fn receive(&mut self, id: u64, report: Option<&Report>) {
+        self.pending.remove(&id);
+        self.last.insert(id, report.map(Report::for_later_poll));
+    }
+}
+
+async fn report_of(server: &Server, id: u64) -> Option<Report> {
+    // A member with another history is never active.
+    server.transport.active_since(id)?;
+    let request = PeerRequest::get(&Path::Backup.to_string(), REPORT_BYTES_MAX);
+    let reply = timeout(REPLY_TIMEOUT, server.transport.request(id, &request)).await.ok()?.ok()?;
+    match reply.status {
+        200 => Report::decode(&reply.body[..]).ok(),
+        // etcd, and releases without continuous backups.
+        404 => Some(Report::default()),
+        _ => None,
     }
 }
 
@@ -96,9 +137,15 @@ pub(crate) fn backup_writer(
     target: Arc<dyn Target>,
     random: u64,
 ) -> Option<(Arc<Feed>, Writer)> {
-    let (feed, log) =
-        (shared.backup.clone()?, (Arc::clone(&shared.dirs.history_fs), shared.dirs.wal.clone()));
-    Some((Arc::clone(&feed), Writer::new(feed, target, log, shared.config.min_lease_ttl(), random)))
+    let feed = shared.backup.clone()?;
+    let source = Source {
+        fs: Arc::clone(&shared.dirs.history_fs),
+        log_dir: shared.dirs.wal.clone(),
+        cluster_id: shared.cluster_id,
+        name: shared.config.name.clone(),
+        min_lease_ttl: shared.config.min_lease_ttl(),
+    };
+    Some((Arc::clone(&feed), Writer::new(feed, target, source, random)))
 }
 
 /// Returns the number of log files with which this member could continue the backup.

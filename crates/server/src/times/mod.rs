@@ -8,7 +8,7 @@ use notes::{ENCODED_BYTES_MAX, Note, Notes};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 use tokio::sync::Notify;
 use vfs::{File, Fs, OpenMode};
 
@@ -34,7 +34,7 @@ struct NotesFile {
 }
 
 pub(crate) fn unix_millis() -> i64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_epoch = failpoint::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 

@@ -52,7 +52,7 @@ spec:
     - name: restore
       {{- include "quorate.image" . | nindent 6 }}
       {{- if .Values.restore.point }}
-      {{- with $backup.credentialsSecret }}
+      {{- with .Values.restore.credentialsSecret | default $backup.credentialsSecret }}
       envFrom:
         - secretRef:
             name: {{ . }}
@@ -60,7 +60,7 @@ spec:
       command: [/usr/local/bin/etcd]
       args:
         - restore
-        - {{ print "--from=" (required "restore.point requires continuousBackup.to" $backup.to) | quote }}
+        - {{ print "--from=" (.Values.restore.from | default $backup.to | required "restore.point requires continuousBackup.to or restore.from") | quote }}
         - {{ print "--point=" .Values.restore.point | quote }}
         {{- if $privateKey }}
         - --private-key-file=/etc/quorate/backup/backup.key

@@ -144,6 +144,23 @@ fn wrong_values_are_rejected() {
 }
 
 #[test]
+fn a_restore_can_read_a_location_to_which_the_members_do_not_write() {
+    let Some(tools) = tools() else { return };
+    let values = [
+        "restore.point=1-2",
+        "restore.from=s3://prod",
+        "restore.credentialsSecret=reader",
+        "replicaCount=1",
+    ];
+    let rendered = render(&tools, &values, &[]);
+    assert!(
+        rendered.contains("--from=s3://prod") && !rendered.contains("--backup-to"),
+        "{rendered}"
+    );
+    assert_eq!(rendered.matches("name: reader").count(), 1, "only the restore has the credentials");
+}
+
+#[test]
 fn an_empty_list_of_flags_is_accepted() {
     let Some(tools) = tools() else { return };
     assert_eq!(render(&tools, &["extraArgs={}"], &[]), render(&tools, &[], &[]));

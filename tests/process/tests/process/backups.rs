@@ -3,16 +3,21 @@
 mod bucket;
 mod faults;
 mod operators;
+mod rehearsals;
+mod servers;
 
 use crate::http::client::get;
 use quorate_process::{Options, Server, TIMEOUT, subject};
 use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
 struct Backup {
     location: String,
+    /// The directory in which the folder or the server keeps the objects.
+    disk: PathBuf,
     env: Vec<(String, String)>,
     folder: tempfile::TempDir,
 }
@@ -22,6 +27,7 @@ impl Backup {
         let folder = tempfile::tempdir().expect("the directory can be created");
         Self {
             location: folder.path().join("backup").display().to_string(),
+            disk: folder.path().join("backup"),
             env: Vec::new(),
             folder,
         }
@@ -50,6 +56,26 @@ impl Backup {
         let [output, errors] = [ended.stdout, ended.stderr]
             .map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
         if ended.status.success() { Ok(output) } else { Err(output + &errors) }
+    }
+
+    /// Creates the files `<name>.key` and `<name>.pub`. Returns the members' flag.
+    fn create_key(&self, name: &str) -> String {
+        let public = self.run("quorate", &["backup", "keygen", &format!("{name}.key")]);
+        let path = self.folder.path().join(format!("{name}.pub"));
+        std::fs::write(&path, public.expect("the key is new")).expect("the file can be written");
+        format!("--backup-public-key-file={}", path.display())
+    }
+
+    /// Returns the paths of the objects, the oldest first.
+    fn objects(&self) -> Vec<PathBuf> {
+        let entries = |dir: &Path| {
+            Vec::from_iter(
+                dir.read_dir().expect("the folder exists").flatten().map(|entry| entry.path()),
+            )
+        };
+        let mut files = Vec::from_iter(entries(&self.disk).iter().flat_map(|dir| entries(dir)));
+        files.sort_by_cached_key(|path| path.metadata().and_then(|file| file.modified()).ok());
+        files
     }
 
     fn verify(&self) -> String {

@@ -85,9 +85,12 @@ impl WithBackup {
         }
         for (&n, host) in world.hosts.iter().filter(|(_, host)| host.paused_until <= world.now) {
             let Some(member) = &host.process else { continue };
-            let reachable =
-                writers.iter().filter(|((other, _), _)| world.network.connects(n, *other));
-            let reports = reachable.map(|(_, (feed, ..))| feed.report()).collect();
+            let others = writers.iter().filter(|((other, _), _)| *other != n);
+            let reports = others
+                .map(|((other, _), (feed, ..))| {
+                    world.network.connects(n, *other).then(|| feed.report())
+                })
+                .collect();
             let (feed, writer, job) = writers.entry((n, host.incarnation)).or_insert_with(|| {
                 let (feed, writer) = member
                     .backup_writer(target.clone(), world.rng.below(u64::MAX))
@@ -128,7 +131,13 @@ impl WithBackup {
                     .into_iter()
                     .chain(by_time)
                 {
-                    let request = Request { target, goal, timeline: Some(timeline.id), keys: &[] };
+                    let request = Request {
+                        target,
+                        goal,
+                        timeline: Some(timeline.id),
+                        cluster_id: None,
+                        keys: &[],
+                    };
                     let state = backup::replay(
                         &request,
                         &(Arc::new(MemFs::new()) as _),

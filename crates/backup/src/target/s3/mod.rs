@@ -1,17 +1,24 @@
-//! An S3-compatible bucket as the target. The variables `AWS_*` supply the server and the credentials.
+//! An S3-compatible bucket as the target. `variables.rs` finds the server and the credentials.
 
+mod connection;
+mod failure;
+mod profile;
+mod variables;
+
+use super::Notify;
 use crate::{Error, Result, Target};
 use bytes::Bytes;
+use failure::Failure;
 use futures_util::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{
-    Certificate, ClientOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
-};
-use std::sync::LazyLock;
+use object_store::{ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
+use variables::Variables;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime =
@@ -19,13 +26,19 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     runtime.expect("the system can start a thread")
 });
 
-const SECRET_VARIABLES: [&str; 3] =
-    ["AWS_SESSION_TOKEN", "AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"];
-
-pub(super) struct Bucket(PrefixStore<AmazonS3>);
+pub(super) struct Bucket {
+    builder: AmazonS3Builder,
+    with_checksums: AmazonS3,
+    /// The client for uploads, once the server has rejected a checksum and accepted an upload without one.
+    without_checksums: OnceLock<AmazonS3>,
+    prefix: Path,
+    variables: Variables,
+    /// Until the first response, a server that cannot be reached is more likely a wrong address than an outage.
+    was_reached: AtomicBool,
+}
 
 impl Bucket {
-    pub(super) fn new(bucket_and_prefix: &str) -> Result<Self> {
+    pub(super) fn new(bucket_and_prefix: &str, notify: Notify) -> Result<Self> {
         let (bucket, prefix) = bucket_and_prefix.split_once('/').unwrap_or((bucket_and_prefix, ""));
         let is_name = !bucket.is_empty()
             && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
@@ -38,109 +51,122 @@ impl Bucket {
             retry_timeout: Duration::from_secs(10),
             ..RetryConfig::default()
         };
+        let variables = Variables::of_process();
+        variables.warnings().iter().for_each(|warning| notify(warning));
         // Not all servers support bulk deletions.
-        let mut builder = AmazonS3Builder::new()
-            .with_client_options(client_options()?)
+        let builder = variables
+            .builder()?
+            .with_http_connector(connection::Connector)
             .with_disable_bulk_delete(true)
-            .with_retry(retry);
-        for (name, value) in std::env::vars_os() {
-            let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
-            // A secret from a file often ends with a line break.
-            let value = value.trim();
-            if let (true, Ok(key)) =
-                (name.starts_with("AWS_") && !value.is_empty(), name.to_ascii_lowercase().parse())
-            {
-                check_variable(&name, value)?;
-                builder = builder.with_config(key, value);
-            }
-        }
-        let bucket = builder.with_bucket_name(bucket).build().map_err(failed)?;
-        Ok(Self(PrefixStore::new(bucket, Path::parse(prefix).map_err(Error::other)?)))
+            .with_retry(retry)
+            .with_bucket_name(bucket);
+        // Object Lock requires a checksum. The signature already needs this one.
+        let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256).build();
+        let with_checksums =
+            with_checksums.map_err(|error| Error::Other(Failure::of(&error, &variables).text))?;
+        Ok(Self {
+            builder,
+            with_checksums,
+            without_checksums: OnceLock::new(),
+            prefix: Path::parse(prefix).map_err(Error::other)?,
+            variables,
+            was_reached: AtomicBool::new(false),
+        })
     }
-}
 
-/// Trusts Mozilla's authorities if the system has none, as in the container image.
-fn client_options() -> Result<ClientOptions> {
-    let mut options = ClientOptions::new().with_allow_http(true);
-    if rustls_native_certs::load_native_certs().certs.is_empty() {
-        for root in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
-            options = options.with_root_certificate(Certificate::from_der(root).map_err(failed)?);
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(Path::from(name).parts()).collect()
+    }
+
+    fn send<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> std::result::Result<T, Failure> {
+        let result =
+            RUNTIME.block_on(request).map_err(|error| Failure::of(&error, &self.variables));
+        if !result.as_ref().is_err_and(|failure| failure.status.is_none()) {
+            self.was_reached.store(true, Relaxed);
+        }
+        result
+    }
+
+    fn error(&self, failure: Failure) -> Error {
+        let text = format!("a request to the bucket failed: {}", failure.text);
+        match failure.status {
+            None if self.was_reached.load(Relaxed) => Error::Unavailable(text),
+            Some(408 | 429 | 500 | 502..=504) => Error::Unavailable(text),
+            _ => Error::Other(text),
         }
     }
-    Ok(options)
-}
 
-/// Rejects values with which the library cannot sign a request, and would panic.
-fn check_variable(name: &str, value: &str) -> Result<()> {
-    let is_url = |url: http::Uri| {
-        matches!(url.scheme_str(), Some("http" | "https"))
-            && !value.contains('@')
-            && url::Url::parse(value).is_ok()
-    };
-    let expected = match name {
-        _ if name.contains("ENDPOINT") && !value.parse().is_ok_and(is_url) => {
-            "a URL such as https://s3.example.com"
+    /// Blames a refused read on the object only if the bucket can be listed.
+    fn read_error(&self, name: &str, failure: Failure) -> Error {
+        let can_list = || {
+            let prefix = format!("{}/", self.prefix);
+            let options =
+                PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+            let prefix = Some(&*prefix).filter(|prefix| *prefix != "/");
+            self.send(self.with_checksums.list_paginated(prefix, options)).is_ok()
+        };
+        match failure.status {
+            Some(404) => Error::Missing(name.to_owned()),
+            Some(416) => Error::Damaged(name.to_owned(), "it is empty"),
+            Some(400 | 403) if can_list() => Error::Unreadable(name.to_owned(), failure.text),
+            _ => self.error(failure),
         }
-        _ if name.ends_with("REGION")
-            && !value.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) =>
-        {
-            "a name such as eu-west-1"
-        }
-        _ if SECRET_VARIABLES.contains(&name) && value.contains(char::is_control) => {
-            "a single line"
-        }
-        _ => return Ok(()),
-    };
-    Err(Error::Other(format!("{name} must be {expected}")))
-}
-
-/// Converts an error. Responses quote the request with its credentials, and so can the query of a URL.
-fn failed(error: object_store::Error) -> Error {
-    let (text, mut cause): (_, &dyn std::error::Error) = (error.to_string(), &error);
-    while let Some(source) = cause.source() {
-        cause = source;
     }
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
-    let cause = cause.to_string();
-    let cause = cause.split(['<', '?', '\n']).next().unwrap_or_default();
-    let text = match text.contains("/latest/api/token") {
-        true => "there are no credentials for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned(),
-        false => format!("a request to the bucket failed: {cause}{}", code.unwrap_or_default()),
-    };
-    let secrets = SECRET_VARIABLES
-        .iter()
-        .filter_map(|name| std::env::var(name).ok())
-        .filter(|secret| !secret.trim().is_empty());
-    Error::Other(secrets.fold(text, |text, secret| text.replace(secret.trim(), "<hidden>")))
 }
 
 impl Target for Bucket {
     fn list(&self) -> Result<Vec<(String, u64)>> {
-        let list = async {
-            self.0
-                .list(None)
-                .map_ok(|object| (object.location.into(), object.size))
-                .try_collect()
-                .await
-        };
-        RUNTIME.block_on(list).map_err(failed)
+        let objects = self.with_checksums.list(Some(&self.prefix)).map_ok(|object| {
+            let name = object.location.as_ref();
+            let name = name.strip_prefix(self.prefix.as_ref()).unwrap_or(name);
+            (name.trim_start_matches('/').to_owned(), object.size)
+        });
+        self.send(objects.try_collect()).map_err(|failure| self.error(failure))
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
-        match RUNTIME.block_on(async { self.0.get(&name.into()).await?.bytes().await }) {
-            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing(name.to_owned())),
-            content => content.map_err(failed),
-        }
+        let get = async { self.with_checksums.get(&self.path(name)).await?.bytes().await };
+        self.send(get).map_err(|failure| self.read_error(name, failure))
+    }
+
+    fn probe(&self, name: &str) -> Result<()> {
+        // A request for the headers would succeed for an archived object.
+        let read = self.send(self.with_checksums.get_range(&self.path(name), 0..1));
+        read.map(drop).map_err(|failure| self.read_error(name, failure))
+    }
+
+    fn has_time_limits(&self) -> bool {
+        true
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<()> {
-        RUNTIME.block_on(self.0.put(&name.into(), content.into())).map(drop).map_err(failed)
+        let path = self.path(name);
+        let put =
+            |client: &AmazonS3| self.send(client.put(&path, content.clone().into())).map(drop);
+        let result = match put(self.without_checksums.get().unwrap_or(&self.with_checksums)) {
+            Err(failure)
+                if failure.may_reject_checksums() && self.without_checksums.get().is_none() =>
+            {
+                match self.builder.clone().build() {
+                    Ok(client) if put(&client).is_ok() => {
+                        self.without_checksums.get_or_init(|| client);
+                        Ok(())
+                    }
+                    _ => Err(failure),
+                }
+            }
+            result => result,
+        };
+        result.map_err(|failure| self.error(failure))
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        match RUNTIME.block_on(self.0.delete(&name.into())) {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            result => result.map_err(failed),
+        match self.send(self.with_checksums.delete(&self.path(name))) {
+            Err(failure) if failure.status != Some(404) => Err(self.error(failure)),
+            _ => Ok(()),
         }
     }
 }

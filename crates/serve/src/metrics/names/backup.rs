@@ -4,7 +4,7 @@ use super::bool_value;
 use crate::metrics::text::Page;
 
 pub(super) fn render(page: &mut Page, status: &backup::Status) {
-    let help = "Age of the oldest change that may be missing from the continuous backup.";
+    let help = "Time for which the continuous backup may have lacked a change or an object.";
     page.gauge("quorate_backup_lag_seconds", help, status.lag.as_secs_f64());
     let help = "Whether this member writes the continuous backup.";
     page.gauge("quorate_backup_is_writer", help, bool_value(status.is_writing));

@@ -6,6 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use quorate_process::{Rng, Run, free_address};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,8 +16,16 @@ use tokio::net::{TcpListener, TcpStream};
 
 pub(super) const CREDENTIALS: [&str; 2] = ["marked-access-key", "marked-secret-key"];
 
+type Refusal = Box<dyn Fn(&Request<Incoming>) -> Option<(u16, &'static str)> + Send>;
+
 pub(super) struct Bucket {
     pub is_down: AtomicBool,
+    /// The time that each request takes in addition, in milliseconds.
+    pub delay: AtomicU64,
+    /// Can replace the response to a request by an error with a status and a code.
+    pub refuse: Mutex<Refusal>,
+    /// Names that each listing has in addition. MinIO cannot store all that Amazon can.
+    pub foreign: Mutex<Vec<&'static str>>,
     requests: AtomicU64,
     address: SocketAddr,
 }
@@ -52,7 +61,15 @@ impl Bucket {
         ];
         (backup.location, backup.env) =
             ("s3://bucket/a/b/".into(), env.map(|(name, value)| (name.to_owned(), value)).into());
-        let bucket = Arc::new(Self { is_down: false.into(), requests: 0.into(), address });
+        backup.disk = backup.folder.path().join("data/bucket/a/b");
+        let bucket = Arc::new(Self {
+            is_down: false.into(),
+            delay: 0.into(),
+            refuse: Mutex::new(Box::new(|_| None)),
+            foreign: Mutex::default(),
+            requests: 0.into(),
+            address,
+        });
         tokio::spawn(Arc::clone(&bucket).serve(listener));
         Some((bucket, server))
     }
@@ -78,8 +95,13 @@ impl Bucket {
         let error = |status: u16, code| {
             Ok(Response::builder()
                 .status(status)
-                .body(format!("{quoted}<Error><Code>{code}</Code>{quoted}</Error>").into())?)
+                .body(format!("{quoted}<Error><Code>{code}</Code><Message>Ask the owner of {}.</Message>{quoted}</Error>", CREDENTIALS[0]).into())?)
         };
+        if let Some((status, code)) = self.refuse.lock()(&request) {
+            return error(status, code);
+        }
+        tokio::time::sleep(Duration::from_millis(self.delay.load(Relaxed))).await;
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type"));
         let fault = Rng::new(self.requests.fetch_add(1, Relaxed)).below(60);
         match fault {
             _ if self.is_down.load(Relaxed) => return error(403, "AccessDenied"),
@@ -92,10 +114,26 @@ impl Bucket {
         ))
         .await?;
         tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
+        let (mut head, body) = sender.send_request(request).await?.into_parts();
         match fault {
             3 => error(500, "InternalError"),
             4 => Err("the response is lost".into()),
+            _ if is_listing => {
+                let item = |key| {
+                    format!(
+                        "<Contents><Key>{key}</Key><Size>0</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+                    )
+                };
+                let items = String::from_iter(self.foreign.lock().iter().map(item));
+                let listing = body.collect().await?.to_bytes();
+                let listing = String::from_utf8_lossy(&listing).replacen(
+                    "<Contents>",
+                    &(items + "<Contents>"),
+                    1,
+                );
+                head.headers.remove("content-length");
+                Ok(Response::from_parts(head, listing.into()))
+            }
             _ => Ok(Response::from_parts(head, body.collect().await?.to_bytes().into())),
         }
     }

@@ -1,4 +1,4 @@
-//! Random states of a backup equal a model, after kills, leader changes and outages of the target.
+//! After faults of the members and the target, each restore equals a model, or fails with its cause.
 //!
 //! `QUORATE_BACKUP_FAULTS` sets the number of faults. Four states are restored for each.
 
@@ -7,7 +7,7 @@ use super::{Backup, get, metric, wait_until_saved};
 use crate::rejoin::client;
 use chrono::{DateTime, TimeDelta, Utc};
 use client::{Client, Compare, Error, EtcdError, Put};
-use quorate_process::{Cluster, Rng, subject};
+use quorate_process::{Cluster, Options, Rng, Server, subject};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -81,70 +81,243 @@ async fn compare(client: &Client, is_exact: bool) -> client::Result<i64> {
     Ok(n)
 }
 
-async fn run(name: &str, backup: &Backup, set_down: impl Fn(bool)) -> Cluster {
-    let faults = std::env::var("QUORATE_BACKUP_FAULTS")
-        .map_or(4, |count| count.parse().expect("it is a number"));
-    let (mut rng, running) = (Rng::new(1), Arc::new(()));
-    let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &backup.options()));
-    wait_until_saved(&cluster.members).await;
-    let writing = tokio::spawn(write(client(&cluster.members), Arc::downgrade(&running)));
-    for fault in 0..faults {
-        sleep(Duration::from_millis(500 + rng.below(2000))).await;
-        let (members, other) = (&mut cluster.members, rng.below(3));
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    Outage,
+    NewLeader,
+    KilledWriter,
+    AllKilled,
+    WrongClock,
+    /// One member lacks the key, and has a short retention.
+    OtherFlags,
+    SecondCluster,
+    SlowRequests,
+    VanishedObject,
+}
+
+const FAULTS: [Fault; 12] = {
+    use Fault::*;
+    [
+        Outage,
+        NewLeader,
+        KilledWriter,
+        AllKilled,
+        WrongClock,
+        VanishedObject,
+        OtherFlags,
+        Outage,
+        SecondCluster,
+        SlowRequests,
+        KilledWriter,
+        NewLeader,
+    ]
+};
+
+const KEY: &str = "--private-key-file=backup.key";
+const KEY_FLAG: &str = "--backup-public-key-file";
+
+/// The faults of the target.
+struct Controls<'a> {
+    set_down: &'a dyn Fn(bool),
+    set_delay: &'a dyn Fn(u64),
+}
+
+struct Run<'a> {
+    backup: &'a Backup,
+    controls: Controls<'a>,
+    options: Options,
+    cluster: Cluster,
+    rng: Rng,
+    /// The member with other flags, and the path of its key.
+    odd: Option<(usize, String)>,
+    copy: Option<[Server; 1]>,
+    injected: Vec<Fault>,
+}
+
+impl Run<'_> {
+    async fn inject(&mut self, fault: Fault, delay_max: u64) {
+        let (members, other) = (&mut self.cluster.members, self.rng.below(3));
         let writer =
             members.iter().position(|member| metric(member, "is_writer") > 0.0).unwrap_or(other);
-        match fault % 8 {
-            0 | 5 => {
-                set_down(true);
+        match fault {
+            Fault::Outage => {
+                (self.controls.set_down)(true);
                 sleep(Duration::from_secs(2)).await;
-                set_down(false);
+                (self.controls.set_down)(false);
             }
-            1 | 6 => cluster.transfer_leadership(other).await,
-            kind => block_in_place(|| {
-                let killed =
-                    if kind == 3 { &mut members[..] } else { &mut members[writer..=writer] };
-                killed.iter_mut().for_each(|member| member.kill());
-                killed.iter_mut().for_each(|member| member.spawn());
-                killed.iter().for_each(|member| member.wait_ready());
-            }),
+            Fault::NewLeader => self.cluster.transfer_leadership(other).await,
+            Fault::KilledWriter => restart(&mut members[writer..=writer]),
+            Fault::AllKilled => restart(members),
+            Fault::WrongClock if !members[writer].has_failpoints() => {
+                return testkit::installed::report_skipped("a build with fail points");
+            }
+            Fault::WrongClock => {
+                let seconds = [10, -10, 365 * 86_400, -3600][self.rng.below(4_usize)];
+                members[writer]
+                    .set_failpoint("wallClock", &format!("return(\"{seconds}000\")"))
+                    .expect("the member runs");
+                sleep(Duration::from_millis(self.rng.below(4000))).await;
+                members[writer].clear_failpoint("wallClock").expect("the member runs");
+            }
+            Fault::OtherFlags => self.change_flags(writer),
+            Fault::SecondCluster => self.start_copy(),
+            Fault::SlowRequests => {
+                let delay = delay_max - self.rng.below(delay_max / 2);
+                (self.controls.set_delay)(delay);
+                sleep(Duration::from_millis(delay)).await;
+                (self.controls.set_delay)(0);
+            }
+            Fault::VanishedObject => {
+                let objects = self.backup.objects();
+                let object = &objects[objects.len() - 1 - self.rng.below(objects.len().min(20))];
+                // MinIO has a directory for each object.
+                drop(std::fs::remove_file(object).or_else(|_| std::fs::remove_dir_all(object)));
+            }
+        }
+        self.injected.push(fault);
+        if let Some(copy) = &self.copy {
+            client(copy).put("k0", "of the copy").await.expect("the copy runs");
         }
     }
+
+    fn correct_flags(&mut self) {
+        let members = &mut self.cluster.members;
+        if let Some((previous, key)) = self.odd.take() {
+            members[previous].take_flag("--backup-retention");
+            members[previous].add_flag(&format!("{KEY_FLAG}={key}"));
+            restart(&mut members[previous..=previous]);
+        }
+    }
+
+    fn change_flags(&mut self, next: usize) {
+        self.correct_flags();
+        let members = &mut self.cluster.members;
+        self.odd = members[next].take_flag(KEY_FLAG).map(|key| (next, key));
+        members[next].add_flag("--backup-retention=5s");
+        restart(&mut members[next..=next]);
+    }
+
+    /// Restores a copy with the same flags, as for a rehearsal.
+    fn start_copy(&mut self) {
+        let mut copy = Server::prepare(&subject(), self.options.clone());
+        let cluster = format!("{}={}", copy.name(), copy.peer_url());
+        let restored = self.backup.restore_member(&copy, &cluster, &[KEY, "--to-revision=2"]);
+        if restored.is_ok() {
+            block_in_place(|| copy.restart());
+            self.copy = Some([copy]);
+        }
+    }
+
+    /// Restores a state as an operator would, who selects a timeline of the cluster when asked. Returns `None` if the
+    /// error names a fault that has happened.
+    fn restore(&self, goal: &[&str], timelines: &[&str]) -> Result<Option<[Server; 1]>, String> {
+        let attempt = |more: &[&str]| self.backup.start_restored(&[&[KEY], goal, more].concat());
+        let mut result = attempt(&[]);
+        if result.as_ref().is_err_and(|error| error.contains("select one with --timeline")) {
+            for timeline in timelines {
+                result = result.or_else(|_| attempt(&["--timeline", timeline]));
+            }
+        }
+        let has_lost_object = self.injected.contains(&Fault::VanishedObject);
+        match result {
+            Err(error)
+                if has_lost_object
+                    && error.lines().next().is_some_and(|line| line.contains("missing")) =>
+            {
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}
+
+fn restart(members: &mut [Server]) {
+    block_in_place(|| {
+        members.iter_mut().for_each(Server::kill);
+        members.iter_mut().for_each(Server::spawn);
+        members.iter().for_each(Server::wait_ready);
+    });
+}
+
+/// Injects faults, beginning with `FAULTS[first]`.
+async fn run(name: &str, backup: &Backup, first: usize, controls: Controls<'_>) -> Cluster {
+    let faults = std::env::var("QUORATE_BACKUP_FAULTS")
+        .map_or(FAULTS.len() / 2, |count| count.parse().expect("it is a number"));
+    let options =
+        Options { with_failpoints: true, ..backup.options() }.flag(&backup.create_key("backup"));
+    let cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
+    wait_until_saved(&cluster.members).await;
+    let (live, running) = (client(&cluster.members), Arc::new(()));
+    let writing = tokio::spawn(write(live.clone(), Arc::downgrade(&running)));
+    let mut run = Run {
+        backup,
+        controls,
+        options,
+        cluster,
+        rng: Rng::new(1),
+        odd: None,
+        copy: None,
+        injected: Vec::new(),
+    };
+    let delay_max = (400 * faults as u64).min(20_000);
+    for &fault in FAULTS.iter().cycle().skip(first).take(faults) {
+        sleep(Duration::from_millis(500 + run.rng.below(2000))).await;
+        run.inject(fault, delay_max).await;
+    }
+    run.correct_flags();
     drop(running);
     let steps = writing.await.expect("the writer does not panic");
-    wait_until_saved(&cluster.members).await;
+    wait_until_saved(&run.cluster.members).await;
 
-    let (list, mut in_gaps, mut age_max) = (backup.verify(), 0, TimeDelta::zero());
+    if !run.injected.contains(&Fault::VanishedObject) {
+        backup.verify();
+    }
+    let list =
+        backup.run("quorate", &["backup", "list", &backup.location]).expect("there is a backup");
+    let header = live.get("steps").await.expect("a quorum runs").header.unwrap_or_default();
+    let own = list
+        .split("timeline ")
+        .filter(|text| text.contains(&format!(" {:x} with", header.cluster_id)));
+    let timelines = Vec::from_iter(own.filter_map(|text| text.split(',').next()));
+    let (mut in_gaps, mut missing, mut age_max) = (0, 0, TimeDelta::zero());
     let last = *steps.keys().last().expect("there are steps");
     for _ in 0..2 * faults {
-        let n = 1 + rng.below(last - 1);
-        let restored = backup
-            .start_restored(&[&format!("--to-revision={}", n + 1)])
-            .expect("the logs had all entries");
-        assert_eq!(compare(&client(&restored), true).await.ok(), Some(n));
+        let n = 1 + run.rng.below(last - 1);
+        match run
+            .restore(&[&format!("--to-revision={}", n + 1)], &timelines)
+            .expect("the logs had all entries")
+        {
+            Some(restored) => assert_eq!(compare(&client(&restored), true).await.ok(), Some(n)),
+            None => missing += 1,
+        }
 
         let time = steps[&n].end;
         let text = &*time.format("%F %T%.3f +00:00").to_string();
         let mut gaps =
             list.lines().filter_map(|line| line.strip_prefix("  gap")?.trim().split_once("  to  "));
-        match backup.start_restored(&["--to-time", text]) {
-            Ok(restored) => {
+        match run.restore(&["--to-time", text], &timelines) {
+            Ok(Some(restored)) => {
                 let found = compare(&client(&restored), false).await.expect("the member runs");
                 assert!(found <= n, "a later write is restored");
                 age_max = age_max.max(time - steps[&(found + 1)].end);
             }
+            Ok(None) => missing += 1,
             Err(_) if gaps.any(|(from, to)| (from..to).contains(&text)) => in_gaps += 1,
             Err(error) => panic!("{text}: {error}"),
         }
     }
-    assert!(age_max < TimeDelta::seconds(4), "{age_max}");
     let (states, age) = (4 * faults, age_max.num_milliseconds());
+    assert!(
+        age < 4000 && missing + in_gaps < states / 2,
+        "{age} ms, {missing} + {in_gaps} failures: {list}"
+    );
     testkit::figures::note(
         name,
         format!(
-            "{faults} faults, {states} states, {in_gaps} in listed gaps, at most {age} ms too old"
+            "{faults} faults, {states} states, {missing} with a missing object, {in_gaps} in listed gaps, at most {age} ms too old"
         ),
     );
-    cluster
+    run.cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,15 +335,18 @@ async fn states_in_a_folder_equal_the_model() {
         );
     };
     set_down(false);
-    run("backup-folder", &backup, set_down).await;
+    run("backup-folder", &backup, 0, Controls { set_down: &set_down, set_delay: &|_| {} }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn states_in_an_unreliable_bucket_equal_the_model() {
     let mut backup = Backup::in_folder();
     let Some((bucket, _server)) = Bucket::start(&mut backup).await else { return };
-    let cluster =
-        run("backup-bucket", &backup, |is_down| bucket.is_down.store(is_down, Relaxed)).await;
+    let controls = Controls {
+        set_down: &|is_down| bucket.is_down.store(is_down, Relaxed),
+        set_delay: &|millis| bucket.delay.store(millis, Relaxed),
+    };
+    let cluster = run("backup-bucket", &backup, FAULTS.len() / 2, controls).await;
 
     bucket.is_down.store(true, Relaxed);
     client(&cluster.members).put("k", "").await.unwrap();

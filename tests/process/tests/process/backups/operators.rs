@@ -152,6 +152,37 @@ async fn an_undo_restores_a_compacted_prefix_and_respects_locks_and_permissions(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_takes_the_history_of_its_cluster_and_not_that_of_a_copy() {
+    let backup = Backup::in_folder();
+    let original = [block_in_place(|| Server::start(&subject(), backup.options()))];
+    save(&backup, &original, "first").await;
+    let mut copy = Server::prepare(&subject(), backup.options());
+    backup.restore_member(&copy, &format!("{}={}", copy.name(), copy.peer_url()), &[]).unwrap();
+    block_in_place(|| copy.restart());
+    let copy = [copy];
+    save(&backup, &copy, "rehearsal").await;
+    let now = || chrono::Utc::now().format("%F %T%.3f +00:00").to_string();
+    let early = now();
+    save(&backup, &original, "second").await;
+    let late = now();
+    save(&backup, &copy, "later rehearsal").await;
+
+    let listed = backup.restore(&["--dry-run"]).unwrap_err();
+    assert!(
+        listed.contains("--timeline") && listed.matches("with 1 keys, written by").count() == 2,
+        "{listed}"
+    );
+    let endpoint = format!("--endpoints={}", original[0].client_address());
+    let undo = |time| {
+        backup
+            .run("quoratectl", &["undo", "k", &endpoint, "--from", &backup.location, "--at", time])
+    };
+    assert!(undo(&late).unwrap_err().contains("The newest point is revision 3"));
+    undo(&early).unwrap();
+    assert_eq!(value(&original, "k").await.unwrap(), "first");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_backup_is_restored() {
     let backup = Backup::in_folder();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../released/backup-1.tar.xz");
@@ -180,13 +211,7 @@ async fn a_released_backup_is_restored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_states_expire_and_the_newest_needs_the_private_key() {
     let backup = Backup::in_folder();
-    let public = backup.folder.path().join("backup.pub");
-    std::fs::write(&public, backup.run("quorate", &["backup", "keygen", "backup.key"]).unwrap())
-        .unwrap();
-    let options = backup
-        .options()
-        .flag("--backup-retention=5s")
-        .flag(&format!("--backup-public-key-file={}", public.display()));
+    let options = backup.options().flag("--backup-retention=5s").flag(&backup.create_key("backup"));
     let cluster = block_in_place(|| Cluster::start(&[subject()], &options));
     let (key, deadline) = ("--private-key-file=backup.key", Instant::now() + TIMEOUT);
     let put = async |value: &'static str| {

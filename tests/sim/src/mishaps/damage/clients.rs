@@ -124,6 +124,7 @@ impl Clients {
             .sessions
             .iter()
             .filter_map(|other| Some(other.writer.as_ref()?.0.report()))
+            .map(Some)
             .collect();
         let (member, uptime) =
             (&process.member, Duration::from_millis((world.now - process.started) * TICK_MILLIS));
@@ -180,6 +181,7 @@ fn restored_writes(target: &Folder) -> Result<Writes, Box<dyn std::error::Error>
     let newest =
         Catalog::read(target)?.timelines().into_iter().max_by_key(|timeline| timeline.end.index);
     let request = Request {
+        cluster_id: None,
         target,
         goal: Goal::Newest,
         timeline: newest.map(|timeline| timeline.id),

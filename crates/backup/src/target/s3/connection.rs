@@ -1,0 +1,145 @@
+//! Wraps the library's HTTP client, to limit the time without progress, and to correct listings.
+//!
+//! The library can only limit the time of a whole upload. It also rejects a whole listing for one unusual name.
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use http_body_util::BodyExt as _;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
+use object_store::path::Path;
+use object_store::{ClientOptions, PutPayload};
+use quick_xml::escape::{escape, unescape};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A request fails after this time without progress.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// The system's buffers can hide the progress of this many chunks. Each gets [`HIDDEN_CHUNK_TIME`] to arrive.
+const HIDDEN_CHUNKS_MAX: u32 = 96;
+const HIDDEN_CHUNK_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = ReqwestConnector::default().connect(options)?;
+        Ok(HttpClient::new(Connection(client)))
+    }
+}
+
+#[derive(Debug)]
+struct Connection(HttpClient);
+
+/// A part of an upload. The client drops it once the system has accepted it.
+struct Chunk {
+    bytes: Bytes,
+    sent: Arc<AtomicU32>,
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.sent.fetch_add(1, Relaxed);
+    }
+}
+
+fn stalled() -> HttpError {
+    let error = std::io::Error::new(std::io::ErrorKind::TimedOut, "the transfer has stalled");
+    HttpError::new(HttpErrorKind::Timeout, error)
+}
+
+impl Connection {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let ((head, mut body), sent) = (request.into_parts(), Arc::new(AtomicU32::new(0)));
+        if body.content_length() > CHUNK_BYTES {
+            let content = body.collect().await?.to_bytes();
+            let chunk = |bytes| Chunk { bytes: content.slice_ref(bytes), sent: Arc::clone(&sent) };
+            body = PutPayload::from_iter(
+                content.chunks(CHUNK_BYTES).map(chunk).map(Bytes::from_owner),
+            )
+            .into();
+        }
+        let mut response = std::pin::pin!(self.0.execute(HttpRequest::from_parts(head, body)));
+        let (mut chunks, mut quiet) = (0, Duration::ZERO);
+        while quiet < STALL_MAX + HIDDEN_CHUNK_TIME * chunks.min(HIDDEN_CHUNKS_MAX) {
+            if let Ok(result) = timeout(HIDDEN_CHUNK_TIME, &mut response).await {
+                return result;
+            }
+            let before = std::mem::replace(&mut chunks, sent.load(Relaxed));
+            quiet = if chunks == before { quiet + HIDDEN_CHUNK_TIME } else { Duration::ZERO };
+        }
+        Err(stalled())
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connection {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
+        let (head, body) = self.send(request).await?.into_parts();
+        let (mut chunks, mut content) = (body.bytes_stream(), Vec::new());
+        while let Some(chunk) = timeout(STALL_MAX, chunks.next()).await.map_err(|_| stalled())? {
+            content.extend_from_slice(&chunk?);
+        }
+        if is_listing {
+            content = with_valid_names(&String::from_utf8_lossy(&content)).into_bytes();
+        }
+        Ok(HttpResponse::from_parts(head, content.into()))
+    }
+}
+
+/// Percent-encodes what the library rejects in the names of a listing. No object of a backup has such a name.
+fn with_valid_names(listing: &str) -> String {
+    let mut pieces = listing.split("<Key>");
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (key, rest) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
+        let name = unescape(key).unwrap_or(key.into());
+        result += "<Key>";
+        result +=
+            &if Path::parse(&name).is_ok() { escape(name) } else { escape(valid_name(&name)) };
+        result += rest;
+    }
+    result
+}
+
+fn valid_name(name: &str) -> String {
+    let segment = |segment: &str| match segment {
+        "" => "%2F".to_owned(),
+        _ if Path::parse(segment).is_ok() => segment.to_owned(),
+        _ => Path::from(segment).into(),
+    };
+    Vec::from_iter(name.split('/').map(segment)).join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_name_of_a_listing_becomes_valid() {
+        for (key, expected) in [
+            ("a&amp;b/c", "a&amp;b/c"),
+            ("p//snapshot.db", "p/%2F/snapshot.db"),
+            ("p/../x", "p/%2E%2E/x"),
+            ("p/a&#x1;b", "p/a%01b"),
+        ] {
+            let listing = |key| format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>");
+            assert_eq!(with_valid_names(&listing(key)), listing(expected));
+        }
+    }
+}

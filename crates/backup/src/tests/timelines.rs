@@ -1,0 +1,95 @@
+//! A restore takes the right timeline, or none.
+
+use super::*;
+
+const SEVERAL: &str = "several timelines match";
+
+/// Returns a member of another cluster, whose revisions are higher than any in these tests, as after a restore.
+fn copy() -> Member {
+    let mut member = Member { id: 9, cluster_id: 2, ..Member::new() };
+    (1001..=1100).for_each(|value| member.put(value));
+    member
+}
+
+#[test]
+fn clusters_that_have_run_at_the_same_time_compete_whichever_wrote_last() {
+    let (site, mut original, mut copy) = (Site::new(), Member::new(), copy());
+    // The log of a restored cluster starts again, so it is the shorter one.
+    (0..200).for_each(|_| original.append(None));
+    site.write(&mut original, 1..=3);
+    let before_copy = site.now() - 1000;
+    site.write(&mut copy, 2001..=2002);
+    assert_eq!(site.value(Goal::Newest, None), Ok(2002), "the original looks like an ancestor");
+    assert_eq!(site.value_of(Some(2), Goal::Time(before_copy), None), Ok(2));
+
+    site.write(&mut original, 4..=5);
+    let after_original = site.now();
+    site.write(&mut copy, [2003]);
+    assert!(site.error(Goal::Newest).contains(SEVERAL));
+    assert!(site.error(Goal::Time(after_original)).contains(SEVERAL));
+    assert_eq!(site.value(Goal::Time(before_copy), None), Ok(2));
+
+    assert_eq!(site.value_of(Some(1), Goal::Newest, None), Ok(5));
+    let too_late = site.value_of(Some(1), Goal::Time(after_original), None);
+    assert!(
+        matches!(too_late, Err(Error::AfterEnd { end, .. }) if end.revision == 6),
+        "{too_late:?}"
+    );
+    let unrelated = site.value_of(Some(3), Goal::Newest, None).unwrap_err();
+    assert!(unrelated.to_string().contains("another cluster"), "{unrelated}");
+}
+
+#[test]
+fn an_idle_cluster_shows_once_that_it_is_not_an_ancestor() {
+    let (site, mut original, mut copy) = (Site::new(), Member::new(), copy());
+    site.write(&mut original, 1..=3);
+    site.write(&mut copy, 2001..=2002);
+    (0..100).for_each(|_| site.idle(&mut original));
+    site.write(&mut copy, [2003]);
+    assert!(site.error(Goal::Newest).contains(SEVERAL));
+    assert_eq!(site.names().iter().filter(|name| name.is_sign_of_life()).count(), 1);
+    assert_eq!(
+        (site.value_of(Some(1), Goal::Newest, None), site.problems()),
+        (Ok(3), String::new())
+    );
+}
+
+#[test]
+fn a_time_never_selects_the_state_before_a_write_under_a_wrong_clock() {
+    for error in [30 * SECOND, 1000 * RETENTION] {
+        let (site, mut member) = (Site::new(), Member::new());
+        site.write(&mut member, 1..=3);
+        member.clock_error.store(error.cast_signed(), Relaxed);
+        site.write(&mut member, [4]);
+        member.clock_error.store(0, Relaxed);
+        site.write(&mut member, 5..=50);
+        let restored = Vec::from_iter(
+            (5..=50).map(|second| (second, site.value(Goal::Time(second * 1000), None))),
+        );
+        for (second, value) in &restored {
+            assert!(value.is_err() || *value == Ok(second.cast_unsigned()), "{second}: {value:?}");
+        }
+        assert_eq!(site.value(Goal::Revision(40), None), Ok(39));
+    }
+}
+
+#[test]
+fn two_writers_of_one_history_need_no_choice_also_after_the_retention() {
+    for first in [1, 4] {
+        let (mut site, mut members) = (Site::new(), Member::three());
+        site.use_new_keys();
+        site.write_together(&mut members, 1..first, true);
+        site.write_together(&mut members, first..=20, false);
+        assert!(site.catalog().timelines().len() > 1);
+        assert_eq!(site.value(Goal::Newest, None), Ok(20));
+        assert_eq!(site.value(Goal::Time(15_000), None), Ok(15));
+
+        for start in (21..400).step_by(40) {
+            site.write_together(&mut members, start..start + 40, true);
+            members[0].process = None;
+        }
+        assert!(site.value(Goal::Index(100), None).is_err(), "the retention has run");
+        assert_eq!((site.value(Goal::Newest, None), site.problems()), (Ok(420), String::new()));
+        assert_eq!(site.value(Goal::Time(410_000), None), Ok(410));
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads one byte of the current base from time to time. So members notice an emptied bucket, an archived base, and a
+//! folder that is no longer mounted or that they do not share.
+
+use super::Context;
+use crate::name::Name;
+use crate::{Error, POLL_PERIOD, Result};
+use std::time::Duration;
+
+const INTERVALS_PER_PROBE: u32 = 10;
+const PERIOD_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Probe {
+    due_at: Duration,
+    base: Option<Name>,
+    /// The number of the last probes that have not found their base usable.
+    pub misses: u32,
+}
+
+impl Probe {
+    /// Calls `check` if a period has passed, or if the base is new.
+    fn when_due(
+        &mut self,
+        context: &Context,
+        base: Option<Name>,
+        check: impl FnOnce() -> Result<()>,
+    ) -> Option<Result<()>> {
+        let feed = &context.feed;
+        if std::mem::replace(&mut self.base, base) == base && feed.now().monotonic < self.due_at {
+            return None;
+        }
+        let result = check();
+        let period = (feed.settings.interval * INTERVALS_PER_PROBE).clamp(POLL_PERIOD, PERIOD_MAX);
+        self.due_at = feed.now().monotonic + period;
+        Some(result)
+    }
+
+    /// Returns true if the writer should upload a new base. It does so once, because the next may be unreadable too.
+    pub(super) fn check_as_writer(&mut self, context: &Context, base: Name) -> Result<bool> {
+        match self.when_due(context, Some(base), || context.target.probe(&base.to_string())) {
+            None => return Ok(false),
+            Some(Ok(())) => self.misses = 0,
+            Some(Err(error)) if error.bad_object().is_some() => {
+                context.feed.failed(&error);
+                self.misses += 1;
+            }
+            Some(Err(error)) => return Err(error),
+        }
+        Ok(self.misses == 1)
+    }
+
+    /// Looks for the base of the member that writes, and reports why this one could not take over.
+    pub(super) fn check_as_standby(&mut self, context: &Context) {
+        let Context { feed, target, .. } = context;
+        let writer = feed.lock().peers.writer().cloned();
+        let base = writer.as_ref().and_then(|writer| Name::parse(&writer.base));
+        let check = || {
+            feed.check_may_upload()?;
+            base.map_or(Ok(()), |base| target.probe(&base.to_string()))
+        };
+        match (self.when_due(context, base, check), &writer) {
+            (None, _) => {}
+            (Some(Err(Error::Missing(name))), Some(writer)) => {
+                self.misses += 1;
+                // After the first miss, the writer has time to notice a loss itself.
+                if self.misses > 1 {
+                    feed.failed(&Error::Other(format!(
+                        "{name} is missing here, although the member {:x} has written it: all members must share the \
+                         folder or the bucket",
+                        writer.member
+                    )));
+                }
+            }
+            (Some(result), _) => {
+                self.misses = 0;
+                result.unwrap_or_else(|error| feed.failed(&error));
+            }
+        }
+        if let Some(writer) = writer {
+            let now = feed.now().monotonic;
+            feed.lock().set_restorable(!writer.has_doubt && self.misses <= 1, now);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! `rehearse`: restores the cluster's present state from its continuous backup, and compares the hashes.
+//!
+//! The cluster's hash comes first, because a compaction can remove its revision during a long restore.
+
+use super::any_member::responds;
+use crate::backups::{Selection, describe_state, terminal_progress};
+use crate::{Call, Exit};
+use backup::{Error, Goal};
+use client::Client;
+use std::time::{Duration, Instant};
+use tokio::task::block_in_place;
+
+const WAIT_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
+    if !call.args.is_empty() {
+        return Err(Exit::bad_args("rehearse accepts no arguments: name the backup with --from"));
+    }
+    let selection = Selection::new(call, Goal::Newest)?;
+    let mut config = call.prepare_config()?;
+    if !call.is_set("command-timeout") {
+        // The hash of a large store takes long.
+        config = config.timeout(None);
+    }
+    let client = call.connect_with(config).await?;
+    loop {
+        if let Some(result) = attempt(call, &client, selection.clone()).await? {
+            return call.io.print(result);
+        }
+    }
+}
+
+/// Returns `None` if the backup's state has a later compaction than the hash.
+async fn attempt(
+    call: &Call,
+    client: &Client,
+    mut selection: Selection,
+) -> Result<Option<String>, Exit> {
+    let time_limit = call.duration("command-timeout");
+    if !responds(client, time_limit).await {
+        return Err(Exit::bad_connection("context deadline exceeded"));
+    }
+    // A member that is cut off would have the hash of an old state.
+    let read = tokio::time::timeout(time_limit, client.get("\0").count_only()).await;
+    let header =
+        read.map_err(|_| Exit::error("context deadline exceeded"))??.header.unwrap_or_default();
+    let expected = client.hash_kv(0).await?;
+    // Compat: etcd 3.5 reports the revision only in the header.
+    let revision = match expected.hash_revision {
+        0 => expected.header.unwrap_or_default().revision,
+        revision => revision,
+    };
+    (selection.cluster_id, selection.goal) = (Some(header.cluster_id), Goal::Revision(revision));
+    wait_for(&mut selection, revision, call.duration("wait")).await?;
+
+    let started = Instant::now();
+    let (mut restored, _directory) = selection.replay_temporarily(terminal_progress()).await?;
+    let seconds = started.elapsed().as_secs_f64();
+    let found = block_in_place(|| restored.hash_after_compaction(expected.compact_revision));
+    let found = found.map_err(|error| Exit::from_error(&error))?;
+    if found.compact_revision > expected.compact_revision
+        && client.hash_kv(0).await?.compact_revision > expected.compact_revision
+    {
+        return Ok(None);
+    }
+    let (state, keys) = (describe_state(&restored), restored.key_count());
+    if found.hash != expected.hash {
+        return Err(Exit::error(format!(
+            "the backup's {state} has the hash {}, but the cluster has {}: check that --from names this cluster's backup",
+            found.hash, expected.hash
+        )));
+    }
+    Ok(Some(format!(
+        "Restored {state} with {keys} keys in {seconds:.1} s. Its hash equals the cluster's.\n"
+    )))
+}
+
+/// Waits until the backup has the revision. If that is its last one, selects the objects that a restore would use.
+async fn wait_for(selection: &mut Selection, revision: i64, lag_max: Duration) -> Result<(), Exit> {
+    let started = Instant::now();
+    loop {
+        match block_in_place(|| selection.locate()) {
+            Ok((timeline, end)) => {
+                if end.revision == revision {
+                    (selection.timeline, selection.goal) = (Some(timeline), Goal::Index(end.index));
+                }
+                return Ok(());
+            }
+            Err(Error::AfterEnd { .. }) if started.elapsed() < lag_max => {
+                tokio::time::sleep(WAIT_PAUSE).await
+            }
+            Err(Error::AfterEnd { end, .. }) => {
+                let error = Error::NoState(format!(
+                    "the backup ends with revision {}, but the cluster had reached {revision} before --wait: its newest \
+                     objects are missing, or the members cannot write to it",
+                    end.revision
+                ));
+                return Err(block_in_place(|| selection.explain(error)));
+            }
+            Err(error) => return Err(block_in_place(|| selection.explain(error))),
+        }
+    }
+}
