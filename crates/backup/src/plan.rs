@@ -47,13 +47,19 @@ impl Goal {
             .find(|span| self.order_of(span.start).is_le() && self.order_of(span.end).is_ge())
     }
 
-    /// Returns the reason why the goal is in no span of a timeline.
-    pub(crate) fn not_in(self, timeline: &Timeline) -> Error {
+    /// Returns true if the goal is between the first and the last object of a timeline.
+    pub(crate) fn is_within(self, timeline: &Timeline) -> bool {
         let first = timeline.parts.first().map(|part| part.end).into_iter();
         let first = first.chain(timeline.bases.first().map(|base| base.end)).min();
+        first.is_some_and(|first| self.order_of(first).is_le())
+            && self.order_of(timeline.end).is_ge()
+    }
+
+    /// Returns the reason why the goal is in no span of a timeline.
+    pub(crate) fn not_in(self, timeline: &Timeline) -> Error {
         if self.order_of(timeline.end).is_lt() {
             Error::AfterEnd { timeline: timeline.id, end: timeline.end }
-        } else if first.is_some_and(|first| self.order_of(first).is_le()) {
+        } else if self.is_within(timeline) {
             no_state(
                 "a base or a part of the requested state is missing or has expired: select another time or revision",
             )

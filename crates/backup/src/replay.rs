@@ -1,6 +1,6 @@
 //! Builds a store from a backup: imports a base, and applies the entries after it.
 
-use crate::block::{self, Block, Checksum, take_item};
+use crate::block::{self, Block, Checksum, Header, take_item};
 use crate::catalog::pieces;
 use crate::name::Name;
 use crate::plan::{Plan, plan};
@@ -31,6 +31,8 @@ pub struct Replayed {
     pub store: RestoredMachine,
     /// With this timeline, [`Goal::Index`] selects the same state again.
     pub timeline: u64,
+    /// The id of the cluster that has written the backup, or 0 if it is not recorded.
+    pub cluster_id: u64,
     /// The state that the goal has selected.
     pub position: Position,
     /// The highest revision in the whole backup.
@@ -97,7 +99,7 @@ impl Reader<'_, '_> {
             opened.flusher.sync_on_request();
             Ok(opened)
         };
-        let min_lease_ttl = self.import(plan.base, open()?)?;
+        let Header { min_lease_ttl, cluster_id, .. } = self.import(plan.base, open()?)?;
         let settings = apply::Settings {
             min_lease_ttl,
             max_learners: usize::MAX,
@@ -107,6 +109,7 @@ impl Reader<'_, '_> {
         let mut replayed = Replayed {
             store: StateMachine::restore(open()?, settings).map_err(Error::other)?,
             timeline: plan.base.run.id,
+            cluster_id,
             position: plan.base.end,
             highest_revision: self
                 .catalog
@@ -137,12 +140,12 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Fills an empty store. Returns the minimum TTL of the cluster's leases.
-    fn import(&mut self, base: Name, mut opened: Opened) -> Result<i64> {
-        let (mut previous, mut min_lease_ttl) = (None, 0);
+    /// Fills an empty store. Returns the header of the base's last piece.
+    fn import(&mut self, base: Name, mut opened: Opened) -> Result<Header> {
+        let (mut previous, mut header) = (None, Header::default());
         self.read(&Vec::from_iter(pieces(base)), &mut |_, block, mut items| {
             check_link(&mut previous, block.name, block)?;
-            min_lease_ttl = block.header.min_lease_ttl;
+            header = block.header.clone();
             while !items.is_empty() {
                 let item = [(); 3].map(|()| take_item(&mut items));
                 let [Some(bucket), Some(key), Some(value)] = item else {
@@ -159,7 +162,7 @@ impl Reader<'_, '_> {
         opened.store.commit(0, 0);
         write(&mut opened.flusher)?;
         opened.flusher.sync().map_err(Error::other)?;
-        Ok(min_lease_ttl)
+        Ok(header)
     }
 
     /// Visits the blocks of objects in order, while other threads read the next ones.

@@ -2,7 +2,7 @@
 
 use crate::block::{self, take_item};
 use crate::plan::no_state;
-use crate::{Catalog, Error, Goal, Position, PrivateKey, Result, Target, Timeline};
+use crate::{Catalog, Error, Goal, PrivateKey, Result, Target, Timeline};
 
 /// The arguments of [`replay()`](crate::replay()).
 pub struct Request<'a> {
@@ -18,9 +18,9 @@ pub struct Request<'a> {
     pub keys: &'a [PrivateKey],
 }
 
-/// Returns the id and the last state of the timeline that has the goal of a request.
-pub fn locate(request: &Request<'_>) -> Result<(u64, Position)> {
-    select(request, &Catalog::read(request.target)?).map(|timeline| (timeline.id, timeline.end))
+/// Returns the timeline that has the goal of a request.
+pub fn locate(request: &Request<'_>) -> Result<Timeline> {
+    select(request, &Catalog::read(request.target)?)
 }
 
 /// Returns the only timeline that can be meant, or an error.
@@ -43,11 +43,17 @@ pub(crate) fn select(request: &Request<'_>, catalog: &Catalog) -> Result<Timelin
     let has_goal = |timeline: &Timeline| goal == Goal::Newest || goal.span(timeline).is_some();
     loop {
         let Some(chosen) = timelines.iter().rposition(has_goal) else {
-            return Err(goal.not_in(timelines.last().expect("one timeline always remains")));
+            let nearest =
+                timelines.iter().rfind(|timeline| goal.is_within(timeline)).or(timelines.last());
+            return Err(goal.not_in(nearest.expect("one timeline always remains")));
         };
-        let Some(rival) =
-            timelines.iter().position(|other| competes(other, &timelines[chosen], goal))
-        else {
+        let is_rival = |other: usize| {
+            // A cluster that was created again has the same id, and the other timeline may be the running one.
+            let (older, newer) = (&timelines[other.min(chosen)], &timelines[other.max(chosen)]);
+            competes(&timelines[other], &timelines[chosen], goal)
+                || (request.cluster_id.is_some() && competes(older, newer, Goal::Newest))
+        };
+        let Some(rival) = (0..timelines.len()).find(|other| is_rival(*other)) else {
             return Ok(timelines.swap_remove(chosen));
         };
         let is_longer = timelines[rival].end.index > timelines[chosen].end.index;

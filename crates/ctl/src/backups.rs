@@ -4,8 +4,8 @@ use crate::commands::times::{time_flag, time_text};
 use crate::progress::Progress;
 use crate::{Call, Command, Exit, Flag, path, size};
 use backup::{
-    Catalog, Error, Goal, Patient, Position, PrivateKey, ProgressCallback, Replayed, Request,
-    Summary, Target,
+    Catalog, Error, Goal, Patient, PrivateKey, ProgressCallback, Replayed, Request, Summary,
+    Target, Timeline,
 };
 use cli::stop::Stop;
 use std::io::Write as _;
@@ -106,7 +106,7 @@ fn verify(call: &mut Call) -> Result<(), Exit> {
     }
     call.io.print(problems.join("\n") + "\n")?;
     Err(Exit::error(
-        "the backup has problems. Move damaged objects away: `list` then shows the remaining states, and the cluster uploads a base if it needs one",
+        "the backup has problems. `list` shows the states that remain, once damaged objects are moved away. A running cluster uploads a base if it needs one",
     ))
 }
 
@@ -197,7 +197,7 @@ impl Selection {
     }
 
     /// See [`backup::locate`].
-    pub(crate) fn locate(&self) -> Result<(u64, Position), Error> {
+    pub(crate) fn locate(&self) -> Result<Timeline, Error> {
         backup::locate(&self.request())
     }
 
@@ -259,5 +259,8 @@ pub fn reject_flags(call: &Call, flags: &[&str], reason: &str) -> Result<(), Exi
 
 #[must_use]
 pub fn describe_state(replayed: &Replayed) -> String {
-    format!("revision {} of {}", replayed.position.revision, time_text(replayed.position.time))
+    let Replayed { position, cluster_id, .. } = replayed;
+    let cluster =
+        if *cluster_id == 0 { String::new() } else { format!(" (cluster {cluster_id:x})") };
+    format!("revision {} of {}{cluster}", position.revision, time_text(position.time))
 }

@@ -47,7 +47,7 @@ pub trait Target: Send + Sync {
 pub fn open(location: &str, notify: Notify) -> Result<Arc<dyn Target>> {
     let (scheme, rest) = location.split_once("://").unwrap_or(("file", location));
     match &*scheme.to_ascii_lowercase() {
-        "file" if !rest.is_empty() && !rest.starts_with("s3:") => Ok(Arc::new(folder::MountedFolder::new(rest.into()))),
+        "file" if !rest.is_empty() && !["s3:", "s3//"].iter().any(|typo| rest.starts_with(typo)) => Ok(Arc::new(folder::MountedFolder::new(rest.into()))),
         #[cfg(feature = "s3")]
         "s3" => Ok(Arc::new(s3::Bucket::new(rest, notify)?)),
         #[cfg(not(feature = "s3"))]

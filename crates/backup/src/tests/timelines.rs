@@ -40,6 +40,30 @@ fn clusters_that_have_run_at_the_same_time_compete_whichever_wrote_last() {
 }
 
 #[test]
+fn a_cluster_that_was_created_again_does_not_get_the_states_of_the_first() {
+    let site = Site::new();
+    site.write(&mut Member::new(), 1..=6);
+    site.write(&mut Member::new(), [101]);
+    assert!(
+        site.value_of(Some(1), Goal::Revision(5), None).unwrap_err().to_string().contains(SEVERAL)
+    );
+}
+
+#[test]
+fn a_timeline_does_not_receive_the_entries_of_a_period_with_other_keys() {
+    let (mut site, mut member) = (Site::new(), Member::new());
+    site.write(&mut member, 1..=2);
+    site.use_new_keys();
+    for values in [3..=4, 5..=6] {
+        member.process = None;
+        site.write(&mut member, values);
+        (site.settings.keys, site.private_keys) = <_>::default();
+    }
+    assert_eq!(site.value(Goal::Newest, None), Ok(6));
+    assert!(site.error(Goal::Index(4)).contains("is encrypted"));
+}
+
+#[test]
 fn an_idle_cluster_shows_once_that_it_is_not_an_ancestor() {
     let (site, mut original, mut copy) = (Site::new(), Member::new(), copy());
     site.write(&mut original, 1..=3);

@@ -255,6 +255,13 @@ impl Writer {
             if previous.as_ref().is_none_or(|previous| !is_own(previous) && is_own(&last.header)) {
                 previous = Some(last.header.clone());
             }
+            // An earlier timeline would receive the entries of a period with other keys.
+            if previous
+                .as_ref()
+                .is_some_and(|newest| is_own(newest) && newest.recipients != last.header.recipients)
+            {
+                continue;
+            }
             if let Some(mut run) = self.try_continue(timeline, &last) {
                 self.adopt_settings(previous.as_ref())?;
                 run.base = Base::of(&catalog, timeline);

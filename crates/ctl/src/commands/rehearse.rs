@@ -5,7 +5,7 @@
 use super::any_member::responds;
 use crate::backups::{Selection, describe_state, terminal_progress};
 use crate::{Call, Exit};
-use backup::{Error, Goal};
+use backup::{Error, Goal, Timeline};
 use client::Client;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
@@ -24,18 +24,28 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
     }
     let client = call.connect_with(config).await?;
     loop {
-        if let Some(result) = attempt(call, &client, selection.clone()).await? {
+        if let Some((cluster_id, result)) = attempt(call, &client, selection.clone()).await? {
+            let (plain, mut own) = (selection.clone(), selection);
+            own.cluster_id = Some(cluster_id);
+            let timeline = |selection: &Selection| {
+                block_in_place(|| selection.locate()).ok().map(|found| found.folder())
+            };
+            if timeline(&plain) != timeline(&own) {
+                call.io.print_error(
+                    "Warning: another cluster has written to this location, so `quorate restore` needs --timeline for this one",
+                );
+            }
             return call.io.print(result);
         }
     }
 }
 
-/// Returns `None` if the backup's state has a later compaction than the hash.
+/// Returns the cluster's id and the report, or `None` if the backup's state has a later compaction than the hash.
 async fn attempt(
     call: &Call,
     client: &Client,
     mut selection: Selection,
-) -> Result<Option<String>, Exit> {
+) -> Result<Option<(u64, String)>, Exit> {
     let time_limit = call.duration("command-timeout");
     if !responds(client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
@@ -70,9 +80,10 @@ async fn attempt(
             found.hash, expected.hash
         )));
     }
-    Ok(Some(format!(
+    let report = format!(
         "Restored {state} with {keys} keys in {seconds:.1} s. Its hash equals the cluster's.\n"
-    )))
+    );
+    Ok(Some((header.cluster_id, report)))
 }
 
 /// Waits until the backup has the revision. If that is its last one, selects the objects that a restore would use.
@@ -80,7 +91,7 @@ async fn wait_for(selection: &mut Selection, revision: i64, lag_max: Duration) -
     let started = Instant::now();
     loop {
         match block_in_place(|| selection.locate()) {
-            Ok((timeline, end)) => {
+            Ok(Timeline { id: timeline, end, .. }) => {
                 if end.revision == revision {
                     (selection.timeline, selection.goal) = (Some(timeline), Goal::Index(end.index));
                 }

@@ -45,7 +45,10 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
         .filter(|facts| facts.snapshot_time > 0)
         .map(|facts| facts.end_time.saturating_sub(facts.snapshot_time) as f64 / 1e3)
         .reduce(f64::min);
-    let error = all.iter().map(|facts| &*facts.backup_error).find(|error| !error.is_empty());
+    let failed = checks.cluster.facts().filter(|(_, _, facts)| !facts.backup_error.is_empty());
+    let errors =
+        join(failed.map(|(member, _, facts)| format!("{}: {}", member.name(), facts.backup_error)));
+    let error = Some(&*errors).filter(|errors| !errors.is_empty());
     if lag > checks.thresholds.backup_seconds {
         checks
             .problem("backup", format!("The continuous backup lacks the last {}.", duration(lag)))

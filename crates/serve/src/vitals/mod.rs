@@ -266,6 +266,7 @@ fn shared_settings(config: &Config) -> Vec<String> {
         } else {
             backup::fingerprint(&backup.keys)
         };
+        settings.push(format!("--backup-interval={}", go::format_duration(backup.interval)));
         settings.push(format!("--backup-public-key-file={keys}"));
         settings.push(format!("--backup-retention={}", go::format_duration(backup.retention)));
     }

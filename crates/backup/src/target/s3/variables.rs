@@ -112,6 +112,11 @@ impl Variables {
         }
         let uses_keys =
             !has_credentials && indirect.is_none() && settings.contains_key("aws_access_key_id");
+        if uses_keys && !settings.contains_key("aws_secret_access_key") {
+            return self
+                .warnings
+                .push(format!("the profile {name:?} in ~/.aws lacks aws_secret_access_key"));
+        }
         let mut copy = |setting: &str, variable: &str| {
             if let Some(value) = settings.remove(setting) {
                 self.values.entry(variable.to_owned()).or_insert(value);

@@ -173,6 +173,8 @@ async fn an_undo_takes_the_history_of_its_cluster_and_not_that_of_a_copy() {
         "{listed}"
     );
     let endpoint = format!("--endpoints={}", original[0].client_address());
+    let rehearsal = ["rehearse", &endpoint, "--from", &backup.location];
+    backup.run("quoratectl", &rehearsal).unwrap();
     let undo = |time| {
         backup
             .run("quoratectl", &["undo", "k", &endpoint, "--from", &backup.location, "--at", time])
