@@ -243,6 +243,17 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "bad-machine",
+        property: "etcd's Go client does not notice a member that half works, next to etcd",
+        duration: "10 min",
+        steps: &[
+            "cargo build --release -p quorate",
+            "go build -C tests/interop/go -mod=readonly -buildvcs=false -o \"$STATE/steady\" ./steady",
+            "QUORATE_BIN=$PWD/target/release/quorate QUORATE_GO_CLIENT=\"$STATE/steady\" \
+             cargo test -p quorate-process --test bad_machine -- --nocapture",
+        ],
+    },
+    Long {
         name: "kill",
         property: "a server with a million keys is killed 300 times under load: no acknowledged write \
                  is lost",

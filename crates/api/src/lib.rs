@@ -81,3 +81,12 @@ mod tests {
         }
     }
 }
+
+/// A word in the user agent of a client that repeats a call after [`NOT_EXECUTED`].
+#[doc(hidden)]
+pub const REPEATS_CALLS: &str = "repeats-calls";
+
+/// The message of `DeadlineExceeded` for such a client, from a member that is cut off and has not started the call.
+#[doc(hidden)]
+pub const NOT_EXECUTED: &str =
+    "the member is cut off from its cluster, and has not executed the call";

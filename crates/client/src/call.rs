@@ -68,7 +68,12 @@ impl Caller {
         headers.insert(TE, HeaderValue::from_static("trailers"));
         headers.insert(
             USER_AGENT,
-            HeaderValue::from_static(concat!("quorate-client/", env!("CARGO_PKG_VERSION"))),
+            HeaderValue::from_str(&format!(
+                "quorate-client/{} {}",
+                env!("CARGO_PKG_VERSION"),
+                api::REPEATS_CALLS
+            ))
+            .expect("it is ASCII"),
         );
         let version = HeaderName::from_static("client-api-version");
         headers.insert(version, HeaderValue::from_static(API_VERSION));
@@ -184,6 +189,11 @@ impl Caller {
                 Error::Refused(api::Error::AuthOldRevision) if self.login.is_anonymous() => true,
                 // Another endpoint may be a voter.
                 Error::Refused(api::Error::NotSupportedForLearner) => self.pool.urls().len() > 1,
+                Error::Other { code: Code::DeadlineExceeded, message }
+                    if message == api::NOT_EXECUTED =>
+                {
+                    true
+                }
                 error => unprocessed || (method.repeatable && error.code() == Code::Unavailable),
             };
             if !should_retry || attempts >= CALL_ATTEMPTS_MAX.get() {
@@ -230,6 +240,7 @@ impl Caller {
     pub(crate) fn is_retryable(&self, error: &Error) -> bool {
         match error {
             Error::Refused(api::Error::NotSupportedForLearner) => self.pool.urls().len() > 1,
+            Error::Other { code: Code::DeadlineExceeded, message } => message == api::NOT_EXECUTED,
             error => error.code() == Code::Unavailable,
         }
     }

@@ -220,6 +220,10 @@ flags! {
     DiscoverySrvName: Text, "discovery-srv-name" = "", "Suffix of the name of the SRV records";
     StrictReconfigCheck: Switch, "strict-reconfig-check" = "true",
         "Reject member changes that would lose the quorum";
+    LeaderPriority: Int, "leader-priority" = "0",
+        "Preference for this member as leader (not in etcd)";
+    LeaderPlacement: Switch, "leader-placement" = "true",
+        "Pass the leadership to a better member (not in etcd)";
     PreVote: Switch, "pre-vote" = "true",
         "Use the Pre-Vote algorithm of raft";
     AutoCompactionRetention: Text, "auto-compaction-retention" = "0",

@@ -36,6 +36,12 @@ pub struct Responder<M: ResponseMessage> {
     status_handled: bool,
 }
 
+impl<M> AsRef<AtomicBool> for CallState<M> {
+    fn as_ref(&self) -> &AtomicBool {
+        &self.closed
+    }
+}
+
 impl<M: ResponseMessage> Responder<M> {
     pub(crate) fn new(state: Arc<CallState<M>>) -> Self {
         state.handles.fetch_add(1, Ordering::Relaxed);
@@ -73,6 +79,13 @@ impl<M: ResponseMessage> Responder<M> {
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.state.closed.load(Ordering::Acquire)
+    }
+
+    /// Returns the flag behind [`Responder::is_closed`]. Unlike a responder, it does not keep the call open.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closed_flag(&self) -> Arc<dyn AsRef<AtomicBool> + Send + Sync> {
+        Arc::clone(&self.state) as _
     }
 
     /// Returns the number of bytes of this call's responses that wait in memory to be sent. The number grows if the

@@ -12,6 +12,7 @@
 //! applied its entries.
 
 mod elections;
+mod repeats;
 
 use crate::confchange::ChangeError;
 use crate::config::{Config, ConfigError};

@@ -218,6 +218,7 @@ impl Api {
             connection: Arc::clone(&connection_state),
             credentials,
             needs_leader: false,
+            moves_renewals: false,
             accepts_parts: false,
         };
         let router = RequestRouter { api: self.clone(), caller, secure };

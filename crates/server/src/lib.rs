@@ -74,6 +74,8 @@ pub use leases::batches::{RenewBatchRequest, RenewBatchResponse};
 pub use leases::requests::LeaseTimes;
 pub use requests::members::NOT_A_LEARNER;
 pub use requests::status::Status;
+#[doc(hidden)]
+pub use requests::waiters::{CancelOnDrop, Cancellation};
 pub use requests::waiters::{Outcome, RequestResult, Waiter};
 pub use server::Server;
 pub use users::{AuthToken, Credentials, Identity, Jwt, JwtError, JwtOptions};

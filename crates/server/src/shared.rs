@@ -17,6 +17,7 @@ use crate::requests::ids::IdGenerator;
 use crate::requests::permitted_promotions::PermittedPromotions;
 use crate::requests::rejected_requests::RejectedRequests;
 use crate::requests::waiters::Waiters;
+use crate::stages::driver::RaftState;
 use crate::stages::inputs::{ApplyRequest, Inbox};
 use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
@@ -181,6 +182,15 @@ pub(crate) struct PublishedRaftState {
     /// earlier terms or while there were other members. A linearizable read then needs no read index.
     /// Unlike `RawNode::is_single_voter_leader`, this flag is false if the cluster has a learner.
     pub has_local_reads: AtomicBool,
+    /// Whether the member has a leader, and is not cut off.
+    pub can_serve: AtomicBool,
+    pub is_cut_off: AtomicBool,
+    /// Notified when one of these two flags changes.
+    pub service_changed: Notify,
+    /// [`RaftState::waits_since`] in milliseconds, or 0.
+    pub waits_since: AtomicU64,
+    /// [`RaftState::successor`], or 0.
+    pub successor: AtomicU64,
 }
 
 impl PublishedRaftState {
@@ -188,6 +198,19 @@ impl PublishedRaftState {
     pub(crate) fn of(raw: &RawNode<MemoryStorage>) -> Self {
         let committed = AtomicU64::new(raw.basic_status().hard_state.commit());
         Self { committed, ..Self::default() }
+    }
+
+    pub(crate) fn set_service(&self, state: RaftState) {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
+        self.waits_since.store(state.waits_since.map_or(0, millis), Ordering::Relaxed);
+        self.successor.store(state.successor.unwrap_or_default(), Ordering::Relaxed);
+        let can_serve = state.lead != raft::NONE && !state.is_cut_off;
+        for (flag, value) in [(&self.is_cut_off, state.is_cut_off), (&self.can_serve, can_serve)] {
+            if flag.load(Ordering::Relaxed) != value {
+                flag.store(value, Ordering::Release);
+                self.service_changed.notify_waiters();
+            }
+        }
     }
 }
 

@@ -382,6 +382,8 @@ pub enum MemberFault {
     OutboundBlocked,
     /// All data is delayed.
     Delayed(Duration),
+    /// Large packets are lost in both directions.
+    LargePacketsDropped,
 }
 
 impl MemberFault {
@@ -393,6 +395,7 @@ impl MemberFault {
             // The directions of a connection are relative to the side that opened it.
             Self::InboundBlocked => (Fault::BlockInbound, Fault::BlockOutbound),
             Self::OutboundBlocked => (Fault::BlockOutbound, Fault::BlockInbound),
+            Self::LargePacketsDropped => (Fault::DropLargePackets, Fault::DropLargePackets),
             Self::Delayed(time) => (Fault::Delay(time), Fault::Delay(time)),
         }
     }

@@ -39,6 +39,8 @@ pub enum Fault {
     BlockInbound,
     /// Only data to the target is forwarded.
     BlockOutbound,
+    /// A direction stops at the first read that does not fit into a small packet, as after a wrong MTU.
+    DropLargePackets,
 }
 
 /// The fault for a group of connections.
@@ -264,7 +266,7 @@ impl Connection {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
         let inbound = async {
-            if self.wait_until_allowed(Direction::ToTarget).await
+            if self.wait_until_allowed(Direction::ToTarget, head.len()).await
                 && to_server.write_all(&head).await.is_ok()
             {
                 self.copy(Direction::ToTarget, &mut from_client, &mut to_server).await;
@@ -310,7 +312,7 @@ impl Connection {
     }
 
     /// Waits until data may be forwarded in this direction. Returns false if the connection must be closed.
-    async fn wait_until_allowed(&self, direction: Direction) -> bool {
+    async fn wait_until_allowed(&self, direction: Direction, bytes: usize) -> bool {
         let mut rules = self.shared.rules.subscribe();
         loop {
             let fault = self.fault(&rules.borrow_and_update());
@@ -330,6 +332,7 @@ impl Connection {
                     return !is_too_long;
                 }
                 Some(Fault::BlackHole) => true,
+                Some(Fault::DropLargePackets) => bytes > 1400,
                 Some(Fault::BlockInbound) => direction == Direction::ToTarget,
                 Some(Fault::BlockOutbound) => direction == Direction::ToClient,
             };
@@ -358,7 +361,7 @@ impl Connection {
             if direction == Direction::ToTarget {
                 self.track_request(&buffer[..read]);
             }
-            if !self.wait_until_allowed(direction).await {
+            if !self.wait_until_allowed(direction, read).await {
                 return;
             }
             // Count the response before the client can react to it.

@@ -76,6 +76,8 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         },
         backup: super::backup::settings(raw)?,
         compact_near_quota: raw.is_on(Flag::CompactNearQuota),
+        leader_placement: raw.is_on(Flag::LeaderPlacement),
+        leader_priority: convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?,
         memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
             .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,
         force_new_cluster: raw.is_on(Flag::ForceNewCluster),

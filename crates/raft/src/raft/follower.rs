@@ -22,7 +22,10 @@ impl<S: Storage> Raft<S> {
                 if self.lead == NONE || self.config.disable_proposal_forwarding {
                     return Err(Error::ProposalDropped);
                 }
+                // See `RawNode::propose_in_term`.
+                let term = message.term.filter(|_| message.from() == self.id);
                 self.forward(message);
+                self.messages.last_mut().expect("the proposal was just queued").term = term;
             }
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgSnap => {
                 self.election_elapsed = 0;

@@ -3,6 +3,7 @@
 
 use crate::audit::Requester;
 use crate::call::connection::Connection;
+use crate::call::sending_on::{self, RepeatingClient};
 use crate::spans::PARENT_HEADER;
 use futures_util::future::BoxFuture;
 use grpc::Status;
@@ -30,6 +31,12 @@ pub(crate) trait Metadata {
 
     fn trace_parent(&self) -> Option<&[u8]>;
 
+    fn user_agent(&self) -> &[u8];
+
+    fn repeating_client(&self) -> Option<RepeatingClient> {
+        RepeatingClient::of(self.user_agent(), self.field(Field::Version).is_some())
+    }
+
     /// Returns true if any name has [`GATEWAY_PREFIX`]. etcd checks only `grpcgateway-accept`, which is missing if the
     /// gateway's client sends no `Accept` header.
     fn has_gateway_field(&self) -> bool;
@@ -52,6 +59,10 @@ impl Metadata for Head<'_> {
         self.get(PARENT_HEADER)
     }
 
+    fn user_agent(&self) -> &[u8] {
+        Head::user_agent(self).as_bytes()
+    }
+
     fn has_gateway_field(&self) -> bool {
         Head::has_gateway_field(self)
     }
@@ -66,6 +77,10 @@ impl Metadata for HeaderMap {
         self.get(PARENT_HEADER).map(HeaderValue::as_bytes)
     }
 
+    fn user_agent(&self) -> &[u8] {
+        self.get(http::header::USER_AGENT).map_or(&[], HeaderValue::as_bytes)
+    }
+
     fn has_gateway_field(&self) -> bool {
         self.keys().any(|name| name.as_str().as_bytes().starts_with(GATEWAY_PREFIX))
     }
@@ -78,6 +93,8 @@ pub(crate) struct Caller {
     pub credentials: Credentials,
     /// The call requires a leader: without one, it is rejected, or its stream ends.
     pub needs_leader: bool,
+    /// The call renews leases for a client that opens its stream again at another member.
+    pub moves_renewals: bool,
     /// Whether the protocol can send a response while its records are read.
     pub accepts_parts: bool,
 }
@@ -127,9 +144,15 @@ impl Caller {
     /// election timeouts (etcd `v3rpc/interceptor.go: monitorLeader`).
     pub(crate) fn interrupted(&self, server: &Server) -> BoxFuture<'static, api::Error> {
         let (server, connection) = (server.clone(), Arc::clone(&self.connection));
-        let needs_leader = self.needs_leader;
+        let Self { needs_leader, moves_renewals, .. } = *self;
         Box::pin(async move {
+            let cut_off = async {
+                server.cut_off().await;
+                tokio::time::sleep(sending_on::PAUSE).await;
+            };
             tokio::select! {
+                // After `NoLeader`, the Go client would give up the leases that require a leader.
+                () = cut_off, if moves_renewals => api::Error::TimeoutDueToConnectionLost,
                 () = connection.draining() => api::Error::Stopped,
                 () = server.stopping() => api::Error::Stopped,
                 () = server.leader_lost(), if needs_leader => api::Error::NoLeader,

@@ -19,6 +19,7 @@
 use crate::audit::PendingCall;
 use crate::call::caller::{Caller, Field, Metadata};
 use crate::call::resources::Resources;
+use crate::call::sending_on::{self, RepeatingClient};
 use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
 use crate::metrics::VersionId;
@@ -50,6 +51,8 @@ pub(crate) struct CallRecord {
     caller: Option<Arc<Caller>>,
     /// The call requires a leader, and there is none.
     lacks_leader: bool,
+    /// Set if the member cannot serve the call now, and its client would try another member.
+    repeating_client: Option<RepeatingClient>,
     version: VersionId,
     /// Set while the metrics count the call as running.
     started: Option<StartedCall>,
@@ -81,10 +84,17 @@ impl Gate {
             method,
             caller: self.caller_of(method, metadata),
             lacks_leader: needs_leader && !self.resources.server().has_leader(),
+            repeating_client: None,
             version: VersionId::UNKNOWN,
             started: None,
             span: None,
         };
+        if !self.resources.server().can_serve()
+            && !record.lacks_leader
+            && sending_on::needs_leader(method)
+        {
+            record.repeating_client = metadata.repeating_client();
+        }
         if let Some(counter) = &mut self.counter {
             record.version = counter.version(metadata.field(Field::Version));
             let address = self.client.connection.local_address();
@@ -106,7 +116,9 @@ impl Gate {
                 _ => {}
             }
         }
-        let caller = Arc::new(self.client.with_metadata(metadata));
+        let moves_renewals =
+            method == Method::LeaseKeepAlive && metadata.repeating_client().is_some();
+        let caller = Arc::new(Caller { moves_renewals, ..self.client.with_metadata(metadata) });
         self.last_caller = token.map(|token| (token.into(), Arc::clone(&caller)));
         Some(caller)
     }
@@ -185,7 +197,7 @@ impl CallRecord {
 
     /// Returns true if the call may have to wait before it enters, which only an [`OpenCall`] can do.
     pub(crate) fn must_wait(&self) -> bool {
-        self.lacks_leader
+        self.lacks_leader || self.repeating_client.is_some()
     }
 }
 
@@ -218,6 +230,13 @@ impl OpenCall {
         if self.record.lacks_leader {
             server.wait_for_election().await;
             self.record.lacks_leader = !server.has_leader();
+        }
+        if let Some(client) = self
+            .record
+            .repeating_client
+            .filter(|_| !request.is_serializable() && !server.is_learner())
+        {
+            client.wait_for_service(server).await?;
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);
@@ -370,6 +389,14 @@ impl<'a> Call<'a> {
 }
 
 impl Request<'_> {
+    fn is_serializable(self) -> bool {
+        match self {
+            Self::Range(range) => range.serializable,
+            Self::Txn(txn) => sending_on::is_serializable(txn),
+            _ => false,
+        }
+    }
+
     fn operation(self) -> Option<Operation> {
         match self {
             Self::Put(request) => Some(request.operation()),

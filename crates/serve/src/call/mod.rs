@@ -9,6 +9,7 @@ pub(crate) mod request_queue;
 pub(crate) mod resources;
 pub(crate) mod response_queue;
 pub(crate) mod response_size;
+pub(crate) mod sending_on;
 pub(crate) mod session;
 pub(crate) mod slow_requests;
 pub(crate) mod stats;

@@ -12,13 +12,13 @@ use http2::Responder;
 use prost::Message as _;
 
 pub(super) fn put(call: Call<'_>, request: PutRequest, responder: Responder<CallResponse>) {
-    kv::put(call, request, move |result| {
+    kv::put(call, request, Some(responder.closed_flag()), move |result| {
         respond(responder, result, CallResponse::Put, |response| response.encode_to_vec());
     });
 }
 
 pub(super) fn txn(call: Call<'_>, request: TxnRequest, responder: Responder<CallResponse>) {
-    kv::txn(call, request, move |result| {
+    kv::txn(call, request, Some(responder.closed_flag()), move |result| {
         respond(responder, result, CallResponse::Txn, |response| response.encode_to_vec());
     });
 }
@@ -28,7 +28,7 @@ pub(super) fn delete_range(
     request: DeleteRangeRequest,
     responder: Responder<CallResponse>,
 ) {
-    kv::delete_range(call, request, move |result| {
+    kv::delete_range(call, request, Some(responder.closed_flag()), move |result| {
         respond(responder, result, CallResponse::DeleteRange, |response| response.encode_to_vec());
     });
 }

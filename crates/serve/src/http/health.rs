@@ -21,13 +21,20 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// Not in etcd.
+    Progress,
 }
 
 /// The checks of `/livez`.
 const LIVE: &[Check] = &[Check::SerializableRead];
 /// The checks of `/readyz`. Compat: etcd runs them in random order, so any fixed order is compatible.
-const READY: &[Check] =
-    &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+const READY: &[Check] = &[
+    Check::DataCorruption,
+    Check::SerializableRead,
+    Check::LinearizableRead,
+    Check::NonLearner,
+    Check::Progress,
+];
 
 impl Check {
     fn name(self) -> &'static str {
@@ -36,6 +43,7 @@ impl Check {
             Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::Progress => "progress",
         }
     }
 
@@ -52,6 +60,12 @@ impl Check {
             Check::LinearizableRead => read(server, false).await,
             Check::NonLearner if server.is_learner() => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
+            Check::Progress => server.stalled_for().map_or(Ok(()), |time| {
+                Err(format!(
+                    "the disk or the entries have made no progress for {} s",
+                    time.as_secs()
+                ))
+            }),
         }
     }
 }
@@ -137,6 +151,10 @@ async fn run(
     let (mut report, mut is_healthy) = (String::new(), true);
     for check in checks {
         let (name, result) = (check.name(), check.run(server).await);
+        // Compat: a healthy member has etcd's lines and metrics.
+        if matches!((check, &result), (Check::Progress, Ok(()))) {
+            continue;
+        }
         metrics.record_check(probe.name(), name, result.is_ok());
         match result {
             Ok(()) => report += &format!("[+]{name} ok\n"),

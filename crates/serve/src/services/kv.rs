@@ -6,6 +6,7 @@
 
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
+use crate::call::sending_on::is_serializable;
 use crate::call::status::status;
 use crate::grpc::encode::EncodedRange;
 use crate::grpc::large_message::Delivered;
@@ -13,19 +14,19 @@ use crate::methods::Method;
 use crate::services::range::PendingRange;
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
-use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use grpc::Status;
-use server::Server;
+use server::{CancelOnDrop, Cancellation, Server};
 use tokio::sync::oneshot;
 
 /// Puts a key.
 pub(crate) fn put(
     call: Call<'_>,
     request: PutRequest,
+    cancellation: Option<Cancellation>,
     done: impl FnOnce(Result<Delivered<PutResponse>, Status>) + Send + 'static,
 ) {
     // Compat: the quota is checked before the request is validated.
@@ -33,25 +34,27 @@ pub(crate) fn put(
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
     }
-    call.resources().write(request, call.caller(), done);
+    call.resources().write(request, call.caller(), cancellation, done);
 }
 
 /// Deletes keys.
 pub(crate) fn delete_range(
     call: Call<'_>,
     request: DeleteRangeRequest,
+    cancellation: Option<Cancellation>,
     done: impl FnOnce(Result<Delivered<DeleteRangeResponse>, Status>) + Send + 'static,
 ) {
     if let Err(error) = check::delete_range(&request) {
         return done(Err(error.into()));
     }
-    call.resources().write(request, call.caller(), done);
+    call.resources().write(request, call.caller(), cancellation, done);
 }
 
 /// Executes a transaction.
 pub(crate) fn txn(
     call: Call<'_>,
     request: TxnRequest,
+    cancellation: Option<Cancellation>,
     done: impl FnOnce(Result<Delivered<TxnResponse>, Status>) + Send + 'static,
 ) {
     let (resources, server, caller) = (call.resources(), call.server(), call.caller());
@@ -61,7 +64,7 @@ pub(crate) fn txn(
         return reject(server, error, done);
     }
     if !apply::is_read_only(&request) {
-        return resources.write(request, caller, done);
+        return resources.write(request, caller, cancellation, done);
     }
     let slow_log = resources.slow_log(Method::Txn, &caller.connection);
     let serializable = is_serializable(&request);
@@ -99,8 +102,8 @@ pub(crate) fn range(
 
 /// The async version of [`put`].
 pub(crate) async fn put_async(call: Call<'_>, request: PutRequest) -> Result<PutResponse, Status> {
-    let (done, response) = callback();
-    put(call, request, done);
+    let ((done, response), client) = (callback(), CancelOnDrop::default());
+    put(call, request, Some(client.cancellation()), done);
     Ok(receive(response).await?.into_whole())
 }
 
@@ -109,8 +112,8 @@ pub(crate) async fn delete_range_async(
     call: Call<'_>,
     request: DeleteRangeRequest,
 ) -> Result<Delivered<DeleteRangeResponse>, Status> {
-    let (done, response) = callback();
-    delete_range(call, request, done);
+    let ((done, response), client) = (callback(), CancelOnDrop::default());
+    delete_range(call, request, Some(client.cancellation()), done);
     receive(response).await
 }
 
@@ -119,8 +122,8 @@ pub(crate) async fn txn_async(
     call: Call<'_>,
     request: TxnRequest,
 ) -> Result<Delivered<TxnResponse>, Status> {
-    let (done, response) = callback();
-    txn(call, request, done);
+    let ((done, response), client) = (callback(), CancelOnDrop::default());
+    txn(call, request, Some(client.cancellation()), done);
     receive(response).await
 }
 
@@ -178,16 +181,6 @@ fn reject<T>(
     }
 }
 
-/// Returns true if all operations in both branches are serializable ranges. Compat: a transaction without operations is
-/// serializable, even if it compares keys.
-fn is_serializable(txn: &TxnRequest) -> bool {
-    let serializable = |op: &RequestOp| match &op.request {
-        Some(Op::RequestRange(range)) => range.serializable,
-        _ => false,
-    };
-    txn.success.iter().all(serializable) && txn.failure.iter().all(serializable)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -195,8 +188,9 @@ mod tests {
     use crate::call::caller::Caller;
     use crate::services::auth;
     use crate::testing::Member;
-    use api::etcdserverpb::AuthRoleAddRequest;
+    use api::etcdserverpb::request_op::Request as Op;
     use api::etcdserverpb::response_op::Response;
+    use api::etcdserverpb::{AuthRoleAddRequest, RequestOp};
     use futures_util::FutureExt as _;
     use server::Config;
     use std::pin::pin;
@@ -317,7 +311,7 @@ mod tests {
             let range = RangeRequest { key, range_end, ..RangeRequest::default() };
             let success = vec![RequestOp { request: Some(Op::RequestRange(range)) }];
             let (done, thread_id) = callback();
-            txn(call, TxnRequest { success, ..TxnRequest::default() }, |response| {
+            txn(call, TxnRequest { success, ..TxnRequest::default() }, None, |response| {
                 done(response.map(|_| std::thread::current().id()));
             });
             receive(thread_id).await.expect("the range succeeds") == std::thread::current().id()

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use grpc::Status;
 use net::boxed;
-use server::Outcome;
+use server::{Cancellation, Outcome};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,7 @@ impl Resources {
         &self,
         request: W,
         caller: &Caller,
+        cancellation: Option<Cancellation>,
         done: impl FnOnce(Result<Delivered<W::Response>, Status>) + Send + 'static,
     ) {
         let record = match WriteRecord::start(self, caller, W::METHOD) {
@@ -53,9 +54,18 @@ impl Resources {
         let prepared = self.prepare(&request, caller).now_or_never();
         let admission = match prepared.map(|prepared| self.admit(&request, caller, prepared?)) {
             Some(Ok(Admission::InWindow(prepared, open))) if open.ticket.is_granted() => {
-                return self.propose(request, caller, Ok((prepared, open)), record, done);
+                return self.propose(
+                    request,
+                    caller,
+                    Ok((prepared, open)),
+                    record,
+                    cancellation,
+                    done,
+                );
             }
-            Some(Err(error)) => return self.propose(request, caller, Err(error), record, done),
+            Some(Err(error)) => {
+                return self.propose(request, caller, Err(error), record, cancellation, done);
+            }
             Some(Ok(admission)) => admission,
             None => Admission::Unprepared,
         };
@@ -66,7 +76,7 @@ impl Resources {
             let admitted =
                 tokio::time::timeout(timeout, resources.wait(&request, &caller, admission));
             let admitted = admitted.await.unwrap_or_else(|_| Err(api::Error::Timeout.into()));
-            resources.propose(request, &caller, admitted, record, done);
+            resources.propose(request, &caller, admitted, record, cancellation, done);
         }));
     }
 
@@ -140,6 +150,7 @@ impl Resources {
         caller: &Caller,
         admitted: Result<(PreparedCall, OpenWrite), Status>,
         record: WriteRecord,
+        cancellation: Option<Cancellation>,
         done: impl FnOnce(Result<Delivered<W::Response>, Status>) + Send + 'static,
     ) {
         let (PreparedCall { identity, share, is_deferred }, open) = match admitted {
@@ -164,9 +175,10 @@ impl Resources {
         };
         let whole = |response| Delivered::Whole(BudgetedResponse { response, share });
         if !is_deferred {
-            return self.server.submit(
+            return self.server.submit_until(
                 request.into_raft_request(identity.header()),
                 Box::new(move |outcome| done(complete(outcome).map(whole))),
+                cancellation,
             );
         }
         let request = request.into_raft_request(identity.header());
@@ -185,7 +197,7 @@ impl Resources {
             }
             result => done(result.map(whole)),
         };
-        self.server.submit_with_deferred_reads(request, Box::new(waiter));
+        self.server.submit_with_deferred_reads(request, Box::new(waiter), cancellation);
     }
 }
 

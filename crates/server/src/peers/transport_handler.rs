@@ -187,6 +187,9 @@ impl peer::Raft for RaftHandler {
         if let Some(shared) = self.shared.upgrade() {
             shared.metrics.peers.record(peer, traffic);
         }
+        if let Traffic::RoundTrip { took } = traffic {
+            self.report(Input::RoundTrip { peer, took });
+        }
     }
 }
 

@@ -74,7 +74,7 @@ impl Server {
     ) -> Result<bool, Error> {
         let known_version = self.decided_version().or(joined_version.filter(is_decided));
         if known_version.is_none() {
-            catch_up(self).await?;
+            self.linearizable().await?;
         }
         let has_older = match known_version.or_else(|| self.decided_version()) {
             Some(version) => version < V3_5,
@@ -109,16 +109,6 @@ impl Server {
 /// Returns true if one of the known versions is below 3.5.
 pub(crate) fn any_older(versions: &[Option<Version>]) -> bool {
     versions.iter().flatten().any(|version| *version < V3_5)
-}
-
-/// Waits until this member has applied all entries that the cluster has committed so far.
-async fn catch_up(server: &Server) -> Result<(), Error> {
-    loop {
-        match server.linearizable().await {
-            Err(Error::Api(api::Error::LeaderChanged)) => {}
-            caught_up => return caught_up,
-        }
-    }
 }
 
 /// Proposes the name and client URLs of this member, as a request of the old API (v2).

@@ -172,7 +172,7 @@ impl Server {
             // The next leader has a new term, which this member must write to its log. After a fatal error, the log
             // accepts no writes, so this member cannot find out which member leads next. It only starts the transfer,
             // and waits for one heartbeat interval.
-            if let Some(to) = self.longest_connected_voter() {
+            if let Some(to) = self.connected_successor() {
                 drop(self.send_to_driver(Input::TransferLead { to }));
             }
             return sleep(shared.config.heartbeat_interval).await;
@@ -195,10 +195,10 @@ impl Server {
         tracing::warn!(reason = failure, "leadership transfer failed");
     }
 
-    /// Starts a leadership transfer to the longest connected voter, and to the next one whenever the target
+    /// Starts a leadership transfer to the best connected voter, and to the next one whenever the target
     /// disconnects. Returns only when no other voter is connected: the caller detects a successful transfer.
     async fn transfer_to_connected(&self) {
-        while let Some(to) = self.longest_connected_voter() {
+        while let Some(to) = self.connected_successor() {
             log_transfer(self.shared.id, to);
             drop(self.send_to_driver(Input::TransferLead { to }));
             while self.transport.active_since(to).is_some() {
@@ -207,13 +207,14 @@ impl Server {
         }
     }
 
-    /// Returns the other voter whose connection has existed for the longest time, if any is connected.
-    fn longest_connected_voter(&self) -> Option<u64> {
+    /// Returns the driver's choice if it is still connected. Otherwise, returns the voter with the oldest connection.
+    fn connected_successor(&self) -> Option<u64> {
         let cluster = self.cluster();
         let others = cluster.voters().filter(|voter| voter.id != self.shared.id);
         let connected =
             others.filter_map(|other| Some((self.transport.active_since(other.id)?, other.id)));
-        connected.min().map(|(_, id)| id)
+        let best = self.shared.raft.successor.load(std::sync::atomic::Ordering::Relaxed);
+        connected.min_by_key(|(since, id)| (*id != best, *since, *id)).map(|(_, id)| id)
     }
 
     /// Transfers the leadership to another voter, and waits until it leads.
@@ -230,7 +231,7 @@ impl Server {
         }
         let began = Instant::now();
         log_transfer(self.shared.id, to);
-        self.send_to_driver(Input::TransferLead { to })?;
+        self.send_to_driver(Input::MoveLeader { to })?;
         // The sender lives as long as the member, so the only possible error is a timeout.
         let transferred = lead.wait_for(|lead| *lead == to);
         let timeout = self.shared.config.request_timeout();

@@ -21,6 +21,7 @@ pub(crate) mod propose;
 pub(crate) mod raft_status;
 pub(crate) mod read;
 pub(crate) mod rejected_requests;
+mod service;
 pub(crate) mod status;
 pub(crate) mod times;
 pub(crate) mod versions;

@@ -9,7 +9,9 @@
 
 mod older_members;
 
-use crate::requests::waiters::{Outcome, RequestKind, RequestResult, Waiter};
+use crate::requests::waiters::{
+    CancelOnDrop, Cancellation, Outcome, RequestKind, RequestResult, Waiter,
+};
 use crate::shared::Shared;
 use crate::stages::driver::Input;
 use crate::stages::inputs::Priority;
@@ -28,22 +30,33 @@ impl Server {
     ///
     /// # Errors
     /// The error that applying the request has caused. Otherwise [`api::Error::TooManyRequests`], `RequestTooLarge`,
-    /// `Timeout`, `TimeoutDueToLeaderFail` or `Stopped`, or `DeadlineExceeded` if there was no leader during the whole
-    /// wait.
+    /// `Timeout`, `TimeoutDueToLeaderFail` or `Stopped`, or `DeadlineExceeded` if no leader has taken the request, which then
+    /// has no effect.
     pub async fn propose(&self, request: InternalRaftRequest) -> Result<Reply, Error> {
-        let (waiter, result) = waiter();
-        self.submit(request, waiter);
+        let ((waiter, result), client) = (waiter(), CancelOnDrop::default());
+        self.submit_until(request, waiter, Some(client.cancellation()));
         result_of(result).await
     }
 
     /// Like [`Server::propose`], but does not wait. The waiter is called with the result, possibly before this function
     /// returns.
     pub fn submit(&self, request: InternalRaftRequest, waiter: Waiter) {
+        self.submit_until(request, waiter, None);
+    }
+
+    /// Like [`Server::submit`]. After the cancellation, the request is no longer passed to a leader.
+    #[doc(hidden)]
+    pub fn submit_until(
+        &self,
+        request: InternalRaftRequest,
+        waiter: Waiter,
+        cancellation: Option<Cancellation>,
+    ) {
         // Members with a version before etcd 3.7 may accept a request that this member rejects, or the reverse.
         if self.older_members_may_differ(&request) {
-            return self.submit_with_older_members(request, waiter);
+            return self.submit_with_older_members(request, waiter, cancellation);
         }
-        self.shared.submit(request, waiter);
+        self.shared.submit_until(request, waiter, cancellation);
     }
 
     /// Like [`Server::submit`], for a request with a large response. The waiter receives an outline
@@ -53,6 +66,7 @@ impl Server {
         &self,
         request: InternalRaftRequest,
         waiter: Box<dyn FnOnce(Outcome, Vec<DeferredRange>) + Send>,
+        cancellation: Option<Cancellation>,
     ) {
         let reads = Arc::clone(&self.shared.requests.deferred_reads);
         let waiter = Box::new(move |outcome: Outcome| {
@@ -62,9 +76,9 @@ impl Server {
             waiter(outcome, ranges);
         });
         if self.older_members_may_differ(&request) {
-            return self.submit_with_older_members(request, waiter);
+            return self.submit_with_older_members(request, waiter, cancellation);
         }
-        self.shared.submit_with(request, waiter, |id, data| {
+        self.shared.submit_with(request, (waiter, cancellation), |id, data| {
             self.shared.requests.deferred_reads.request(id);
             Input::Propose { id, data }
         });
@@ -92,7 +106,16 @@ impl Shared {
     /// Like [`Server::submit`], but without the checks in `older_members.rs`. Returns the id of the request, or 0 if
     /// it was rejected because the apply stage lags or the request is too large.
     pub(crate) fn submit(&self, request: InternalRaftRequest, waiter: Waiter) -> u64 {
-        self.submit_with(request, waiter, |id, data| Input::Propose { id, data })
+        self.submit_until(request, waiter, None)
+    }
+
+    fn submit_until(
+        &self,
+        request: InternalRaftRequest,
+        waiter: Waiter,
+        cancellation: Option<Cancellation>,
+    ) -> u64 {
+        self.submit_with(request, (waiter, cancellation), |id, data| Input::Propose { id, data })
     }
 
     /// Like `submit`, for requests that only a leader may propose. If this member is not the leader, it rejects the
@@ -103,7 +126,7 @@ impl Shared {
             let (username, auth_revision) = (auth::ROOT.to_owned(), auth.revision());
             request.header = Some(RequestHeader { id: 0, username, auth_revision });
         }
-        self.submit_with(request, waiter, |id, data| Input::ProposeAsLeader { id, data })
+        self.submit_with(request, (waiter, None), |id, data| Input::ProposeAsLeader { id, data })
     }
 
     /// Assigns an id to the request, encodes it, and sends it to the driver. `input` wraps the id and the encoded
@@ -111,7 +134,7 @@ impl Shared {
     fn submit_with(
         &self,
         mut request: InternalRaftRequest,
-        waiter: Waiter,
+        (waiter, cancellation): (Waiter, Option<Cancellation>),
         input: impl FnOnce(u64, Bytes) -> Input,
     ) -> u64 {
         let op = Op::of(&request);
@@ -137,34 +160,37 @@ impl Shared {
             waiter(Outcome { data, ..Outcome::at_once(result) });
             return 0;
         }
-        let waiter = self.with_leaderless_error(waiter);
-        self.register(id, RequestKind::Entry(op, data.clone()), input(id, data), waiter);
+        self.register_until(
+            id,
+            RequestKind::Entry(op, data.clone()),
+            input(id, data),
+            (waiter, cancellation),
+        );
         id
-    }
-
-    /// If there is no leader now, wraps `waiter` so that it receives `DeadlineExceeded` instead of `Timeout`, unless a
-    /// leader is elected before the timeout.
-    ///
-    /// Compat: a request that arrives without a leader waits for one. etcd reports `DeadlineExceeded` if no leader is
-    /// elected in time. Such a request was never proposed.
-    fn with_leaderless_error(&self, waiter: Waiter) -> Waiter {
-        if *self.raft.lead.borrow() != raft::NONE {
-            return waiter;
-        }
-        let (metrics, changes_before) =
-            (Arc::clone(&self.metrics), self.metrics.leader_changes.get());
-        Box::new(move |mut outcome| {
-            let is_timeout = outcome.answer == Err(api::Error::Timeout.into());
-            if is_timeout && metrics.leader_changes.get() == changes_before {
-                outcome.answer = Err(api::Error::DeadlineExceeded.into());
-            }
-            waiter(outcome);
-        })
     }
 
     /// Registers a waiter for the request `id`, and then passes `input` to the driver. If either step fails, the waiter
     /// receives the error at once.
     pub(crate) fn register(&self, id: u64, kind: RequestKind, input: Input, waiter: Waiter) {
+        self.register_until(id, kind, input, (waiter, None));
+    }
+
+    /// Proposes the requests again that an entry of `applied_term` has shown to be lost.
+    pub(crate) fn repeat_lost_proposals(&self, applied_term: u64) {
+        for (id, data) in self.waiters.take_lost(self.now(), applied_term) {
+            if let Err(error) = self.send_to_driver(Input::Propose { id, data }, Priority::Upkeep) {
+                self.waiters.complete(|| self.now(), [(id, Err(error))]);
+            }
+        }
+    }
+
+    fn register_until(
+        &self,
+        id: u64,
+        kind: RequestKind,
+        input: Input,
+        waiter: (Waiter, Option<Cancellation>),
+    ) {
         let priority = match kind {
             RequestKind::Entry(op, _) => Priority::of(op),
             RequestKind::Read => Priority::Read,
@@ -224,30 +250,6 @@ mod tests {
         let (bytes, _) = submit(1000);
         assert_eq!(submit(bytes), (bytes, None));
         assert_eq!(submit(bytes - 1), (bytes, Some(api::Error::RequestTooLarge.into())));
-    }
-
-    #[test]
-    fn a_timeout_is_reported_as_deadline_exceeded_only_if_there_was_never_a_leader() {
-        let single = SingleMember::start(Config::default());
-        let shared = single.member.shared();
-        // Lets a request time out, and returns its error. `lead` is the leader when the request arrives, and
-        // `next_lead` the leader at the timeout; 0 means none.
-        let time_out = |lead, next_lead| {
-            shared.raft.lead.send_replace(lead);
-            let result = single.submit(put("key", "value"));
-            if next_lead != lead {
-                shared.metrics.leader_changes.inc();
-            }
-            // The test does not run the member's stages, so the request is still waiting.
-            shared.waiters.expire(shared.now() + shared.config.request_timeout());
-            result
-                .try_recv()
-                .expect("the request has timed out")
-                .expect_err("the request was not applied")
-        };
-        assert_eq!(time_out(0, 0), api::Error::DeadlineExceeded.into());
-        assert_eq!(time_out(0, 7), api::Error::Timeout.into());
-        assert_eq!(time_out(7, 7), api::Error::Timeout.into());
     }
 
     #[test]

@@ -21,7 +21,7 @@ impl Server {
     /// of Ongaro's thesis). Concurrent calls share one request to the leader.
     ///
     /// # Errors
-    /// [`api::Error::Timeout`] without a leader or a quorum; `LeaderChanged`; `Stopped`.
+    /// [`api::Error::Timeout`] without a leader or a quorum; `Stopped`.
     pub async fn linearizable(&self) -> Result<(), Error> {
         if self.has_local_reads() {
             return Ok(());

@@ -13,8 +13,9 @@ use apply::{Op, Reply};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The result of a request.
@@ -42,6 +43,36 @@ impl Outcome {
 
 /// A callback that receives the result of a request.
 pub type Waiter = Box<dyn FnOnce(Outcome) + Send>;
+
+/// A flag that becomes true when the client of a request no longer waits for it.
+pub type Cancellation = Arc<dyn AsRef<AtomicBool> + Send + Sync>;
+
+/// Cancels a request when it is dropped.
+#[derive(Debug, Default)]
+pub struct CancelOnDrop(Arc<Flag>);
+
+#[derive(Debug, Default)]
+struct Flag(AtomicBool);
+
+impl AsRef<AtomicBool> for Flag {
+    fn as_ref(&self) -> &AtomicBool {
+        &self.0
+    }
+}
+
+impl CancelOnDrop {
+    /// Returns the flag for the request.
+    #[must_use]
+    pub fn cancellation(&self) -> Cancellation {
+        Arc::clone(&self.0) as _
+    }
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.0.store(true, Ordering::Release);
+    }
+}
 
 /// The kind of a request.
 #[derive(Debug, Clone)]
@@ -75,6 +106,23 @@ struct PendingRequest {
     /// The time of registration on the member's clock.
     began: Duration,
     waiter: Waiter,
+    cancellation: Option<Cancellation>,
+    attempt: Attempt,
+}
+
+impl PendingRequest {
+    fn is_canceled(&self) -> bool {
+        self.cancellation.as_deref().is_some_and(|flag| flag.as_ref().load(Ordering::Acquire))
+    }
+}
+
+/// When the present attempt of a proposal can enter the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    AnyTime,
+    OnlyInTerm(u64),
+    /// The last attempt is lost, and raft has not accepted the next one.
+    Lost,
 }
 
 #[derive(Default)]
@@ -121,7 +169,7 @@ impl Waiters {
         kind: RequestKind,
         now: Duration,
         timeout: Duration,
-        waiter: Waiter,
+        (waiter, cancellation): (Waiter, Option<Cancellation>),
     ) -> bool {
         let mut state = self.lock();
         if state.closed {
@@ -130,7 +178,10 @@ impl Waiters {
             waiter(Outcome { data: kind.into_data(), ..stopped });
             return false;
         }
-        state.by_id.insert(id, PendingRequest { kind, began: now, waiter });
+        state.by_id.insert(
+            id,
+            PendingRequest { kind, began: now, waiter, cancellation, attempt: Attempt::AnyTime },
+        );
         state.remove_completed();
         state.deadlines.push_back((now + timeout, id));
         true
@@ -196,14 +247,58 @@ impl Waiters {
         self.lock().deadlines.front().map(|(deadline, _)| *deadline)
     }
 
-    /// Fails all proposals and membership changes with ids up to `last`, but no reads. The leader to which they were
-    /// proposed has failed, so it is unknown whether they will be applied. Reads keep waiting, because the driver
-    /// repeats the request for their read index.
-    pub(crate) fn fail_lost(&self, now: Duration, last: u64) {
+    /// Returns true if the client of a request has had its result, or has canceled it.
+    pub(crate) fn is_abandoned(&self, id: u64) -> bool {
+        self.lock().by_id.get(&id).is_none_or(PendingRequest::is_canceled)
+    }
+
+    /// Records that raft has accepted proposals, each for one term or for any.
+    pub(crate) fn accepted(&self, proposals: impl Iterator<Item = (u64, Option<u64>)>) {
         let mut state = self.lock();
-        let is_lost = |id: u64, request: &PendingRequest| {
-            id <= last && !matches!(request.kind, RequestKind::Read)
-        };
+        for (id, term) in proposals {
+            if let Some(request) = state.by_id.get_mut(&id) {
+                request.attempt = term.map_or(Attempt::AnyTime, Attempt::OnlyInTerm);
+            }
+        }
+    }
+
+    /// Records that a snapshot may contain the accepted proposals, so that none is repeated. Those of terms before
+    /// `present_term` fail with an unknown outcome. The others can still get a result.
+    pub(crate) fn snapshot_installed(&self, now: Duration, present_term: u64) {
+        self.fail_as_unknown(now, |_, request| matches!(request.attempt, Attempt::OnlyInTerm(term) if term < present_term));
+        for request in
+            self.lock().by_id.values_mut().filter(|request| request.attempt != Attempt::Lost)
+        {
+            request.attempt = Attempt::AnyTime;
+        }
+    }
+
+    /// Returns the proposals to repeat, in their order, after an entry of `applied_term` and all results before it.
+    pub(crate) fn take_lost(&self, now: Duration, applied_term: u64) -> BTreeMap<u64, Bytes> {
+        let is_lost = |request: &PendingRequest| matches!(request.attempt, Attempt::OnlyInTerm(term) if term < applied_term);
+        self.fail_as_unknown(now, |_, request| is_lost(request) && request.is_canceled());
+        let mut state = self.lock();
+        let lost = state.by_id.iter_mut().filter(|(_, request)| is_lost(request));
+        lost.map(|(id, request)| {
+            request.attempt = Attempt::Lost;
+            (*id, request.kind.clone().into_data())
+        })
+        .collect()
+    }
+
+    /// Fails the membership changes with ids up to `last`, and such proposals that cannot be repeated. The leader to which
+    /// they were proposed has failed, so it is unknown whether they will be applied. Reads keep waiting, because the
+    /// driver repeats the request for their read index.
+    pub(crate) fn fail_lost(&self, now: Duration, last: u64) {
+        self.fail_as_unknown(now, |id, request| {
+            id <= last
+                && request.attempt == Attempt::AnyTime
+                && !matches!(request.kind, RequestKind::Read)
+        });
+    }
+
+    fn fail_as_unknown(&self, now: Duration, is_lost: impl Fn(u64, &PendingRequest) -> bool) {
+        let mut state = self.lock();
         let requests = state.by_id.iter().filter(|(id, request)| is_lost(**id, request));
         let ids: BTreeSet<u64> = requests.map(|(id, _)| *id).collect();
         let lost: Vec<PendingRequest> =
@@ -231,7 +326,7 @@ impl Waiters {
 
     /// Records the metrics of a request, and calls its waiter. The caller must not hold the lock.
     fn complete_one(&self, request: PendingRequest, now: Duration, answer: RequestResult) {
-        let PendingRequest { kind, began, waiter } = request;
+        let PendingRequest { kind, began, waiter, .. } = request;
         let took = now.saturating_sub(began);
         let mut stages = None;
         let data = match kind {
@@ -243,7 +338,11 @@ impl Waiters {
                 );
                 let timed_out = matches!(
                     answer,
-                    Err(Error::Api(api::Error::Timeout | api::Error::TimeoutDueToLeaderFail))
+                    Err(Error::Api(
+                        api::Error::Timeout
+                            | api::Error::TimeoutDueToLeaderFail
+                            | api::Error::DeadlineExceeded
+                    ))
                 );
                 if was_dropped || timed_out {
                     self.metrics.proposals_failed.inc();
@@ -288,7 +387,7 @@ mod tests {
         let waiter = Box::new(move |outcome: Outcome| {
             sender.send(outcome.answer).expect("the receiver is open");
         });
-        waiters.register(id, kind, Duration::ZERO, Duration::from_secs(timeout), waiter);
+        waiters.register(id, kind, Duration::ZERO, Duration::from_secs(timeout), (waiter, None));
         result
     }
 
@@ -314,6 +413,34 @@ mod tests {
         let read_expired = [(); 2].map(|()| waiters.expire(Duration::from_secs(9)));
         assert_eq!(read_expired, [true, false], "only the first call expires a read");
         assert_eq!(responses()[5], error(api::Error::Timeout));
+    }
+
+    #[test]
+    fn only_proposals_that_are_certainly_lost_and_still_wanted_are_repeated() {
+        let (waiters, now) = (Waiters::new(Arc::default()), Duration::ZERO);
+        let results = Vec::from_iter((1..=5).map(|id| register(&waiters, id, 9)));
+        let (client, kind) = (CancelOnDrop::default(), RequestKind::Entry(Op::Put, Bytes::new()));
+        waiters.register(
+            6,
+            kind,
+            now,
+            Duration::from_secs(9),
+            (Box::new(drop), Some(client.cancellation())),
+        );
+        drop(client);
+        waiters.accepted(
+            [(1, Some(2)), (2, Some(2)), (3, None), (4, Some(3)), (6, Some(2))].into_iter(),
+        );
+        waiters.complete(|| now, [(2, Ok(Reply::Done))]);
+        let lost = |term| Vec::from_iter(waiters.take_lost(now, term).into_keys());
+        assert_eq!((lost(2), lost(3), lost(3)), (vec![], vec![1], vec![]));
+
+        waiters.accepted([(1, Some(3)), (5, Some(4))].into_iter());
+        waiters.snapshot_installed(now, 4);
+        assert_eq!(lost(9), [0; 0], "the snapshot may contain them");
+        let has_failed =
+            results.iter().map(|result| result.try_recv().is_ok_and(|answer| answer.is_err()));
+        assert_eq!(Vec::from_iter(has_failed), [true, false, false, true, false]);
     }
 
     /// A request that keeps waiting at the front of the deadline queue must not make the queue grow with the deadlines

@@ -415,6 +415,11 @@ impl Member {
         let _ = self.shared().queues.driver.try_send(input);
     }
 
+    /// Reports that a peer has responded to a probe.
+    pub fn report_round_trip(&self, peer: u64, took: std::time::Duration) {
+        self.send_to_driver(Input::RoundTrip { peer, took });
+    }
+
     /// Returns the messages to other members, except for snapshots: [`Member::take_images`] returns those later.
     pub fn take_messages(&mut self) -> Vec<Message> {
         let (snapshots, messages): (Vec<_>, Vec<_>) = self

@@ -13,16 +13,20 @@
 //!   (`read_index.rs`);
 //! - the log stage first saves a received snapshot (metadata, not the database), and the apply stage then installs it.
 //!   Until both are done, raft returns no further entries to apply;
-//! - proposals that arrive without a leader wait for one (`proposals.rs`).
+//! - proposals that arrive without a leader wait for one, and no request enters the log twice (`proposals.rs`).
 
 mod ack_coalescing;
 mod commit_coalescing;
 mod disk_stall;
 mod fast_election;
+mod hint_exchange;
+mod hints;
 mod idle;
 mod io;
 mod late_sync;
+mod leader_choice;
 mod leader_removal;
+mod links;
 mod log_compaction;
 mod lost_leader;
 mod lost_proposals;
@@ -30,10 +34,13 @@ mod message_filters;
 #[cfg(any(test, feature = "stages"))]
 mod observed;
 mod peer_activity;
+mod placement;
 mod proposal_groups;
 mod proposals;
+mod ranking;
 mod read_index;
 mod removal_sync;
+mod service;
 mod slow_votes;
 mod waiting_request;
 
@@ -42,15 +49,17 @@ pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
 use self::commit_coalescing::CommitCoalescing;
-use self::disk_stall::{DiskStall, transfer_target};
+use self::disk_stall::DiskStall;
 use self::late_sync::LateSync;
 use self::lost_leader::FastElection;
 use self::lost_proposals::LostProposals;
 use self::message_filters::{take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
+use self::placement::Placement;
 use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
+use self::service::Service;
 use self::waiting_request::{Transfer, WaitingRequest};
 use crate::stages::log_retention::LogRetention;
 use crate::{Config, Error};
@@ -124,6 +133,14 @@ pub(crate) struct Driver {
     /// The votes for this member that have arrived too late since it last knew a leader (`slow_votes.rs`).
     late_votes: u64,
     lost_proposals: LostProposals,
+    /// The last member that has promised to check the terms of proposals, and the term of that promise.
+    checks_terms: (u64, u64),
+    /// The term of the last applied entry.
+    applied_term: u64,
+    placement: Placement,
+    /// The best successor of this leader at the last tick.
+    successor: Option<u64>,
+    service: Service,
     ticks: u64,
     /// The time since the member started, as of the last call of `set_time`.
     now: Duration,
@@ -138,6 +155,7 @@ impl Driver {
         let log_retention = LogRetention::new(raw.election_ticks());
         let peer_activity = PeerActivity::new(raw.election_ticks());
         let removal_sync = RemovalSync::new(&raw.all_entries(), applied);
+        let service = Service::new(config, raw.election_ticks());
         let mut driver = Self {
             id,
             raw,
@@ -170,6 +188,11 @@ impl Driver {
             fast_election: FastElection::default(),
             late_votes: 0,
             lost_proposals: LostProposals::default(),
+            checks_terms: (raft::NONE, 0),
+            applied_term: 0,
+            placement: Placement::new(config),
+            successor: None,
+            service,
             ticks: 0,
             now: Duration::ZERO,
         };
@@ -180,6 +203,11 @@ impl Driver {
     /// Sets the time since the member started. The caller does this before each step.
     pub(crate) fn set_time(&mut self, now: Duration) {
         self.now = now;
+    }
+
+    /// Sets whether the member has damage or stops, and so should not become the leader.
+    pub(crate) fn set_impaired(&mut self, is_impaired: bool) {
+        self.placement.is_impaired = is_impaired;
     }
 
     /// Returns the time at which the next step has work, even without inputs.
@@ -202,6 +230,9 @@ impl Driver {
         let sync = self.removal_sync.step(&self.raw, &mut self.commit_coalescing, out);
         self.waiting_appends.extend(sync);
         self.submit_waiting(out);
+        self.add_hints(out);
+        let last_index = (self.lead != raft::NONE).then(|| self.raw.last_index());
+        self.service.stepped(self.outstanding_appends() > 0, self.applied, last_index, self.now);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
         let commits_alone = self.raw.is_single_voter_leader() && self.raw.is_only_member();
         let committed = || self.raw.basic_status().hard_state.commit();
@@ -270,6 +301,9 @@ impl Driver {
             stable: self.raw.stable_index(),
             // Stricter than raft's `is_single_voter_leader`: true only if reads need no read index.
             has_local_reads: self.local_reads_from.is_some_and(|from| from <= self.applied),
+            is_cut_off: self.service.is_cut_off(self.ticks) && !self.raw.is_only_member(),
+            waits_since: self.service.waits_since(),
+            successor: self.successor,
         }
     }
 
@@ -289,6 +323,11 @@ impl Driver {
                 let _ = reply.send(self.log_positions(id));
             }
             Input::TransferLead { to } => self.raw.transfer_leader(to),
+            Input::MoveLeader { to } => {
+                self.placement.hold(self.now);
+                self.raw.transfer_leader(to);
+            }
+            Input::RoundTrip { peer, took } => self.placement.links.record(peer, took, self.now),
             Input::Read(id) => self.read_index.add(id),
             Input::Status { reply } => {
                 // The receiver may have been dropped.
@@ -304,6 +343,7 @@ impl Driver {
                     .message_received(&message, self.raw.basic_status().hard_state.commit());
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
                 self.count_late_vote(&message);
+                self.read_hints(&message);
                 if self.order_election(&message) {
                     self.step_raft(*message);
                 }
@@ -330,25 +370,19 @@ impl Driver {
         self.tick_raft(out);
         self.fail_lost_proposals(out);
         self.check_disk_stall();
+        self.check_placement();
+        let RaftState { leads, committed, .. } = self.raft_state();
+        if leads {
+            self.service.had_contact(self.ticks);
+        }
+        self.service.saw_commit(committed);
+        self.service.tick(self.ticks, self.applied);
         self.flush_commit();
         out.to_peers.extend(self.ack_coalescing.flush());
-        self.drop_expired();
+        self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;
             self.raw.read_index(context);
-        }
-    }
-
-    fn check_disk_stall(&mut self) {
-        let RaftState { leads, last_index, committed, .. } = self.raft_state();
-        if self.disk_stall.tick(leads && self.outstanding_appends() > 0, last_index, committed)
-            && let Some(to) = transfer_target(&self.raw.status())
-        {
-            tracing::warn!(
-                to = format_args!("{to:x}"),
-                "the disk does not respond: transferring the leadership"
-            );
-            self.raw.transfer_leader(to);
         }
     }
 
@@ -367,6 +401,7 @@ impl Driver {
 
     fn handle_appended(&mut self, mut message: Message, out: &mut Outbox) {
         self.disk_stall.append_completed();
+        self.service.append_completed(self.now);
         self.commit_coalescing.append_completed();
         self.removal_sync.append_completed(&message, out);
         let storage = self.raw.storage_mut();
@@ -408,6 +443,12 @@ impl Driver {
     fn handle_applied(&mut self, applied: Applied, out: &mut Outbox) {
         self.outstanding_applies -= 1;
         self.applied = applied.index;
+        self.service.applied_entries(self.ticks);
+        // While `installing` is set, this can be a snapshot that a later one has superseded.
+        out.has_installed_snapshot |= self.installing.is_some();
+        if let Some(term) = self.raw.term(self.applied).filter(|term| *term > self.applied_term) {
+            (self.applied_term, out.applied_term) = (term, Some(term));
+        }
         if !applied.changes.is_empty() {
             // Write the commit index now, so that this member still knows after a restart that the change is committed.
             self.flush_commit();
@@ -460,7 +501,7 @@ impl Driver {
         let ready = self.raw.ready();
         self.removal_sync.add_entries(&ready.entries);
         if let Some(soft_state) = ready.soft_state {
-            self.leader_changed(soft_state.lead, out);
+            self.leader_changed(soft_state.lead);
             out.soft_state = Some(soft_state);
             self.propose(out);
         }
@@ -503,25 +544,19 @@ impl Driver {
         }
     }
 
-    /// Handles a change of the leader. If one leader directly replaces another, the reads in progress fail, because the
-    /// old leader may never respond. If there was no leader before, the request for the read index is repeated at once.
-    fn leader_changed(&mut self, lead: u64, out: &mut Outbox) {
-        let is_replaced = lead != self.lead && lead != raft::NONE && self.lead != raft::NONE;
-        let was_leaderless = self.lead == raft::NONE && lead != raft::NONE;
-        if lead == self.id && self.lead != lead {
+    /// Handles a change of the leader. A new one receives the request for the read index at once.
+    fn leader_changed(&mut self, lead: u64) {
+        let is_new = lead != self.lead && lead != raft::NONE;
+        if lead == self.id && is_new {
             // A voter is silent from its vote until the first heartbeat, which takes long if another one has a slow disk.
             self.peer_activity.restart(self.ticks);
             self.fast_election.has_lost_peer = false;
         }
         self.lead = lead;
         self.record_leader();
-        if let Some(context) = self.read_index.context().filter(|_| was_leaderless) {
-            self.raw.read_index(context);
-        }
-        if is_replaced && let Some(reads) = self.read_index.fail() {
-            out.read_index_failures += 1;
-            let failed = |id| (id, Err(api::Error::LeaderChanged.into()));
-            out.replies.extend(reads.into_iter().map(failed));
+        if is_new {
+            self.service.had_contact(self.ticks);
+            self.read_index.context().into_iter().for_each(|context| self.raw.read_index(context));
         }
     }
 

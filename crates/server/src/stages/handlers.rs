@@ -62,6 +62,16 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
 
     fn step(&mut self, driver: &mut Driver, inputs: &mut Vec<Input>, out: &mut Outbox) {
         self.gate.before_step(&self.shared, &driver.raw, inputs);
+        // Only a tick or a message ends the wait for a leader.
+        if inputs.iter().any(|input| matches!(input, Input::Tick | Input::Step(_))) {
+            driver.drop_waiting_proposals(|id| self.shared.waiters.is_abandoned(id));
+        }
+        if inputs.iter().any(|input| matches!(input, Input::Tick)) {
+            driver.set_impaired(
+                *self.shared.life.stopping.borrow()
+                    || !self.shared.repairs.status().damage.is_empty(),
+            );
+        }
         driver.step(inputs, out);
         self.gate.after_step(&self.shared, &driver.raw, out);
     }
@@ -101,11 +111,20 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         if let Some((last_id, now)) = out.proposed.take() {
             self.shared.metrics.stages.proposed(last_id, now);
         }
-        self.shared.metrics.reads_failed.add(std::mem::take(&mut out.read_index_failures));
+        published.set_service(state);
         if std::mem::take(&mut out.read_index_retries) > 0 {
             tracing::warn!("waiting for ReadIndex response took too long, retrying");
         }
         self.shared.waiters.complete(|| self.shared.now(), out.replies.drain(..));
+        if !out.accepted.is_empty() {
+            self.shared.waiters.accepted(out.accepted.drain(..));
+        }
+        if std::mem::take(&mut out.has_installed_snapshot) {
+            self.shared.waiters.snapshot_installed(self.shared.now(), state.term);
+        }
+        if let Some(term) = out.applied_term.take() {
+            self.shared.repeat_lost_proposals(term);
+        }
         // Proposals with request ids up to `last_id` were sent to a leader that has failed. Their outcome is unknown.
         if let Some(last_id) = out.lost_up_to.take() {
             self.shared.waiters.fail_lost(self.shared.now(), last_id);

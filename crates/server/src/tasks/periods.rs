@@ -29,7 +29,13 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     // With a request, the task sleeps for the request's `remaining` milliseconds, but at least for the period of 200 ms.
     for (id, (remaining, pause)) in (1..).zip([(2000, 2000), (201, 201), (199, 200)]) {
         let limit = millis(remaining);
-        assert!(server.shared.waiters.register(id, RequestKind::Read, now, limit, Box::new(drop)));
+        assert!(server.shared.waiters.register(
+            id,
+            RequestKind::Read,
+            now,
+            limit,
+            (Box::new(drop), None)
+        ));
         assert_waits(millis(pause), expire_waiters(server.clone())).await;
         server.shared.waiters.complete(|| now, [(id, Ok(Reply::Done))]);
     }
@@ -55,7 +61,13 @@ async fn slow_reads_are_counted_once_in_each_request_timeout() {
         single.advance_clock(pause);
         // The start and the timeout of the read, which has therefore already expired.
         let (now, limit) = (server.shared.now(), Duration::ZERO);
-        assert!(server.shared.waiters.register(id, RequestKind::Read, now, limit, Box::new(drop)));
+        assert!(server.shared.waiters.register(
+            id,
+            RequestKind::Read,
+            now,
+            limit,
+            (Box::new(drop), None)
+        ));
         let next_check = timeout(request_timeout * 3 / 2, &mut task).await;
         assert!(next_check.is_err(), "the task does not end");
         assert_eq!(server.metrics().reads_slow.get(), count, "read {id}");

@@ -15,7 +15,7 @@ use mvcc::{RangeQuery, Read as _};
 use prost::Message as _;
 use raftpb::{ConfChange, Entry, EntryType};
 use server::simulated::Member;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 pub(crate) struct History {
@@ -31,6 +31,8 @@ pub(crate) struct History {
     learners_max: usize,
     /// The submitted requests by id, with the highest index that was acknowledged before each request.
     submitted: BTreeMap<u64, (Proposal, u64)>,
+    /// The requests whose clients were told that they have no effect, and may have sent them again.
+    pub(crate) withdrawn: BTreeSet<u64>,
     /// The index and result of each request in the log, by id.
     pub(crate) outcomes: BTreeMap<u64, (u64, Outcome)>,
     /// The highest index that was acknowledged to any client.
@@ -79,6 +81,7 @@ impl History {
             memberships: vec![(0, Membership::default())],
             learners_max,
             submitted: BTreeMap::new(),
+            withdrawn: BTreeSet::new(),
             outcomes: BTreeMap::new(),
             acknowledged: 0,
             index_of: BTreeMap::from([(1, 0)]),
@@ -131,6 +134,11 @@ impl History {
                     "the request of entry {index} was sent after {acknowledged} was acknowledged"
                 ));
             }
+        }
+        if self.withdrawn.contains(&id) {
+            return Err(format!(
+                "request {id:x} is in the log at {index}, although its deadline was exceeded"
+            ));
         }
         let previous_revision = self.model.revision;
         let outcome = match &content {

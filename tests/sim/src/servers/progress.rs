@@ -17,7 +17,7 @@ use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 const COMMITS: &str = "a connected majority commits in time";
-const LEADER_STAYS: &str = "a leader stays unless other disks are much faster";
+const LEADER_STAYS: &str = "a leader stays unless other disks or links are much faster";
 const LEASE_SURVIVES: &str = "a lease that is renewed in time survives";
 const LEASE_EXPIRES: &str = "a lease that is not renewed expires in time";
 
@@ -49,7 +49,7 @@ struct Deadlines {
     /// The time until a write succeeds if a leader must be elected first.
     election: Millis,
     /// Whether a leader can have reason to transfer its leadership.
-    has_unequal_disks: bool,
+    may_move: bool,
 }
 
 impl Deadlines {
@@ -64,7 +64,7 @@ impl Deadlines {
         // The random timeout, a round of pre-votes, and a write each for the candidate's vote and the others.
         let election =
             ELECTIONS_MAX * (2 * ELECTION_TIMEOUT + 2 * round_trip + 2 * sync) + 3 * write;
-        Self { write, election, has_unequal_disks: sync - sync_min >= ELECTION_TIMEOUT - 2 * TICK }
+        Self { write, election, may_move: sync - sync_min >= ELECTION_TIMEOUT - 2 * TICK }
     }
 }
 
@@ -136,12 +136,11 @@ impl InSurroundings {
             self.renewed_at.get_or_insert(self.world.now);
         }
         let (granted_at, terms) = (self.world.now, self.world.elected.len());
-        let write_max =
-            if deadlines.has_unequal_disks { deadlines.election } else { deadlines.write };
+        let write_max = if deadlines.may_move { deadlines.election } else { deadlines.write };
         let mut writes = 0;
         while writes < WRITES || self.world.history.model.leases.contains_key(&abandoned) {
             let written = self.write_within(write_max, &put());
-            if self.world.elected.len() > terms && !deadlines.has_unequal_disks {
+            if self.world.elected.len() > terms && !deadlines.may_move {
                 return Err((LEADER_STAYS, format!("{:?}", self.world.elected)));
             }
             written?;
@@ -167,11 +166,12 @@ impl InSurroundings {
         let surroundings =
             world.surroundings.as_mut().expect("they are removed after the last period");
         let times = |of: &Surroundings| (of.round_trip_max(), of.sync_min(), of.sync_max());
-        let before = times(surroundings);
+        let (before, had_distant_member) = (times(surroundings), surroundings.has_distant_member());
         if period > 0 && world.rng.coin() {
             surroundings.change(world.plan.members, &mut world.rng);
         }
-        let deadlines = Deadlines::new(&[before, times(surroundings)]);
+        let mut deadlines = Deadlines::new(&[before, times(surroundings)]);
+        deadlines.may_move |= had_distant_member || surroundings.has_distant_member();
         world.trace.note(world.now, format_args!("{:?}, {deadlines:?}", surroundings.machines));
         if period > 0 && world.rng.per_mille(750) {
             self.replace_failed_members();

@@ -95,6 +95,10 @@ impl World {
                 self.coverage.hit(Point::WritesLostWithLeader);
                 0
             }
+            (Err(Error::Api(Api::DeadlineExceeded)), None) => {
+                self.history.withdrawn.insert(id);
+                0
+            }
             (Err(Error::Api(error)), None) if !is_apply_error(&error) => 0,
             (Err(Error::Api(Api::Timeout | Api::Stopped | Api::TooManyRequests)), _) => 0,
             (Err(Error::Other(_)), _) => 0,

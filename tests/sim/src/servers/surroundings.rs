@@ -76,6 +76,15 @@ impl Surroundings {
         self.machines.values().map(time).max().unwrap_or_default()
     }
 
+    /// Returns true if some round trip exceeds three times the sum of the shortest one and two of the shortest syncs.
+    pub(crate) fn has_distant_member(&self) -> bool {
+        let times = || self.machines.values().map(|machine| machine.round_trip);
+        times()
+            .min()
+            .zip(times().max())
+            .is_some_and(|(min, max)| 3 * (min + 2 * self.sync_min()) < max)
+    }
+
     pub(crate) fn sync_max(&self) -> Millis {
         self.machines.values().map(|machine| machine.sync).max().unwrap_or_default()
     }
@@ -90,6 +99,24 @@ impl Surroundings {
 }
 
 impl World {
+    /// Reports the round trips of a member about every four seconds, as the transport does.
+    pub(crate) fn probe_peers(&mut self, n: u64) {
+        let Some(Surroundings { machines, .. }) = &self.surroundings else { return };
+        let Some(member) =
+            self.hosts[&n].process.as_ref().filter(|_| self.now % 4000 <= self.plan.tick)
+        else {
+            return;
+        };
+        for (id, other) in self.numbers.iter().filter(|(_, other)| **other != n) {
+            if let Some(machine) =
+                machines.get(other).filter(|_| self.hosts[other].process.is_some())
+            {
+                let millis = u64::midpoint(machine.round_trip, machines[&n].round_trip);
+                member.report_round_trip(*id, std::time::Duration::from_millis(millis));
+            }
+        }
+    }
+
     /// Returns the time for the next sync of a member, if the world has surroundings.
     pub(crate) fn draw_sync(&mut self, n: u64) -> Option<Millis> {
         let sync = self.surroundings.as_ref()?.machines[&n].sync;

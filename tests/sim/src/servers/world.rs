@@ -348,6 +348,7 @@ impl World {
         // Clocks run at slightly different speeds.
         let next = self.plan.tick + Millis::from(self.rng.per_mille(30));
         self.schedule(next, Event::Tick(n, incarnation));
+        self.probe_peers(n);
         if let Some(member) = self.process(n) {
             member.tick();
         }

@@ -19,6 +19,7 @@
 //! Source: etcd 3.5 `server/etcdserver/apply.go: removeNeedlessRangeReqs`, `apply_auth.go`,
 //! `server/auth/store.go: RoleGrantPermission`.
 
+use crate::requests::waiters::Cancellation;
 use crate::requests::waiters::{Outcome, Waiter};
 use crate::{Error, Server};
 use api::etcdserverpb::request_op::Request;
@@ -51,6 +52,7 @@ impl Server {
         &self,
         mut request: InternalRaftRequest,
         waiter: Waiter,
+        cancellation: Option<Cancellation>,
     ) {
         let waiter = match &mut request.txn {
             Some(txn) => add_checks(txn, waiter),
@@ -58,20 +60,22 @@ impl Server {
         };
         // Without authentication, only the grant of a permission needs a check: its range must not be empty.
         if !self.is_auth_enabled() && request.auth_role_grant_permission.is_none() {
-            self.shared.submit(request, waiter);
+            self.shared.submit_until(request, waiter, cancellation);
             return;
         }
         let server = self.clone();
         tokio::spawn(boxed(async move {
             match server.check_permissions(&request).await {
-                Ok(ProposeAs::Client) => drop(server.shared.submit(request, waiter)),
+                Ok(ProposeAs::Client) => {
+                    _ = server.shared.submit_until(request, waiter, cancellation)
+                }
                 Ok(ProposeAs::Root { auth_revision }) => {
                     // The waiter receives the request with its real user, for the audit log.
                     let data = apply::encode_request(&request);
                     let waiter = move |outcome| waiter(Outcome { data, ..outcome });
                     let username = auth::ROOT.to_owned();
                     request.header = Some(RequestHeader { id: 0, username, auth_revision });
-                    server.shared.submit(request, Box::new(waiter));
+                    server.shared.submit_until(request, Box::new(waiter), cancellation);
                 }
                 Err(error) => {
                     // The request has no log entry. The waiter still needs the encoded request, for example for the

@@ -9,8 +9,6 @@
 //! committed all entries that this disk is writing, and one sync here takes much longer than their whole commit. The times of
 //! the two completions prove nothing, because an entry can wait for an earlier sync on one disk only.
 
-use raft::Status;
-use raft::tracker::ProgressState;
 use std::time::Duration;
 
 /// Counts the ticks by which the local log is slower than the quorum, while it completes none of its writes (appends).
@@ -80,25 +78,4 @@ impl DiskStall {
         }
         is_stalled
     }
-}
-
-/// Returns the voter that should lead instead of this member: the one with the longest log among those that have all
-/// committed entries. A member that has been silent for an election timeout is in state `Probe` (`peer_activity.rs`),
-/// and is not eligible.
-///
-/// Returns `None` if no voter is eligible, or if this member's disk has written all committed entries. In the latter
-/// case, the other members have not committed anything ahead of this disk, so their disks may be just as slow.
-pub(super) fn transfer_target(status: &Status) -> Option<u64> {
-    let own = status.basic.id;
-    let committed = status.basic.hard_state.commit();
-    if status.progress.get(&own)?.matched >= committed {
-        return None;
-    }
-    let others = status.progress.iter().filter(|(id, progress)| {
-        **id != own
-            && !progress.is_learner
-            && progress.state == ProgressState::Replicate
-            && progress.matched >= committed
-    });
-    others.max_by_key(|(_, progress)| progress.matched).map(|(id, _)| *id)
 }

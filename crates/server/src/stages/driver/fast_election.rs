@@ -121,7 +121,7 @@ impl Driver {
         self.raw.basic_status().soft_state.state != StateType::PreCandidate
     }
 
-    fn give_up(&mut self, leader: u64) {
+    pub(super) fn give_up(&mut self, leader: u64) {
         if self.raw.has_pre_vote() {
             self.raw.step_down();
             self.raw.forget_leader();

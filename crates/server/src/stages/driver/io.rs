@@ -37,6 +37,10 @@ pub(crate) enum Input {
     LogPositions { id: u64, reply: oneshot::Sender<LogPositions> },
     /// Transfers the leadership to another voter.
     TransferLead { to: u64 },
+    /// Like `TransferLead`, for an operator. No automatic transfer follows for some time.
+    MoveLeader { to: u64 },
+    /// A peer has responded to a probe.
+    RoundTrip { peer: u64, took: Duration },
     /// A linearizable read with this id. Its result follows once all entries that were committed before it are applied.
     Read(u64),
     /// Requests the status of the raft node.
@@ -72,7 +76,7 @@ pub(crate) struct Applied {
 }
 
 /// The work that results from a step. The caller can process the fields in any order, except that `replies` must
-/// precede `lost_up_to`.
+/// precede `accepted`, `has_installed_snapshot`, `applied_term` and `lost_up_to`, which follow in this order.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Raft messages for other members.
@@ -85,13 +89,17 @@ pub(crate) struct Outbox {
     pub replies: Vec<(u64, Result<Reply, Error>)>,
     /// For metrics: the id of the last proposal that raft accepted in this step, and the time of the step.
     pub proposed: Option<(u64, Duration)>,
-    /// All proposals and membership changes up to this id that still wait for a result must fail with an unknown
+    /// The proposals that raft has accepted. If one has a term, it can enter the log only in that term.
+    pub accepted: Vec<(u64, Option<u64>)>,
+    /// Whether the store may now contain requests whose results this member has not seen.
+    pub has_installed_snapshot: bool,
+    /// The term of the last applied entry, if it has increased. Proposals for earlier terms without a result are lost.
+    pub applied_term: Option<u64>,
+    /// The other proposals and the membership changes up to this id that still wait for a result must fail with an unknown
     /// outcome, because their leader has failed. Reads are not affected.
     pub lost_up_to: Option<u64>,
     /// The leader and this member's role, if they have changed.
     pub soft_state: Option<SoftState>,
-    /// Number of requests for the read index that failed because the leader changed.
-    pub read_index_failures: u64,
     /// Number of requests for the read index that were repeated.
     pub read_index_retries: u64,
 }
@@ -112,4 +120,11 @@ pub(crate) struct RaftState {
     /// have applied all entries that were committed before it became the leader without peers. These include the
     /// entries that were committed before its last restart.
     pub has_local_reads: bool,
+    /// Whether clients should use another member, because this one has long had no leader that hears it, or applies none
+    /// of the committed entries.
+    pub is_cut_off: bool,
+    /// The time since which the disk or the entries have made no progress, although there is work.
+    pub waits_since: Option<Duration>,
+    /// The voter to which this leader would transfer.
+    pub successor: Option<u64>,
 }

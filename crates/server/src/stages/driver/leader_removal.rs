@@ -1,15 +1,14 @@
 //! Transfers the leadership before the leader is removed.
 //!
 //! A leader that commits its own removal may be the only member that knows of the commit, and the others must then wait
-//! for an election. So the removal waits until another member leads. A leader chooses the voter with the longest log. A
+//! for an election. So the removal waits until another member leads. A leader chooses the best voter (`ranking.rs`). A
 //! follower requests the leadership for itself, which also works if the leader runs etcd.
 //!
 //! If the transfer fails, the removal is proposed anyway. The removed leader then runs until the others know the commit
 //! (`crate::tasks::own_removal`).
 
-use super::Driver;
 use super::waiting_request::Transfer;
-use raft::tracker::ProgressState;
+use super::{Driver, ranking};
 use raftpb::ConfChangeType;
 
 impl Driver {
@@ -53,13 +52,9 @@ impl Driver {
 
     /// Returns the voter that should lead instead of `lead`. A learner returns `None`, and leaves this to the leader.
     fn successor(&self, lead: u64) -> Option<u64> {
-        let mut best = None;
-        self.raw.with_progress(|id, progress| {
-            if id != lead && !progress.is_learner && (lead == self.id || id == self.id) {
-                let responds = progress.state == ProgressState::Replicate;
-                best = best.max(Some((responds, progress.matched, id)));
-            }
-        });
-        best.map(|(.., id)| id)
+        if lead == self.id {
+            return ranking::best(self.candidates()).map(|best| best.id);
+        }
+        self.raw.status().config.voters.ids().contains(&self.id).then_some(self.id)
     }
 }

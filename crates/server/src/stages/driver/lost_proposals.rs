@@ -1,4 +1,5 @@
-//! Proposals whose outcome is unknown because the leader failed.
+//! Proposals whose outcome is unknown because the leader failed: membership changes, and proposals that are not valid for
+//! only one term (`proposals.rs`).
 //!
 //! Proposals that were forwarded to a leader before it failed are either in the log of the next leader, or lost. Once
 //! the first entry of that leader is applied on this member, all entries before it are applied too, and their clients

@@ -4,6 +4,11 @@
 //! as in etcd. Proposals that other members have forwarded, and proposals that arrive during a leadership transfer,
 //! wait too; etcd drops these two kinds. A membership change waits for a leader, but fails during a transfer,
 //! unless it is a removal (`leader_removal.rs`).
+//!
+//! A proposal is valid for one term if this member leads, or if its leader has promised to check terms (`hints.rs`). Terms
+//! never decrease along the log. So once an entry of a later term is applied, such a proposal has either had its result,
+//! or can never be committed, and `Waiters::take_lost` returns it for another attempt. Other leaders may forward a
+//! proposal to their successor, so its outcome is unknown (`lost_proposals.rs`).
 
 use super::removal_sync::decode_removal;
 use super::{Driver, Outbox, WaitingRequest};
@@ -23,6 +28,9 @@ limits::limit! {
     /// time.
     pub(super) const LEADERLESS_CHANGES_MAX: usize = 64, random_min 1;
 }
+
+/// A waiting proposal is withdrawn this many ticks before its timeout, so that its client learns that it has no effect.
+const WITHDRAWAL_TICKS: u64 = 2;
 
 impl Driver {
     /// Proposes an entry that only the leader may propose, such as the revocation of an expired lease. `id` identifies
@@ -75,7 +83,7 @@ impl Driver {
         for change in self.waiting_conf_changes.drain(kept_count..) {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
-        let deadline = self.deadline_tick();
+        let deadline = self.deadline_tick().saturating_sub(WITHDRAWAL_TICKS);
         // Proposals must not overtake a removal that waits for a transfer: `lost_proposals` would then fail the removal.
         if self.lead == raft::NONE || self.removal_transfer.is_some() {
             self.proposal_groups.reset();
@@ -94,11 +102,26 @@ impl Driver {
         let mut batch = std::mem::take(&mut self.waiting_proposals);
         let new = self.proposals.drain(..);
         batch.extend(new.map(|(id, content)| WaitingRequest { id, content, deadline }));
-        match self.raw.propose_all(batch.iter().map(|proposal| proposal.content.clone())) {
+        // `self.lead` can be outdated until the end of the step.
+        let basic = self.raw.basic_status();
+        let receiver = (basic.soft_state.lead, basic.hard_state.term());
+        let term = (receiver.0 == self.id || receiver == self.checks_terms).then_some(receiver.1);
+        let data = batch.iter().map(|proposal| proposal.content.clone());
+        let result = if term.is_some() {
+            self.raw.propose_in_term(data)
+        } else {
+            self.raw.propose_all(data)
+        };
+        match result {
             Ok(()) => {
                 out.proposed = batch.back().map(|last| (last.id, self.now));
-                for proposal in &batch {
-                    self.lost_proposals.proposal_accepted(proposal.id);
+                let ids = batch.iter().map(|proposal| proposal.id);
+                if term.is_none() {
+                    ids.clone().for_each(|id| self.lost_proposals.proposal_accepted(id));
+                }
+                // A member without peers loses no proposal.
+                if !self.raw.is_only_member() {
+                    out.accepted.extend(ids.map(|id| (id, term)));
                 }
             }
             // Raft rejects the batch during a leadership transfer, if the leadership was just lost, or if this leader
@@ -157,7 +180,10 @@ impl Driver {
         let basic = self.raw.basic_status();
         let accepts =
             basic.soft_state.state == StateType::Leader && basic.lead_transferee.is_none();
+        forwards.retain(|(_, message)| self.is_for_this_term(message));
         if accepts && let Some((deadline, mut first)) = forwards.pop_front() {
+            first.term =
+                forwards.iter().fold(first.term, |term, (_, message)| term.max(message.term));
             first.entries.extend(forwards.drain(..).flat_map(|(_, message)| message.entries));
             forwards.push_front((deadline, first));
         }
@@ -166,9 +192,20 @@ impl Driver {
         }
     }
 
+    /// Returns false for a message that names a term in which this member does not lead. Its sender repeats it.
+    fn is_for_this_term(&self, message: &Message) -> bool {
+        let basic = self.raw.basic_status();
+        message.term() == 0
+            || (basic.soft_state.state, basic.hard_state.term())
+                == (StateType::Leader, message.term())
+    }
+
     /// Passes a forwarded message to raft. If no leader accepts it now, it waits until the tick `deadline`, or is
     /// dropped if too many messages wait.
     fn step_forward(&mut self, deadline: u64, message: Message) {
+        if !self.is_for_this_term(&message) {
+            return;
+        }
         let from = message.from();
         match self.raw.step(message.clone()) {
             Ok(()) => {}
@@ -187,14 +224,25 @@ impl Driver {
         }
     }
 
-    /// Drops the waiting requests whose deadline has passed. Their clients have received a timeout, so the requests
-    /// must not take effect later.
-    pub(super) fn drop_expired(&mut self) {
+    /// Drops the waiting proposals for which `is_abandoned` returns true.
+    pub(crate) fn drop_waiting_proposals(&mut self, is_abandoned: impl Fn(u64) -> bool) {
+        self.waiting_proposals.retain(|proposal| !is_abandoned(proposal.id));
+    }
+
+    /// Drops the waiting requests whose deadline has passed, so that they cannot take effect after their timeout.
+    ///
+    /// Compat: etcd reports `DeadlineExceeded` for a write that has found no leader, and its Go client then sends the write
+    /// again. So this is the only place at which a submitted write gets that error.
+    pub(super) fn drop_expired(&mut self, out: &mut Outbox) {
         let now = self.ticks;
         while self.waiting_conf_changes.pop_front_if(|change| change.deadline < now).is_some() {
             self.removal_transfer = None;
         }
-        while self.waiting_proposals.pop_front_if(|proposal| proposal.deadline < now).is_some() {}
+        while let Some(proposal) =
+            self.waiting_proposals.pop_front_if(|proposal| proposal.deadline < now)
+        {
+            out.replies.push((proposal.id, Err(api::Error::DeadlineExceeded.into())));
+        }
         while self.waiting_forwards.pop_front_if(|(deadline, _)| *deadline < now).is_some() {}
     }
 }

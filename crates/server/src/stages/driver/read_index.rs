@@ -85,11 +85,6 @@ impl ReadIndex {
         let request = self.request.take_if(|request| read_context(request.id) == context);
         request.map(|request| request.reads)
     }
-
-    /// Ends the request that is in progress without a result. Returns its reads.
-    pub(super) fn fail(&mut self) -> Option<Vec<u64>> {
-        self.request.take().map(|request| request.reads)
-    }
 }
 
 /// Returns the context that identifies a request and its response.

@@ -10,9 +10,12 @@
 mod changes;
 mod elections;
 mod limits;
+mod placement;
 mod reads;
 mod removals;
+mod service;
 mod slow_disks;
+mod terms;
 
 use super::*;
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};

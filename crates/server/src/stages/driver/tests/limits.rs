@@ -139,7 +139,8 @@ fn membership_changes_up_to_the_limit_wait_for_a_leader() {
 #[test]
 fn requests_that_wait_for_a_leader_are_dropped_after_the_request_timeout() {
     // A request times out after 7 s, which are 70 ticks. `sent` is the number of requests that still reach the leader.
-    for (ticks, sent) in [(70, 3), (71, 0)] {
+    // The proposal is withdrawn a little earlier.
+    for (ticks, sent) in [(68, 3), (70, 2), (71, 0)] {
         let mut driver = driver();
         let proposal = Input::Propose { id: 1, data: request("a") };
         driver.step(&mut vec![proposal, forwarded("b"), change(5)], &mut Outbox::default());

@@ -100,18 +100,21 @@ fn a_request_for_the_read_index_is_repeated_until_there_is_a_response() {
 }
 
 #[test]
-fn reads_fail_if_the_leader_changes_and_wait_without_one() {
+fn a_read_asks_each_new_leader_for_its_index() {
     let mut driver = driver();
-    let from = |from: u64, term: u64| {
-        let heartbeat = from_leader(MessageType::MsgHeartbeat);
-        Input::Step(Box::new(Message { from: Some(from), term: Some(term), ..heartbeat }))
-    };
     step(&mut driver, Input::Read(7));
-    assert!(
-        step(&mut driver, from(2, 2)).replies.is_empty(),
-        "the read waits for the first leader"
-    );
-    let replies = step(&mut driver, from(3, 3)).replies;
-    let changed = Error::Api(api::Error::LeaderChanged);
-    assert!(matches!(&replies[..], [(7, Err(error))] if *error == changed), "{replies:?}");
+    for (leader, term) in [(2, 2), (3, 3)] {
+        let heartbeat = Message {
+            from: Some(leader),
+            term: Some(term),
+            ..from_leader(MessageType::MsgHeartbeat)
+        };
+        let out = step(&mut driver, Input::Step(Box::new(heartbeat)));
+        let requests =
+            out.to_peers.iter().filter(|message| message.r#type() == MessageType::MsgReadIndex);
+        assert_eq!(
+            (Vec::from_iter(requests.map(Message::to)), out.replies.len()),
+            (vec![leader], 0)
+        );
+    }
 }

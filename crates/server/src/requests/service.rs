@@ -1,0 +1,57 @@
+//! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
+
+use crate::Server;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// A member is not ready after this many election timeouts without progress. A disk that is only slow needs fewer.
+const STALL_TIMEOUTS: u32 = 10;
+
+impl Server {
+    /// Returns true if this member has a leader, and is not cut off.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.shared.raft.can_serve.load(Ordering::Acquire)
+    }
+
+    /// Waits until [`Server::can_serve`] is true.
+    #[doc(hidden)]
+    pub async fn serving(&self) {
+        self.wait_until_set(&self.shared.raft.can_serve).await;
+    }
+
+    /// Waits until clients should use another member: for three election timeouts, this one has had no leader that hears
+    /// it, or has applied none of the committed entries.
+    #[doc(hidden)]
+    pub async fn cut_off(&self) {
+        self.wait_until_set(&self.shared.raft.is_cut_off).await;
+    }
+
+    /// Returns true if [`Server::cut_off`] would return at once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.shared.raft.is_cut_off.load(Ordering::Acquire)
+    }
+
+    /// Returns the time for which the disk has hung or the entries have not advanced, if it is long.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stalled_for(&self) -> Option<Duration> {
+        let since = Duration::from_millis(self.shared.raft.waits_since.load(Ordering::Relaxed));
+        let time = self.shared.now().saturating_sub(since);
+        (!since.is_zero() && time > STALL_TIMEOUTS * self.config().election_timeout())
+            .then_some(time)
+    }
+
+    async fn wait_until_set(&self, flag: &AtomicBool) {
+        loop {
+            let changed = self.shared.raft.service_changed.notified();
+            if flag.load(Ordering::Acquire) {
+                return;
+            }
+            changed.await;
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Three drivers on links with faults. Their disks and their messages take no time; only probes report a delay.
+
+use super::*;
+use std::collections::BTreeSet;
+
+const TICK: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Millis(u64),
+    Cut,
+    DropsEntries,
+}
+
+const FAST: Link = Link::Millis(1);
+
+struct Three {
+    drivers: [Driver; 3],
+    now: Duration,
+    /// The time of each automatic transfer, in seconds.
+    transfers: BTreeSet<u64>,
+}
+
+impl Three {
+    /// Member 1 leads first.
+    fn start(priorities: [u16; 3]) -> Self {
+        let drivers = [1, 2, 3].map(|id| {
+            let mut storage = MemoryStorage::new();
+            storage.apply_snapshot(log_start(1, vec![1, 2, 3], vec![])).unwrap();
+            storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(1) });
+            let raft = raft::Config {
+                id,
+                seed: id,
+                applied: 1,
+                pre_vote: true,
+                check_quorum: true,
+                ..config()
+            };
+            let leader_priority = priorities[usize::try_from(id).unwrap() - 1];
+            Driver::new(
+                id,
+                RawNode::new(raft, storage).unwrap(),
+                1,
+                &Config { leader_priority, ..Config::default() },
+            )
+        });
+        let mut three = Self { drivers, now: Duration::ZERO, transfers: BTreeSet::new() };
+        three.drivers[0].raw.campaign().unwrap();
+        three.run(1, |_, _, _| FAST);
+        assert_eq!(three.leader(), 1);
+        three
+    }
+
+    fn leader(&self) -> u64 {
+        let leaders = self.drivers.iter().filter(|driver| driver.raft_state().leads);
+        leaders.max_by_key(|driver| driver.raft_state().term).map_or(0, |driver| driver.id)
+    }
+
+    /// Each member proposes an entry each second. `link` receives the second, the sender and the receiver.
+    fn run(&mut self, seconds: u64, link: impl Fn(u64, u64, u64) -> Link) {
+        for _ in 0..10 * seconds {
+            self.now += TICK;
+            let (second, mut inputs) = (self.now.as_secs(), VecDeque::new());
+            for id in 1..=3 {
+                inputs.push_back((id, Input::Tick));
+                if self.now.subsec_millis() > 0 {
+                    continue;
+                }
+                let put = apply::encode_request(&crate::simulated::testing::put("key", "value"));
+                inputs.push_back((id, Input::Propose { id: second, data: put }));
+                for peer in (1..=3).filter(|peer| *peer != id && second % 4 == 1) {
+                    let millis = match link(second, id, peer) {
+                        Link::Millis(millis) => millis,
+                        Link::DropsEntries => 1,
+                        Link::Cut => continue,
+                    };
+                    inputs.push_back((
+                        id,
+                        Input::RoundTrip { peer, took: Duration::from_millis(millis) },
+                    ));
+                }
+            }
+            while let Some((id, input)) = inputs.pop_front() {
+                let driver = self.drivers.iter_mut().find(|driver| driver.id == id).unwrap();
+                driver.set_time(self.now);
+                for message in settle(driver, input) {
+                    if message.r#type() == MessageType::MsgTimeoutNow {
+                        self.transfers.insert(second);
+                    }
+                    let is_lost = match link(second, id, message.to()) {
+                        Link::Millis(_) => false,
+                        Link::Cut => true,
+                        Link::DropsEntries => message.r#type() == MessageType::MsgApp,
+                    };
+                    inputs
+                        .extend((!is_lost).then(|| (message.to(), Input::Step(Box::new(message)))));
+                }
+            }
+        }
+    }
+}
+
+/// Returns links of which only those of one member have a fault.
+fn only_at(member: u64, fault: Link) -> impl Fn(u64, u64, u64) -> Link {
+    move |_, from, to| if from == member || to == member { fault } else { FAST }
+}
+
+#[test]
+fn the_leadership_leaves_a_member_with_slow_links_or_a_cut_one() {
+    let mut three = Three::start([0; 3]);
+    three.run(30, only_at(1, Link::Millis(200)));
+    assert_ne!(three.leader(), 1);
+
+    let mut three = Three::start([0; 3]);
+    three.run(20, |_, from, to| if from + to == 3 { Link::Cut } else { FAST });
+    assert_eq!(three.leader(), 3);
+    assert!(three.drivers.iter().all(|driver| !driver.raft_state().is_cut_off));
+}
+
+#[test]
+fn equally_slow_links_and_a_member_that_is_down_cause_no_transfer() {
+    let mut three = Three::start([0; 3]);
+    three.run(600, |second, from, to| Link::Millis(100 + (second * 7 + from * 31 + to * 57) % 150));
+    three.run(600, only_at(3, Link::Cut));
+    three.run(120, |_, _, _| FAST);
+    assert_eq!((three.leader(), three.transfers.len()), (1, 0));
+}
+
+#[test]
+fn a_preferred_member_leads_unless_an_operator_has_just_chosen_another() {
+    let mut three = Three::start([0, 0, 5]);
+    three.run(20, |_, _, _| FAST);
+    assert_eq!(three.leader(), 3);
+    let mut out = Outbox::default();
+    three.drivers[2].step(&mut vec![Input::MoveLeader { to: 2 }], &mut out);
+    for message in out.to_peers.into_iter().filter(|message| message.to() == 2) {
+        three.drivers[1].handle(Input::Step(Box::new(message)), &mut Outbox::default());
+    }
+    three.run(590, |_, _, _| FAST);
+    assert_eq!(three.leader(), 2);
+    three.run(20, |_, _, _| FAST);
+    assert_eq!(three.leader(), 3);
+}
+
+#[test]
+fn flapping_links_cause_few_transfers() {
+    for period in [10, 80] {
+        let mut three = Three::start([5, 0, 0]);
+        three.run(3600, |second, from, to| {
+            only_at(1, if second / period % 2 == 0 { FAST } else { Link::Cut })(second, from, to)
+        });
+        assert!(three.transfers.len() <= 6, "{period}: {:?}", three.transfers);
+    }
+}
+
+#[test]
+fn a_leader_whose_entries_reach_nobody_gives_way_for_long() {
+    let mut three = Three::start([5, 0, 0]);
+    let links = |_, from, _| if from == 1 { Link::DropsEntries } else { FAST };
+    three.run(5, links);
+    assert!(three.leader() > 1);
+    three.run(300, links);
+    assert!(three.leader() > 1 && three.transfers.is_empty());
+}

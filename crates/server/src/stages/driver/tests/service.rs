@@ -1,0 +1,51 @@
+//! A member notices that it cannot serve.
+
+use super::terms::heartbeat_with_hint;
+use super::*;
+
+/// Returns the number of ticks after which a follower is cut off, if it receives `input` at each of them.
+fn ticks_until_cut_off(input: impl Fn() -> Option<Input>) -> Option<usize> {
+    let mut driver = follower_of_third();
+    let ticks = (0..100).position(|_| {
+        input().into_iter().chain([Input::Tick]).for_each(|input| drop(settle(&mut driver, input)));
+        driver.raft_state().is_cut_off
+    });
+    (driver.applied, driver.applied_term) = (9, 2);
+    for input in [heartbeat_with_hint(true, 9), Input::Tick] {
+        step(&mut driver, input);
+    }
+    assert!(!driver.raft_state().is_cut_off, "the state ends with its cause");
+    ticks
+}
+
+#[test]
+fn a_member_is_cut_off_after_three_election_timeouts_without_contact_or_entries() {
+    assert_eq!(ticks_until_cut_off(|| None), Some(30));
+    assert_eq!(ticks_until_cut_off(|| Some(heartbeat_with_hint(false, 1))), Some(30));
+    assert_eq!(ticks_until_cut_off(|| Some(heartbeat_with_hint(true, 9))), Some(30));
+    assert_eq!(ticks_until_cut_off(|| Some(heartbeat_with_hint(true, 1))), None);
+    assert_eq!(ticks_until_cut_off(|| Some(from_third())), None);
+}
+
+#[test]
+fn a_member_that_has_never_had_a_leader_waits_for_a_minute() {
+    let mut driver = member_from(log_start(1, vec![1, 2, 3], vec![]));
+    let is_cut_off = |_| {
+        step(&mut driver, Input::Tick);
+        driver.raft_state().is_cut_off
+    };
+    assert_eq!((0..1000).position(is_cut_off), Some(600));
+}
+
+#[test]
+fn a_member_waits_only_while_its_disk_or_its_entries_stand_still() {
+    let (mut driver, append) = leader();
+    let waits_since = |driver: &mut Driver, second, input| {
+        driver.set_time(Duration::from_secs(second));
+        settle(driver, input);
+        driver.raft_state().waits_since.map(|since| since.as_secs())
+    };
+    assert_eq!(waits_since(&mut driver, 5, Input::Tick), Some(0));
+    assert_eq!(waits_since(&mut driver, 6, Input::Appended(Box::new(append))), Some(0));
+    assert_eq!(waits_since(&mut driver, 7, response_from(2, MessageType::MsgAppResp, 2)), None);
+}
