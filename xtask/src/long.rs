@@ -245,12 +245,13 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "bad-machine",
         property: "etcd's Go client does not notice a member that half works, next to etcd",
-        duration: "10 min",
+        duration: "15 min",
         steps: &[
             "cargo build --release -p quorate",
             "go build -C tests/interop/go -mod=readonly -buildvcs=false -o \"$STATE/steady\" ./steady",
             "QUORATE_BIN=$PWD/target/release/quorate QUORATE_GO_CLIENT=\"$STATE/steady\" \
-             cargo test -p quorate-process --test bad_machine -- --nocapture",
+             cargo test -p quorate-process --test bad_machine -- --test-threads=1 --nocapture",
+            "QUORATE_BIN=$PWD/target/release/quorate cargo test -p quorate-kubernetes --test long cut_off_member::",
         ],
     },
     Long {

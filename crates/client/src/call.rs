@@ -217,7 +217,8 @@ impl Caller {
         if !self.login.can_renew() {
             return Ok(());
         }
-        self.with_timeout(async {
+        let mut last_error = None;
+        let result = self.with_timeout(async {
             loop {
                 let connection = self.pool.connection().await;
                 // Only the login in `headers_with_token` is needed, not the headers.
@@ -230,10 +231,16 @@ impl Caller {
                 if !self.is_retryable(&error) {
                     return Err(error);
                 }
+                last_error = Some(error.to_string().into());
                 sleep(jittered(CALL_RETRY_DELAY.get())).await;
             }
-        })
-        .await
+        });
+        match result.await {
+            Err(Error::TimedOut { patience, cause }) => {
+                Err(Error::TimedOut { patience, cause: cause.or(last_error) })
+            }
+            result => result,
+        }
     }
 
     /// Returns true if a request that no member has processed may succeed at another member, or later.

@@ -21,10 +21,10 @@ pub(crate) fn run(input: &[u8]) {
     let clock = Arc::<AtomicU64>::default();
     let mut member =
         Member::start(config, &disk, Arc::clone(&clock), None).expect("the disk is empty");
-    settle(&mut member);
+    member.settle().expect("the disk works");
     let put = Some(PutRequest { key: "key".into(), value: VALUE.into(), ..PutRequest::default() });
     member.submit(InternalRaftRequest { put, ..InternalRaftRequest::default() }, Box::new(drop));
-    settle(&mut member);
+    member.settle().expect("the disk works");
     while member.store_synced() < member.applied() {
         clock.fetch_add(1000, Ordering::Relaxed);
         member.run(Stage::Store).expect("the disk works");
@@ -52,11 +52,5 @@ pub(crate) fn run(input: &[u8]) {
                     || input.windows(record.value.len().max(1)).any(|sent| record.value == sent)
             );
         }
-    }
-}
-
-fn settle(member: &mut Member) {
-    while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage)) {
-        member.run(stage).expect("the disk works");
     }
 }

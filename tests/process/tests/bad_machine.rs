@@ -4,7 +4,7 @@
 
 use futures_util::StreamExt as _;
 use quorate_process::proxy::{Fault, Rule};
-use quorate_process::{Cluster, MemberFault, Options, Program, subject};
+use quorate_process::{Cluster, MemberFault, Options, Program, Server, subject};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -87,6 +87,15 @@ async fn measure(program: Program, trouble: Trouble, is_leader: bool) -> Value {
     let mut cluster = Cluster::start_with_proxies(&vec![program; 3], &Options::default()).await;
     let leader = cluster.leader().await;
     let bad = (leader + usize::from(!is_leader)) % 3;
+    run_client(&mut cluster, bad, async |cluster| inject(cluster, trouble, bad, leader).await).await
+}
+
+/// Returns the client's result. `faults` runs during its load.
+async fn run_client(
+    cluster: &mut Cluster,
+    bad: usize,
+    faults: impl AsyncFnOnce(&mut Cluster),
+) -> Value {
     let mut client = Command::new(
         std::env::var_os("QUORATE_GO_CLIENT").expect("the long test builds the client"),
     );
@@ -106,10 +115,15 @@ async fn measure(program: Program, trouble: Trouble, is_leader: bool) -> Value {
     };
     assert_eq!(next_line().await, "ready");
     tokio::select! {
-        () = inject(&mut cluster, trouble, bad, leader) => {}
+        () = faults(cluster) => {}
         line = next_line() => assert_eq!(line, "loaded"),
     }
     cluster.clear_faults();
+    cluster
+        .members
+        .iter_mut()
+        .filter_map(|member| member.runs().then_some(&*member))
+        .for_each(Server::resume);
     serde_json::from_str(&next_line().await).expect("the result is JSON")
 }
 
@@ -142,4 +156,34 @@ async fn one_bad_machine_is_invisible_to_clients() {
     let noticed = futures_util::stream::iter(rows).map(compare).buffer_unordered(ROWS_AT_ONCE);
     let noticed: Vec<String> = noticed.filter_map(std::future::ready).collect().await;
     assert!(noticed.len() <= 2, "{noticed:?}");
+}
+
+/// `QUORATE_EARLIER_BIN` adds a cluster with an earlier release of Quorate.
+#[tokio::test(flavor = "multi_thread")]
+async fn mixed_clusters_stay_linearizable_through_lost_leaders() {
+    let earlier = std::env::var_os("QUORATE_EARLIER_BIN")
+        .map(|path| Program { path: path.into(), ..subject() });
+    let others = [Program::etcd("3.5.1"), Some(Program::newest_etcd()), earlier];
+    let run = async |other: Program| {
+        let (name, programs) = (other.path.display().to_string(), [subject(), subject(), other]);
+        let (mut cluster, mut lost) =
+            (Cluster::start_with_proxies(&programs, &Options::default()).await, 0);
+        while lost < 30 {
+            let lose_leaders = async |cluster: &mut Cluster| {
+                loop {
+                    // The fast election would rarely choose etcd.
+                    cluster.transfer_leadership(lost % 3).await;
+                    cluster.members[lost % 3].pause();
+                    cluster.wait_for_leader_among(&[(lost + 1) % 3, (lost + 2) % 3]).await;
+                    cluster.members[lost % 3].resume();
+                    lost += 1;
+                    sleep(Duration::from_millis(500)).await;
+                }
+            };
+            assert_eq!(run_client(&mut cluster, 0, lose_leaders).await["Violation"], "", "{name}");
+        }
+        cluster.equal_hashes().await;
+        figures::note(&format!("lost-leaders: {name}"), format!("{lost}"));
+    };
+    futures_util::future::join_all(others.into_iter().flatten().map(run)).await;
 }

@@ -195,6 +195,12 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                      --advertise-client-urls.",
                     );
             }
+            Err(reason) if reason.contains(api::NOT_EXECUTED) => {
+                checks
+                    .problem("member-down", format!("{name} runs, but is cut off from the cluster."))
+                    .evidence(reason)
+                    .remedy("Check its disk, and the network between its peer port and those of the others.");
+            }
             Err(reason) => {
                 checks
                     .problem("member-down", format!("{name} does not respond."))

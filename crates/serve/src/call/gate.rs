@@ -89,10 +89,7 @@ impl Gate {
             started: None,
             span: None,
         };
-        if !self.resources.server().can_serve()
-            && !record.lacks_leader
-            && sending_on::needs_leader(method)
-        {
+        if !self.resources.server().can_serve() && !record.lacks_leader && method.is_unary() {
             record.repeating_client = metadata.repeating_client();
         }
         if let Some(counter) = &mut self.counter {
@@ -231,12 +228,13 @@ impl OpenCall {
             server.wait_for_election().await;
             self.record.lacks_leader = !server.has_leader();
         }
-        if let Some(client) = self
-            .record
-            .repeating_client
-            .filter(|_| !request.is_serializable() && !server.is_learner())
-        {
-            client.wait_for_service(server).await?;
+        if let Some(client) = self.record.repeating_client.filter(|_| !server.is_learner()) {
+            // The client may have logged in at another member.
+            let lacks_login =
+                || server.identify_now(&self.gate.caller(&self.record).credentials).is_none();
+            if (sending_on::needs_leader(method) && !request.is_serializable()) || lacks_login() {
+                client.wait_for_service(server).await?;
+            }
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);

@@ -311,6 +311,21 @@ impl Member {
         Ok(effects)
     }
 
+    /// Runs the stages that [`Stage::WOKEN`] lists, until none of them has work left.
+    ///
+    /// # Errors
+    /// Errors that end the member.
+    pub fn settle(&mut self) -> Result<(), Fatal> {
+        while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| self.has_work(*stage)) {
+            if stage == Stage::Snapshot {
+                // This stage waits for the store.
+                self.run(Stage::Store)?;
+            }
+            self.run(stage)?;
+        }
+        Ok(())
+    }
+
     /// Leaves the appends that arrive from now on out of the next step of the log, as a sync that has begun does. Returns
     /// false if that step has no appends.
     pub fn begin_sync(&mut self) -> bool {

@@ -68,17 +68,8 @@ impl SingleMember {
         single
     }
 
-    /// Runs the event-driven stages, which `Stage::WOKEN` lists, until none of them has work left. The other stages,
-    /// which run at intervals, are left to the test.
     pub(crate) fn settle(&mut self) {
-        while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| self.member.has_work(*stage))
-        {
-            if stage == Stage::Snapshot {
-                // This stage waits for the store.
-                self.run(Stage::Store);
-            }
-            self.run(stage);
-        }
+        self.member.settle().expect("the disk works");
     }
 
     pub(crate) fn run(&mut self, stage: Stage) -> super::StepEffects {

@@ -17,20 +17,13 @@ fn open(fs: &MemFs, millis: &Arc<AtomicU64>) -> Member {
     Member::start(config, &disk, Arc::clone(millis), None).expect("a sound directory")
 }
 
-/// Runs all stages until none has work left.
-fn settle(member: &mut Member) {
-    while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage)) {
-        member.run(stage).expect("a disk that works");
-    }
-}
-
 fn change(member: &mut Member, change: &Change) -> Receiver<RequestResult> {
     let (sender, result) = sync_channel(1);
     member.propose_change(
         change,
         Box::new(move |its| sender.send(its.answer).expect("this test waits")),
     );
-    settle(member);
+    member.settle().expect("the disk works");
     result
 }
 
@@ -38,7 +31,7 @@ fn change(member: &mut Member, change: &Change) -> Receiver<RequestResult> {
 fn a_rejected_change_has_no_effect_after_a_restart() {
     let (fs, millis) = (MemFs::new(), Arc::new(AtomicU64::new(1)));
     let mut member = open(&fs, &millis);
-    settle(&mut member);
+    member.settle().expect("the disk works");
     let own = member.cluster().members().next().expect("it is alone").clone();
     let twin = member::Member { id: 77, ..own.clone() };
     let error = change(&mut member, &Change::Add(twin)).try_recv().expect("it was applied");
@@ -57,7 +50,7 @@ fn a_rejected_change_has_no_effect_after_a_restart() {
     drop(member);
     let mut member = open(&fs, &millis);
     assert_eq!(member.with_machine(apply::StateMachine::consistent_index), applied);
-    settle(&mut member);
+    member.settle().expect("the disk works");
     alone(&member);
     assert!(member.raft().leads, "nobody else's vote is needed");
 }

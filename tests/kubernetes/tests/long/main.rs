@@ -2,6 +2,7 @@
 
 mod benchmark;
 mod continuous_backup;
+mod cut_off_member;
 mod full_store;
 mod helm;
 mod replacement;

@@ -4,6 +4,7 @@ mod alarms;
 mod audit;
 mod backups;
 mod bad_input;
+mod bad_member;
 mod catch_up;
 mod client;
 mod client_faults;

@@ -92,7 +92,7 @@ impl Directory {
         join_response: Option<JoinResponse>,
     ) -> Result<Member, Fatal> {
         let mut member = self.open(config, join_response)?;
-        settle(&mut member)?;
+        member.settle()?;
         Ok(member)
     }
 
@@ -157,18 +157,6 @@ impl Directory {
     }
 }
 
-/// Runs the event-driven stages, which `Stage::WOKEN` lists, until none has work left.
-fn settle(member: &mut Member) -> Result<(), Fatal> {
-    while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage)) {
-        if stage == Stage::Snapshot {
-            // This stage waits for the store.
-            member.run(Stage::Store)?;
-        }
-        member.run(stage)?;
-    }
-    Ok(())
-}
-
 /// Stops a member as a signal does: its store then contains all applied entries.
 fn stop(mut member: Member) {
     let shared = Arc::clone(member.shared());
@@ -185,7 +173,7 @@ fn put(member: &mut Member, key: &str) {
     let request = InternalRaftRequest { put, ..InternalRaftRequest::default() };
     member
         .submit(request, Box::new(move |reply| sender.send(reply.answer).expect("the test waits")));
-    settle(member).expect("the disk works");
+    member.settle().expect("the disk works");
     result.try_recv().expect("the put was applied").expect("the put is valid");
 }
 
@@ -382,7 +370,7 @@ fn with_another_member(single: &Directory) -> Vec<u8> {
     let mut member = single.start().expect("the directory is intact");
     let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
     member.propose_change(&crate::simulated::Change::Add(other), Box::new(drop));
-    settle(&mut member).expect("the disk works");
+    member.settle().expect("the disk works");
     let mut database = Vec::new();
     let mut image = member.with_machine(|machine| machine.image());
     bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();

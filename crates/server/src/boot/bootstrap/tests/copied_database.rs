@@ -28,7 +28,7 @@ fn a_database_that_an_earlier_release_imported_is_renamed_after_writes_and_a_com
     let revision = member.with_machine(|machine| machine.mvcc().revision());
     let compaction = Some(CompactionRequest { revision, physical: false });
     member.submit(InternalRaftRequest { compaction, ..Default::default() }, Box::new(drop));
-    settle(&mut member).unwrap();
+    member.settle().unwrap();
     assert_eq!(member.with_machine(|machine| machine.mvcc().compact_revision()), revision);
     stop(member);
     directory.fs.remove(Path::new("/data/member/snap/db.imported")).unwrap();
