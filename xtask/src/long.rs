@@ -255,6 +255,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "doctor",
+        property: "the doctor's verdicts hold in 100 clusters with random troubles",
+        duration: "10 min",
+        steps: &[
+            "cargo build --release -p quorate --features quorate/failpoints",
+            "QUORATE_BIN=$PWD/target/release/quorate cargo test -p quorate-process --test doctor_verdicts -- --nocapture",
+        ],
+    },
+    Long {
         name: "kill",
         property: "a server with a million keys is killed 300 times under load: no acknowledged write \
                  is lost",

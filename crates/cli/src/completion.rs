@@ -4,7 +4,6 @@
 
 use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags, exists_in};
 use crate::exit::Exit;
-use crate::flag::Kind;
 use crate::parse::{find_command, parse_arguments, subcommands};
 use client::{Client, prefix_end};
 use std::collections::BTreeSet;
@@ -162,7 +161,7 @@ fn flag_values(path: &[&'static Command], rest: &[Word], last: &str) -> Option<V
     };
     let is_short = |short: Option<char>| short.is_some_and(|short| name == short.to_string());
     let flag = accepted_flags(path).find(|flag| flag.name == name || is_short(flag.short))?;
-    if flag.kind == Kind::Switch {
+    if flag.kind.stands_alone() {
         return None;
     }
     let matching = flag.choices.iter().filter(|choice| choice.starts_with(typed));

@@ -130,6 +130,8 @@ pub enum Kind {
     Text,
     /// No value, or `=true` or `=false`.
     Switch,
+    /// No value, which means `true`, or `=` and any text.
+    OptionalText,
     /// A signed integer.
     Int,
     /// An unsigned integer.
@@ -175,10 +177,15 @@ impl fmt::Display for Value {
 }
 
 impl Kind {
+    /// Returns true if the next word is never the value of the flag.
+    pub(crate) fn stands_alone(self) -> bool {
+        matches!(self, Kind::Switch | Kind::OptionalText)
+    }
+
     /// Parses a value by Go's rules. The base 0 for integers means that a prefix such as `0x` selects the base.
     pub fn parse(self, text: &str) -> Result<Value, String> {
         Ok(match self {
-            Kind::Text => Value::Text(text.to_owned()),
+            Kind::Text | Kind::OptionalText => Value::Text(text.to_owned()),
             Kind::Switch => Value::Switch(go::parse_bool(text)?),
             Kind::Int => Value::Int(go::parse_int(text, 0)?),
             Kind::Uint => Value::Uint(go::parse_uint(text, 0)?),

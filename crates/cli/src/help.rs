@@ -90,7 +90,7 @@ fn push_flags(page: &mut String, flags: &[&Flag]) {
     let left_column = |flag: &Flag| {
         let short = flag.short.map_or("    ".to_owned(), |letter| format!("-{letter}, "));
         let value = match flag.kind {
-            Kind::Switch => "",
+            Kind::Switch | Kind::OptionalText => "",
             Kind::Text => " <text>",
             Kind::Int | Kind::Uint => " <number>",
             Kind::Duration => " <duration>",

@@ -119,7 +119,7 @@ fn first_positional(path: &[&'static Command], words: &[Word]) -> Option<usize> 
 /// Compat: as in cobra, a flag that the last command of `path` does not accept is assumed to take a value. In
 /// `--prefix get a`, the root does not know `--prefix`, so `get` counts as its value and not as the command.
 fn has_separate_value(path: &[&'static Command], word: &[u8]) -> bool {
-    let is_switch = |flag: Option<&'static Flag>| flag.is_some_and(|f| f.kind == Kind::Switch);
+    let is_switch = |flag: Option<&'static Flag>| flag.is_some_and(|f| f.kind.stands_alone());
     match word {
         _ if word.contains(&b'=') => false,
         [b'-', b'-', name @ ..] => {
@@ -361,7 +361,7 @@ impl ParsedCommand {
             }
             let flag = short_flag(&self.path, letter);
             let flag = flag.ok_or_else(|| format!("unknown shorthand flag: {}", quoted()))?;
-            let is_switch = flag.kind == Kind::Switch;
+            let is_switch = flag.kind.stands_alone();
             rest = if assigned.is_some() || !is_switch { "" } else { after };
             // The value is the text after `=`, or else the rest of the word, as in `-wjson`.
             let attached = Some(after).filter(|text| !is_switch && !text.is_empty());
@@ -383,7 +383,7 @@ impl ParsedCommand {
     ) -> Result<(), String> {
         let value = match (value, flag.kind) {
             (Some(value), _) => value,
-            (None, Kind::Switch) => "true".to_owned(),
+            (None, Kind::Switch | Kind::OptionalText) => "true".to_owned(),
             (None, _) => utf8_value(flag.name, words.next().ok_or_else(missing)?)?,
         };
         let set = self.flags.set(flag.name, &value);

@@ -12,6 +12,8 @@ Usage:
                               stopped server.
   quorate restore SNAPSHOT    Make a data directory for a new cluster from a
                               snapshot file.
+  quorate backup COMMAND      List or verify a continuous backup, or create a
+                              key for it.
   quorate files FOLDER        Write manual pages, completions and a
                               configuration file.
   quorate gateway start       Forward connections to the members of a cluster.

@@ -5,6 +5,7 @@ import { problem } from "./dialog.js";
 import { EMPTY, compare, equal, nameText, parseName, prefixEnd } from "./bytes.js";
 import { call, isAborted } from "./api.js";
 import { name } from "./format.js";
+import { rulesTable } from "./limits.js";
 import { tableHead } from "./table.js";
 import { isAdmin, loadRights, ownRoles, readRole } from "./rights.js";
 import { user as ownName } from "./session.js";
@@ -27,9 +28,11 @@ export function open(main) {
   async function load() {
     try {
       access = await readAccess({ signal });
+      const limits = !isAdmin() && await rulesTable({ signal });
       fill(body, !access.isEnabled && el("p", { class: "problem" },
         el("strong", null, "Authentication is disabled: "), "every client can read and change all keys. To enable it, create the user root, then run ",
-        el("code", null, "etcdctl auth enable"), "."), tables(access));
+        el("code", null, "etcdctl auth enable"), "."), tables(access),
+      limits && el("section", null, el("h2", null, "Your limits"), limits));
       update(route.read());
     } catch (error) {
       if (!isAborted(error)) fill(body, problem(error, load));

@@ -18,9 +18,11 @@ const POWERS_OF_TWO = Array.from({ length: 44 }, (_, i) => 2 ** i);
 const GRAPHS = [
   { title: "Requests per second", value: ratio("requests", "seconds"), text: rounded },
   { title: "Mean latency of writes", value: ratio("write_seconds", "writes"), text: millis },
+  { title: "99th percentile of writes", value: (samples) => highest("write_p99_seconds")(samples) || null, text: millis },
   { title: "Mean time of syncs", value: ratio("sync_seconds", "syncs"), text: millis },
   { title: "Size of the database", value: highest("size_bytes"), text: size, steps: POWERS_OF_TWO },
   { title: "Lag: entries to apply", value: highest("apply_lag"), text: rounded, steps: POWERS_OF_TWO },
+  { title: "Memory", value: highest("memory_bytes"), text: size, steps: POWERS_OF_TWO },
 ];
 
 /** The colours of members, and of the rest. They suit light and dark pages, because a canvas cannot use the style sheet. */

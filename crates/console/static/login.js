@@ -5,6 +5,10 @@ import { dialog } from "./dialog.js";
 import { ApiError, call } from "./api.js";
 import { setSession, user } from "./session.js";
 import { loadRights } from "./rights.js";
+import { repeat } from "./timer.js";
+
+/** Time between two checks for missing members. */
+const MISSING_MS = 3000;
 
 /**
  * Opens the dialog. Fails if the user closes it.
@@ -16,11 +20,13 @@ export function askForPassword() {
     const password = el("input", { type: "password", autocomplete: "current-password" });
     const keep = el("input", { type: "checkbox" });
     const problem = el("p", { class: "problem", role: "alert" });
+    const missing = el("p", { class: "problem", role: "alert" });
+    const stop = new AbortController();
     const box = dialog("Log in", {
       body: [
         el("p", null, "This cluster has authentication enabled. You can do what your roles permit."),
         field("User", name), field("Password", password),
-        el("label", { class: "check" }, keep, "Stay logged in until this tab is closed"), problem,
+        el("label", { class: "check" }, keep, "Stay logged in until this tab is closed"), problem, missing,
       ],
       actions: [button("Log in", null, { type: "submit", class: "primary" })],
       onsubmit: async () => {
@@ -29,6 +35,7 @@ export function askForPassword() {
           const reply = await call("auth/authenticate", { name: name.value, password: password.value });
           setSession({ name: name.value, token: reply.token }, keep.checked);
           await loadRights();
+          stop.abort();
           box.close();
           resolve();
         } catch (error) {
@@ -37,7 +44,16 @@ export function askForPassword() {
           password.select();
         }
       },
-      onclose: () => reject(new ApiError(401, 16, "You are not logged in.")),
+      onclose: () => {
+        stop.abort();
+        reject(new ApiError(401, 16, "You are not logged in."));
+      },
     });
+    repeat(async () => {
+      const { members = [] } = await call("doctor/missing", {}, { isBackground: true }).catch(() => ({}));
+      const text = members.length ? `A login needs a leader, and there is none. This member has no connection to the members with the ids ${members.join(", ")}.` : "";
+      // Screen readers announce the text each time when it is drawn.
+      if (text !== missing.textContent) missing.textContent = text;
+    }, MISSING_MS, stop.signal);
   });
 }

@@ -137,6 +137,9 @@ const HEALTH_MS = 15_000;
 
 let isReadingHealth = false;
 
+/** The state in the badge, and whether the overview shows a problem. */
+let [shownState, hasProblems] = [null, false];
+
 /** Reads the states of the members. `readCluster` announces them with an event. */
 async function readHealth() {
   if (isReadingHealth) return;
@@ -154,9 +157,10 @@ async function readHealth() {
  * @param {import("./members.js").Cluster} state
  */
 function showHealth(state) {
+  shownState = state;
   const { members, alarms } = state;
   const healthy = members.filter((member) => health(member)[1] === "good").length;
-  const kind = healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
+  const kind = hasProblems || healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
   const text = alarms.length ? "Alarm" : members.length ? `${healthy}/${members.length}` : "No response";
   const badge = document.getElementById("health");
   keepFocus(badge, () => fill(badge, el("a", {
@@ -190,6 +194,10 @@ addEventListener("session", () => {
   readHealth();
 });
 addEventListener("cluster", (/** @type {CustomEvent} */ event) => showHealth(event.detail));
+addEventListener("problems", (/** @type {CustomEvent} */ event) => {
+  hasProblems = event.detail;
+  if (shownState) showHealth(shownState);
+});
 addEventListener("unavailable", readHealth);
 setLoginDialog(askForPassword);
 showUser();

@@ -6,7 +6,8 @@ import { call, isAborted } from "./api.js";
 import { Charts } from "./charts.js";
 import { commandLine } from "./command.js";
 import { memberCards } from "./summary.js";
-import { readCluster } from "./members.js";
+import { duration, number } from "./format.js";
+import { health, readCluster } from "./members.js";
 import { repeat } from "./timer.js";
 import * as route from "./route.js";
 
@@ -19,12 +20,14 @@ const [REPORT_TIMEOUT_MS, SERIES_TIMEOUT_MS] = [15_000, 5000];
 /** The periods of the graphs, by minutes. Members keep the longest one. */
 const PERIODS = { 15: "Last 15 minutes", 60: "Last hour", 360: "Last 6 hours" };
 const MINUTES_MAX = 360;
+/** The classes of the verdicts. */
+const KINDS = { well: "good", "partly-examined": "warn", problems: "bad" };
 
 /** @param {HTMLElement} main */
 export function open(main) {
   const stop = new AbortController();
   const { signal } = stop;
-  const findings = el("div", { class: "findings" }, el("p", { class: "verdict" }, "Examining the cluster …"));
+  const findings = el("div", { class: "findings" }, examining());
   const cards = el("div", null, "Loading …");
   const missing = el("p", { class: "note" });
   const period = el("select", { "aria-label": "Period", onchange: () => route.go(route.link("overview", { minutes: period.value })) },
@@ -34,23 +37,35 @@ export function open(main) {
     el("div", { class: "bar" }, period, missing), charts.element));
   /** @type {import("./charts.js").Series[]} */
   let series = [];
-  let [reported, failed, isExamining] = ["", "", false];
+  let [reported, troubles, isExamining] = ["", "[]", false];
+  /** The latest state of the members, and their facts in the latest report. */
+  let [latest, facts] = [null, []];
+
+  function drawCards() {
+    if (latest) keepFocus(cards, () => fill(cards, memberCards(latest, ({ name }) => factLines(facts.find((row) => row.name === name)))));
+  }
 
   async function examine(isBackground = false) {
     if (isExamining) return;
     isExamining = true;
+    const troublesBefore = troubles;
     try {
-      const report = await call("doctor/report", {}, { signal, isBackground, timeout: REPORT_TIMEOUT_MS });
+      const { members, ...report } = await call("doctor/report", {}, { signal, isBackground, timeout: REPORT_TIMEOUT_MS });
+      facts = members;
+      drawCards();
+      const isOutdated = report.well && troubles !== troublesBefore;
       // The focus and the selected text stay if nothing has changed.
-      if (JSON.stringify(report) !== reported) {
-        fill(findings, el("p", { class: `verdict state ${report.well ? "good" : "bad"}` }, report.summary), report.findings.map(findingCard));
+      if (!isOutdated && JSON.stringify(report) !== reported) {
+        fill(findings, el("p", { class: `verdict state ${KINDS[report.verdict]}` }, report.summary), report.findings.map(findingCard));
+        reported = JSON.stringify(report);
+        announce(!report.well);
       }
-      reported = JSON.stringify(report);
     } catch (error) {
       reported = "";
       if (!isAborted(error)) fill(findings, problem(error, () => examine()));
     }
     isExamining = false;
+    if (troubles !== troublesBefore && !signal.aborted) examine(true);
   }
 
   /**
@@ -71,11 +86,16 @@ export function open(main) {
   async function readMembers(isBackground) {
     try {
       const cluster = await readCluster({ signal, isBackground });
-      keepFocus(cards, () => fill(cards, memberCards(cluster)));
+      latest = cluster;
+      drawCards();
       // The verdict must not contradict the cards until the next regular examination.
-      const unreachable = cluster.members.filter(({ error }) => error).map(({ id }) => id).join();
-      if (unreachable !== failed && !isExamining) {
-        failed = unreachable;
+      const found = JSON.stringify([...cluster.members.filter((member) => health(member)[1] === "bad").map(({ id }) => id), ...cluster.alarms]);
+      if (found !== troubles) {
+        troubles = found;
+        if (!findings.querySelector(".verdict.bad")) {
+          fill(findings, examining());
+          reported = "";
+        }
         examine(true);
       }
       series = await Promise.all(cluster.members.map(readSeries));
@@ -97,7 +117,10 @@ export function open(main) {
   update();
   repeat(examine, REPORT_MS, signal);
   repeat(readMembers, MEMBERS_MS, signal);
-  signal.addEventListener("abort", () => charts.close());
+  signal.addEventListener("abort", () => {
+    charts.close();
+    announce(false);
+  });
   return { update, close: () => stop.abort(), shortcuts: { r: examine } };
 }
 
@@ -107,4 +130,34 @@ function findingCard({ severity, text, evidence, remedy, command }) {
   return el("section", { class: "card finding" },
     el("h2", null, el("span", { class: kind }, label), text),
     el("p", { class: "note" }, evidence), el("p", null, remedy), command && commandLine(command));
+}
+
+function examining() {
+  return el("p", { class: "verdict" }, "Examining the cluster …");
+}
+
+/**
+ * Keeps the badge in the header from being green beside a problem.
+ * @param {boolean} hasProblems
+ */
+function announce(hasProblems) {
+  dispatchEvent(new CustomEvent("problems", { detail: hasProblems }));
+}
+
+/** @param {Record<string, any>} [row] The facts of a member in the report. */
+function factLines(row) {
+  if (!row) return [];
+  const age = (time) => (Date.now() - time) / 1000;
+  const { program, round_trips: trips, backup, certificate_expiry_time: expiry } = row;
+  const backupText = () => {
+    if (backup.error) return "has an error";
+    if (backup.is_continuous) return backup.lag_seconds < 1 ? "current" : `${duration(backup.lag_seconds)} behind`;
+    return backup.snapshot_time ? `snapshot ${duration(age(backup.snapshot_time))} ago` : "none known";
+  };
+  return [
+    program,
+    ...trips.map(({ to, seconds }) => `Round trip to ${to}: ${number(Number((seconds * 1000).toPrecision(2)))} ms`),
+    backup && `Backup: ${backupText()}`,
+    expiry && (age(expiry) < 0 ? `Certificates: valid for ${duration(-age(expiry))}` : "Certificates: expired"),
+  ].filter(Boolean).map((text) => el("span", { class: "note" }, text));
 }

@@ -63,15 +63,19 @@ export function alarms({ alarms: raised, members: all }) {
     ALARMS[alarm] ?? ""));
 }
 
-/** @param {import("./members.js").Cluster} cluster */
-export function memberCards({ members: all }) {
+/**
+ * @param {import("./members.js").Cluster} cluster
+ * @param {(member: import("./members.js").Member) => Node[] | undefined} [details]
+ */
+export function memberCards({ members: all }, details) {
   return el("div", { class: "cards" }, all.map((member) => {
     const [word, kind] = health(member);
     return el("a", { class: "card", href: route.link("cluster"), "data-action": `show ${member.id}` },
       el("strong", null, member.name), el("span", { class: `state ${kind}` }, word),
       el("span", { class: "note" }, member.status
         ? `${size(member.status.bytes)}, ${lagText(member.lag)}`
-        : member.error.message));
+        : member.error.message),
+      details?.(member));
   }));
 }
 

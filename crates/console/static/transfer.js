@@ -2,16 +2,17 @@
 
 import { button, el, field, fill } from "./dom.js";
 import { dialog, notify, problem } from "./dialog.js";
-import { concat, equal, folderLength, fromBase64, fromText, prefixRange, toBase64, toText } from "./bytes.js";
+import { concat, equal, folderLength, fromBase64, prefixRange, toBase64, toText } from "./bytes.js";
 import { call } from "./api.js";
 import { count, hexId, name, number } from "./format.js";
 import { download, fileName } from "./value.js";
 import { get, keysChanged, keyValue } from "./explore.js";
 import { leftOutLists, reportLeftOut } from "./left-out.js";
 import { putIfUnchanged } from "./edit.js";
+import { readItems } from "./export-file.js";
 import { readLease } from "./lease.js";
 
-/** @typedef {{key: Uint8Array, value: Uint8Array, lease: string, revision?: number}} Item */
+/** @typedef {import("./export-file.js").Item} Item */
 
 /** Values that are read with one request. They can be large. */
 const PAGE_KEYS = 100;
@@ -47,7 +48,7 @@ export function importKeys() {
   /** @type {Item[]} */
   const changes = [];
   const box = dialog("Import keys", {
-    body: [field("File", input, "An export of the console or of quoratectl. You see the changes first."), status], onsubmit: write,
+    body: [field("File", input, "An export of the console or of quoratectl, or the output of etcdctl get -w json. You see the changes first."), status], onsubmit: write,
   });
 
   /**
@@ -71,13 +72,14 @@ export function importKeys() {
 
   async function review() {
     if (!input.files.length) return;
-    const items = parse(new Uint8Array(await input.files[0].arrayBuffer()));
+    const items = readItems(new Uint8Array(await input.files[0].arrayBuffer()));
     const [locks, expired] = [[], []];
     changes.length = 0;
     await forEach(items, async (item) => {
       const { key, value, lease } = item;
       const { kv } = await get(key);
       if (kv && equal(kv.value, value)) return;
+      if (kv && item.lacksValue) throw new Error(`The file has no values, so the import would erase that of ${toText(key) ?? toBase64(key)}. Create the file without --keys-only.`);
       if (lease && toText(key.subarray(folderLength(key))) === hexId(lease)) locks.push(key);
       else if (kv) changes.push({ key, value, lease: "", revision: kv.revision });
       else if (lease && !await readLease(lease, {}, false)) expired.push(key);
@@ -115,30 +117,4 @@ export function importKeys() {
 /** @param {Uint8Array[]} keys */
 function counted(keys) {
   return { keys, count: keys.length };
-}
-
-/**
- * Returns the keys in a file. Of several lines for a key, the last one counts.
- * @param {Uint8Array} file
- * @returns {Item[]}
- */
-function parse(file) {
-  // PowerShell writes UTF-16.
-  const text = new TextDecoder({ 0xff: "utf-16le", 0xfe: "utf-16be" }[file[0]] ?? "utf-8", { fatal: true }).decode(file);
-  const items = new Map();
-  for (const [index, line] of text.split("\n").entries()) {
-    if (!line.trim()) continue;
-    try {
-      const object = JSON.parse(line);
-      const [key, value] = ["key", "value"].map((label) => {
-        if (typeof object[label] === "string") return fromText(object[label]);
-        if (typeof object[`${label}64`] === "string") return fromBase64(object[`${label}64`]);
-        throw new Error(`it needs a text in the field “${label}”`);
-      });
-      items.set(toBase64(key), { key, value, lease: object.lease ? String(BigInt.asIntN(64, BigInt(`0x${object.lease}`))) : "" });
-    } catch (error) {
-      throw new Error(`Line ${number(index + 1)} is not a line of an export: ${error.message}.`);
-    }
-  }
-  return [...items.values()];
 }

@@ -9,6 +9,7 @@ import { callMembers } from "./members.js";
 import { pause } from "./timer.js";
 import { treemap } from "./treemap.js";
 import { numberCell, tableHead } from "./table.js";
+import { rulesTable } from "./limits.js";
 import * as route from "./route.js";
 
 export const title = "Usage";
@@ -146,12 +147,14 @@ async function limits(body, _state, signal) {
   const columns = ["Client", "Limit", "Member", ...counts];
   const rows = el("tbody");
   const status = el("p", { class: "status" }, "Measuring …");
-  fill(body, status,
+  const rules = el("div");
+  fill(body, rules, status,
     el("div", { class: "scroll", role: "region", tabindex: 0, "aria-label": "Limits" }, el("table", { class: "stack inline" }, tableHead(columns, counts), rows)),
     el("p", { class: "note" }, "Under overload, each client gets a fair share. To set further limits, use ", el("code", null, "quoratectl limit"), "."));
   for (;;) {
-    const results = await callMembers("limits/effects", {}, { signal });
+    const [results, table] = await Promise.all([callMembers("limits/effects", {}, { signal }), rulesTable({ signal })]);
     signal.throwIfAborted();
+    fill(rules, table);
     const missing = results.filter(({ error }) => error).map((result) => result.name);
     if (missing.length === results.length) throw results[0].error;
     fill(status, "Clients that have reached a limit within the last minute.", missing.length > 0 && ` No figures from ${missing.join(", ")}.`);

@@ -1,16 +1,20 @@
-//! Collects the facts of all members at the same time, within [`LIST_TIMEOUT`] and [`MEMBER_TIMEOUT`].
+//! Collects the facts of all members within [`LIST_TIMEOUT`] and [`MEMBER_TIMEOUT`], on two paths at the same time: from
+//! each member's client URLs, and from one member that requests them from its peers.
 
 use crate::metrics::Page;
 use api::etcdserverpb::{self as pb, StatusResponse};
-use api::quoratepb::{ActivityRequest, ActivityResponse, FactsRequest, FactsResponse};
+use api::quoratepb::{
+    ActivityRequest, ActivityResponse, CollectResponse, FactsRequest, FactsResponse,
+};
 use bytes::Bytes;
 use client::{Client, Error, EtcdError};
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::{join_all, maybe_done, select_ok};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{Request, Response};
 use net::{Address, Dialer};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -34,7 +38,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The endpoints that have not sent it, with the reasons.
     pub(crate) failures: Vec<String>,
-    pub(crate) has_member_without_leader: bool,
+    /// The endpoints whose metrics show no leader, with the ids of the members to which they have no connection.
+    pub(crate) without_leader: Vec<(String, Vec<u64>)>,
 }
 
 /// One member of an examined cluster.
@@ -44,18 +49,23 @@ pub struct Member {
     pub info: pb::Member,
     /// Its responses, or the reason why there are none.
     pub observation: Result<Observation, String>,
+    /// The first error at one of its client URLs.
+    pub(crate) client_error: Option<String>,
+    /// The error with which it has failed to send its facts to a peer.
+    pub(crate) relay_error: Option<String>,
 }
 
 /// The responses of a member.
 #[derive(Debug, Clone, Default)]
 pub struct Observation {
-    /// The client URL that has responded.
+    /// The client URL that has responded; empty if a peer has relayed the facts.
     pub url: String,
     /// The response to `Maintenance.Status`.
     pub status: StatusResponse,
     /// Without a `release`, they are derived from the metrics.
     pub facts: Option<FactsResponse>,
     pub(crate) activity: ActivityResponse,
+    pub(crate) is_quorate: bool,
     /// Whether a linearizable read has succeeded.
     pub(crate) is_serving: bool,
     /// Bounds of the seconds by which the member's clock is ahead of ours.
@@ -64,6 +74,29 @@ pub struct Observation {
 
 fn seconds(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+fn clock(facts: &FactsResponse, sent: f64) -> RangeInclusive<f64> {
+    facts.end_time as f64 / 1e3 - seconds(SystemTime::now())..=facts.start_time as f64 / 1e3 - sent
+}
+
+impl Observation {
+    fn of_facts(mut facts: FactsResponse, sent: f64) -> Self {
+        Self {
+            url: String::new(),
+            status: facts.status.clone().unwrap_or_default(),
+            activity: facts.activity.take().unwrap_or_default(),
+            is_quorate: true,
+            is_serving: facts.is_serving,
+            clock: Some(clock(&facts, sent)),
+            facts: Some(facts),
+        }
+    }
+
+    /// Returns the facts, if they have everything that the verdict "well" needs.
+    pub(crate) fn complete_facts(&self) -> Option<&FactsResponse> {
+        self.facts.as_ref().filter(|facts| facts.status.is_some())
+    }
 }
 
 fn reason(error: Error) -> String {
@@ -89,6 +122,12 @@ impl Access {
             config: config.requires_leader(false),
             dialer,
         })
+    }
+
+    /// Returns the URLs of the endpoints.
+    #[must_use]
+    pub fn endpoints(&self) -> &[String] {
+        &self.endpoints
     }
 
     /// Returns a client that also logs in at this member only.
@@ -132,19 +171,18 @@ impl Access {
         client: &Client,
         url: &str,
         request: FactsRequest,
-    ) -> Option<(FactsResponse, Option<RangeInclusive<f64>>)> {
+    ) -> Option<Observation> {
         let sent = seconds(SystemTime::now());
         if let Ok(facts) =
             client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request).await
         {
-            let clock = facts.end_time as f64 / 1e3 - seconds(SystemTime::now())
-                ..=facts.start_time as f64 / 1e3 - sent;
-            return Some((facts, Some(clock)));
+            return Some(Observation::of_facts(facts, sent));
         }
         let (earlier, _) = self.metrics(url).await?;
         sleep(Duration::from_millis(OBSERVED_MILLIS.into())).await;
         let (page, clock) = self.metrics(url).await?;
-        Some((page.facts_since(&earlier, sent), clock))
+        let facts = Some(page.facts_since(&earlier, sent));
+        Some(Observation { facts, clock, is_quorate: page.is_of_quorate(), ..<_>::default() })
     }
 
     async fn observe(&self, url: &str, request: FactsRequest) -> Result<Observation, String> {
@@ -156,102 +194,185 @@ impl Access {
             limit: 1000,
             ..ActivityRequest::default()
         };
-        let (read, facts, activity) = tokio::join!(
-            timeout_at(deadline, client.get("health").count_only()),
+        let read = async {
+            // This call passes through the log. A member of etcd serves the next read only after it has synced that entry.
+            drop(client.alarms().await);
+            client.get("health").count_only().await
+        };
+        let (read, found, activity) = tokio::join!(
+            timeout_at(deadline, read),
             timeout_at(deadline, self.facts(&client, url, request)),
             timeout_at(deadline, client.call("/quoratepb.Usage/Activity", &activity)),
         );
-        let (facts, clock) = facts.ok().flatten().unzip();
         Ok(Observation {
             url: url.to_owned(),
             status,
-            facts,
             activity: activity.ok().and_then(Result::ok).unwrap_or_default(),
             is_serving: matches!(
                 read,
                 Ok(Ok(_) | Err(Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty)))
             ),
-            clock: clock.flatten(),
+            ..found.ok().flatten().unwrap_or_default()
         })
+    }
+
+    /// Lets the first endpoint that responds collect the facts of all members.
+    async fn collect(&self, request: FactsRequest) -> Option<CollectResponse> {
+        let clients = self.endpoints.iter().map(|url| {
+            Box::pin(async {
+                let client = self.client(url, LIST_TIMEOUT + MEMBER_TIMEOUT)?;
+                client.status().await.map(|_| client)
+            })
+        });
+        let collected = async {
+            let (client, _) = select_ok(clients).await?;
+            client.call("/quoratepb.Examination/Collect", &request).await
+        };
+        timeout(LIST_TIMEOUT + MEMBER_TIMEOUT, collected).await.ok()?.ok()
+    }
+
+    async fn members(&self) -> client::Result<Vec<pb::Member>> {
+        let list = |url: &str, linearizable| {
+            let client = self.client(url, LIST_TIMEOUT);
+            Box::pin(async move {
+                // A member that is cut off can have an old list, so the others get a head start.
+                sleep(if linearizable { Duration::ZERO } else { LIST_TIMEOUT / 6 }).await;
+                client?.member_list(linearizable).await
+            })
+        };
+        let lists = self.endpoints.iter().flat_map(|url| [list(url, true), list(url, false)]);
+        Ok(select_ok(lists).await?.0.members)
+    }
+
+    /// Describes a cluster that has sent no list. A login needs a quorum, but the metrics do not.
+    async fn without_members(&self, error: Error) -> Cluster {
+        let pages = self.endpoints.iter().map(async |url| {
+            let (page, _) = timeout(MEMBER_TIMEOUT, self.metrics(url)).await.ok()??;
+            (page.value("etcd_server_has_leader")? == 0.0)
+                .then(|| (url.clone(), page.missing_peers()))
+        });
+        Cluster {
+            members: Vec::new(),
+            failures: vec![format!("{}: {}", self.endpoints.join(", "), reason(error))],
+            without_leader: join_all(pages).await.into_iter().flatten().collect(),
+        }
+    }
+
+    /// Examines the members at their client URLs.
+    async fn examine(&self, request: FactsRequest) -> client::Result<Cluster> {
+        let members = match self.members().await {
+            Ok(members) => members,
+            Err(
+                error @ Error::Refused(
+                    EtcdError::AuthFailed
+                    | EtcdError::UserEmpty
+                    | EtcdError::PermissionDenied
+                    | EtcdError::InvalidAuthToken,
+                ),
+            ) => return Err(error),
+            Err(error) => return Ok(self.without_members(error).await),
+        };
+        let mut urls = Vec::from_iter(
+            self.endpoints
+                .iter()
+                .chain(members.iter().flat_map(|member| &member.client_urls))
+                .cloned(),
+        );
+        urls.sort();
+        urls.dedup();
+        let observed: BTreeMap<_, _> = urls
+            .iter()
+            .zip(join_all(urls.iter().map(|url| self.observe(url, request))).await)
+            .collect();
+        let members = members.into_iter().map(|info| {
+            let own = observed.values().flatten().find(|found| {
+                found.status.header.is_some_and(|header| header.member_id == info.id)
+            });
+            let observation = own.cloned().ok_or_else(|| {
+                match info.client_urls.first().map(|url| (url, &observed[url])) {
+                    None => "it has never started".to_owned(),
+                    Some((url, Ok(_))) => format!("{url} leads to another member"),
+                    Some((url, Err(reason))) if reason.starts_with(url) => reason.clone(),
+                    Some((url, Err(reason))) => format!("{url}: {reason}"),
+                }
+            });
+            let client_error = info.client_urls.iter().find_map(|url| observed[url].clone().err());
+            Member { info, observation, client_error, relay_error: None }
+        });
+        Ok(Cluster { members: members.collect(), ..Cluster::default() })
     }
 }
 
 /// Fails if the members reject the user.
 pub async fn examine(access: &Access, request: FactsRequest) -> client::Result<Cluster> {
-    let list = |url: &str, linearizable| {
-        let client = access.client(url, LIST_TIMEOUT);
-        Box::pin(async move {
-            // A member that is cut off can have an old list, so the others get a head start.
-            sleep(if linearizable { Duration::ZERO } else { LIST_TIMEOUT / 6 }).await;
-            client?.member_list(linearizable).await
-        })
+    examine_with(access, request, access.collect(request)).await
+}
+
+/// Like [`examine`], for a member that collects the facts of its peers itself.
+pub async fn examine_with(
+    access: &Access,
+    request: FactsRequest,
+    collected: impl Future<Output = Option<CollectResponse>>,
+) -> client::Result<Cluster> {
+    let (sent, mut collected) = (seconds(SystemTime::now()), pin!(maybe_done(collected)));
+    let mut cluster = tokio::select! {
+        cluster = access.examine(request) => cluster?,
+        never = async { collected.as_mut().await; std::future::pending().await } => never,
     };
-    let members = match select_ok(
-        access.endpoints.iter().flat_map(|url| [list(url, true), list(url, false)]),
-    )
-    .await
-    {
-        Ok((list, _)) => list.members,
-        Err(
-            error @ Error::Refused(
-                EtcdError::AuthFailed
-                | EtcdError::UserEmpty
-                | EtcdError::PermissionDenied
-                | EtcdError::InvalidAuthToken,
-            ),
-        ) => return Err(error),
-        Err(error) => {
-            // A login needs a quorum, but the metrics do not.
-            let pages = join_all(
-                access.endpoints.iter().map(|url| timeout(LIST_TIMEOUT, access.metrics(url))),
-            )
-            .await;
-            let has_member_without_leader = pages
-                .into_iter()
-                .flatten()
-                .flatten()
-                .any(|(page, _)| page.value("etcd_server_has_leader") == Some(0.0));
-            return Ok(Cluster {
-                members: Vec::new(),
-                failures: vec![format!("{}: {}", access.endpoints.join(", "), reason(error))],
-                has_member_without_leader,
-            });
+    if cluster.members.is_empty() || !cluster.members.iter().all(Member::is_fully_examined) {
+        collected.as_mut().await;
+        if let Some(Some(collected)) = collected.take_output() {
+            cluster.add(collected, sent);
         }
-    };
-    let mut urls = Vec::from_iter(
-        access
-            .endpoints
-            .iter()
-            .chain(members.iter().flat_map(|member| &member.client_urls))
-            .cloned(),
-    );
-    urls.sort();
-    urls.dedup();
-    let observed: BTreeMap<_, _> = urls
-        .iter()
-        .zip(join_all(urls.iter().map(|url| access.observe(url, request))).await)
-        .collect();
-    let members = members.into_iter().map(|info| {
-        let own = observed
-            .values()
-            .flatten()
-            .find(|found| found.status.header.is_some_and(|header| header.member_id == info.id));
-        let observation = own.cloned().ok_or_else(|| {
-            match info.client_urls.first().map(|url| (url, &observed[url])) {
-                None => "it has never started".to_owned(),
-                Some((url, Ok(_))) => format!("{url} leads to another member"),
-                Some((url, Err(reason))) if reason.starts_with(url) => reason.clone(),
-                Some((url, Err(reason))) => format!("{url}: {reason}"),
+    }
+    cluster.members.sort_by_key(Member::name);
+    Ok(cluster)
+}
+
+impl Cluster {
+    /// Fills the gaps with the facts that a member has collected.
+    fn add(&mut self, collected: CollectResponse, sent: f64) {
+        if self.members.is_empty() {
+            let error = self.failures.join("; ");
+            let members = collected.members.iter().filter_map(|entry| entry.member.clone());
+            let members = members.map(|info| Member {
+                info,
+                observation: Err(error.clone()),
+                client_error: Some(error.clone()),
+                relay_error: None,
+            });
+            *self = Self { members: members.collect(), ..Self::default() };
+        }
+        for entry in collected.members {
+            let id = entry.member.unwrap_or_default().id;
+            let lacking = self
+                .members
+                .iter_mut()
+                .find(|member| member.info.id == id && !member.is_fully_examined());
+            match (lacking, entry.facts) {
+                (Some(member), Some(facts)) => {
+                    let url = member
+                        .observation
+                        .as_ref()
+                        .map(|found| found.url.clone())
+                        .unwrap_or_default();
+                    let found = Observation { url, ..Observation::of_facts(facts, sent) };
+                    member.observation = Ok(found);
+                }
+                (Some(member), None) => {
+                    member.relay_error = Some(entry.error).filter(|error| !error.is_empty())
+                }
+                (None, _) => {}
             }
-        });
-        Member { info, observation }
-    });
-    let mut members = Vec::from_iter(members);
-    members.sort_by_key(Member::name);
-    Ok(Cluster { members, ..Cluster::default() })
+        }
+    }
 }
 
 impl Member {
+    pub(crate) fn is_fully_examined(&self) -> bool {
+        self.observation.as_ref().is_ok_and(|found| found.complete_facts().is_some())
+    }
+
     /// Returns the name for reports.
     #[must_use]
     pub fn name(&self) -> String {

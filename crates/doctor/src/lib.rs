@@ -1,4 +1,4 @@
-//! Examines a cluster for `quoratectl doctor` and the console. It only reads.
+//! Examines a cluster for `quoratectl doctor` and the console. It changes no data.
 //!
 //! [`examine`] collects the facts of all members, and [`Cluster::report`] judges them without any I/O. This crate is not
 //! part of the API.
@@ -6,9 +6,10 @@
 mod checks;
 mod examine;
 mod metrics;
+mod overview;
 mod thresholds;
 
-pub use examine::{Access, Cluster, Member, Observation, examine};
+pub use examine::{Access, Cluster, Member, Observation, examine, examine_with};
 pub use thresholds::Thresholds;
 
 use serde_json::{Value, json};
@@ -30,9 +31,22 @@ pub struct Finding {
     pub command: String,
 }
 
-/// The verdict on a cluster.
+/// The result of all checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// Every voter has shown that it works.
+    Well,
+    /// There is no problem in the facts, but some facts are missing.
+    PartlyExamined,
+    /// At least one finding is a problem.
+    Problems,
+}
+
+/// The findings and the verdict on a cluster.
 #[derive(Debug)]
 pub struct Report {
+    /// Decides the exit code.
+    pub verdict: Verdict,
     /// The verdict in one or two sentences.
     pub summary: String,
     /// The number of further voters that can fail.
@@ -42,12 +56,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns true if no finding is a problem.
-    #[must_use]
-    pub fn is_well(&self) -> bool {
-        !self.findings.iter().any(|finding| finding.is_problem)
-    }
-
     /// `program` starts each command.
     #[must_use]
     pub fn to_json(&self, program: &str) -> Value {
@@ -64,7 +72,13 @@ impl Report {
             },
         );
         json!({
-            "well": self.is_well(),
+            // Scripts use this field like the exit code.
+            "well": self.verdict != Verdict::Problems,
+            "verdict": match self.verdict {
+                Verdict::Well => "well",
+                Verdict::PartlyExamined => "partly-examined",
+                Verdict::Problems => "problems",
+            },
             "summary": self.summary,
             "tolerated_failures": self.tolerated_failures,
             "findings": Vec::from_iter(findings),

@@ -16,25 +16,51 @@ impl Page {
         self.samples(name).next().map(|(_, value)| value)
     }
 
+    /// Returns the ids of the other members for which a metric is not 0.
+    fn peers(&self, name: &str) -> Vec<u64> {
+        let id = |labels: &str, label| {
+            u64::from_str_radix(labels.split_once(label)?.1.split('"').next()?, 16).ok()
+        };
+        let set = self.samples(name).filter(|(_, value)| *value > 0.0);
+        set.filter_map(|(labels, _)| {
+            id(labels, "Remote=\"").filter(|remote| Some(*remote) != id(labels, "Local=\""))
+        })
+        .collect()
+    }
+
+    /// Returns the ids of the members to which this one has no connection.
+    pub(crate) fn missing_peers(&self) -> Vec<u64> {
+        let active = self.peers("etcd_network_active_peers");
+        self.peers("etcd_network_known_peers")
+            .into_iter()
+            .filter(|id| !active.contains(id))
+            .collect()
+    }
+
+    pub(crate) fn is_of_quorate(&self) -> bool {
+        self.0.contains("\nquorate_")
+    }
+
     /// `now` is in seconds since 1970.
     pub(crate) fn facts_since(&self, earlier: &Self, now: f64) -> FactsResponse {
         let value = |name| self.value(name).unwrap_or_default();
         let increase = |name| value(name) - earlier.value(name).unwrap_or_default();
-        let round_trips = self
-            .samples("etcd_network_peer_round_trip_time_seconds_sum")
-            .zip(self.samples("etcd_network_peer_round_trip_time_seconds_count"));
-        let links = round_trips.filter_map(|((labels, sum), (_, count))| {
-            let id = labels.split('"').nth(1)?;
-            self.samples("etcd_network_active_peers")
-                .find(|(labels, active)| labels.contains(id) && *active > 0.0)?;
-            Some(Link {
-                member: u64::from_str_radix(id, 16).ok()?,
-                round_trip_seconds: sum / count,
-            })
+        let to = |name, id: u64| {
+            let label = format!("\"{id:x}\"");
+            self.samples(name)
+                .find(|(labels, _)| labels.contains(&label))
+                .map_or(0.0, |(_, value)| value)
+        };
+        let links = self.peers("etcd_network_active_peers").into_iter().map(|member| Link {
+            member,
+            round_trip_seconds: to("etcd_network_peer_round_trip_time_seconds_sum", member)
+                / to("etcd_network_peer_round_trip_time_seconds_count", member).max(1.0),
         });
         let (start, revision) =
             (value("process_start_time_seconds"), value("etcd_debugging_mvcc_current_revision"));
         let compacted = value("etcd_debugging_mvcc_compact_revision");
+        let keys = value("etcd_debugging_mvcc_keys_total");
+        let old_revisions = (revision - compacted - keys).max(0.0);
         FactsResponse {
             links: links.collect(),
             syncs: increase("etcd_disk_wal_fsync_duration_seconds_count"),
@@ -45,7 +71,9 @@ impl Page {
             free_disk_bytes: -1.0,
             seconds_since_compaction: now
                 - start.max(value("etcd_debugging_mvcc_db_compaction_last")),
-            old_revisions: revision - compacted - value("etcd_debugging_mvcc_keys_total"),
+            old_revisions,
+            // The sizes are unknown, so a compaction must seem clearly useful.
+            history_share: old_revisions / (old_revisions + keys).max(1.0) / 4.0,
             ..FactsResponse::default()
         }
     }

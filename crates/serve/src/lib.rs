@@ -28,6 +28,7 @@ pub mod peer_port {
     pub use server::PeerPaths;
 }
 pub mod ports;
+mod relay;
 mod services;
 pub mod spans;
 #[cfg(test)]

@@ -61,7 +61,6 @@ impl ConnectionPermits {
     }
 
     /// Returns the number of available permits.
-    #[cfg(test)]
     pub(crate) fn available(&self) -> usize {
         self.0.available_permits()
     }

@@ -14,13 +14,13 @@ use crate::http::{Access, Http};
 use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
 use crate::ports::{ClientPort, Ports, serve_peers_until_started};
+use crate::relay::RelayedCalls;
 use crate::spans::{Exporter, Tracing};
 use crate::vitals::{Setup, Vitals};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
 use net::{Boxed, boxed};
 use parking_lot::Mutex;
-use peer::NoFallback;
 use server::{Config, EmptyMember, Fatal, Server};
 use std::sync::Arc;
 use tokio::io::{DuplexStream, duplex};
@@ -175,7 +175,9 @@ impl Opened {
                 server.clone(),
                 Arc::clone(&metrics.requests),
                 settings.setup,
+                audit.clone(),
             ));
+            tasks.spawn(boxed(Arc::clone(&grpc.resources.rules.held).run()));
             tasks.spawn(boxed(Arc::clone(grpc.resources.vitals.get_or_init(|| vitals)).record()));
         }
         let http = Http::new(server.clone(), Arc::clone(&metrics), settings.access)
@@ -264,9 +266,15 @@ impl Member {
         let Some(mut ports) = self.ports.take() else { return };
         self.serve_consoles(&mut ports, permits);
         let Ports { peers, clients, http: http_ports, metrics: metrics_ports, .. } = ports;
+        let resources = self.apis.grpc.grpc_service().map(|grpc| grpc.resources);
+        if let Some(vitals) = resources.as_ref().and_then(|resources| resources.vitals.get()) {
+            vitals.client_permits.get_or_init(|| permits.clone());
+        }
         for (listener, address) in peers.into_iter().zip(&self.peer_addresses) {
             tracing::info!(address, "serving peer traffic");
-            self.tasks.spawn(boxed(self.server.clone().serve_peers(listener, NoFallback)));
+            self.tasks.spawn(boxed(
+                self.server.clone().serve_peers(listener, RelayedCalls(resources.clone())),
+            ));
         }
         let Apis { grpc, http, http2, .. } = &self.apis;
         // With separate HTTP ports, the client ports serve only gRPC.

@@ -90,6 +90,9 @@ methods! {
     UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin Ignored;
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin Ignored;
     LimitsEffects "quoratepb.Limits/Effects" Unary Serve Admin Ignored;
+    RulesList "quoratepb.Rules/List" Unary Serve User Ignored;
+    RulesHold "quoratepb.Rules/Hold" Unary Reject Admin Ignored;
+    ExaminationCollect "quoratepb.Examination/Collect" Unary Serve Admin Ignored;
     DoctorFacts "quoratepb.Doctor/Facts" Unary Serve Admin Ignored;
     DoctorSeries "quoratepb.Doctor/Series" Unary Serve Admin Ignored;
     PastTimes "quoratepb.Past/Times" Unary Reject User Read;

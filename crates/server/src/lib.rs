@@ -57,6 +57,8 @@ pub use go::format_duration as go_duration;
 pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
+#[doc(hidden)]
+pub use peer_api::RELAY_PREFIX;
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
 #[doc(hidden)]
 pub use repair::finding::Part as DamagedPart;

@@ -7,7 +7,8 @@
 //! ```
 
 use bytesize::ByteSize;
-use std::net::IpAddr;
+use ipnet::IpNet;
+use std::net::{IpAddr, SocketAddr};
 
 /// The start of the range with all rules.
 pub const KEYS_START: &str = "__quorate/limits/";
@@ -32,6 +33,7 @@ pub enum Target {
     User(String),
     Certificate(String),
     Address(IpAddr),
+    Subnet(IpNet),
 }
 
 impl Target {
@@ -46,16 +48,25 @@ impl Target {
             "prefix" => Ok(Self::Prefix(name.to_owned())),
             "user" => Ok(Self::User(name.to_owned())),
             "certificate" => Ok(Self::Certificate(name.to_owned())),
-            "address" => match name.parse::<IpAddr>() {
-                Ok(address) => Ok(Self::Address(address.to_canonical())),
-                Err(_) => {
-                    Err(format!("invalid address {name:?}: use one IP address, without a port"))
-                }
-            },
+            "address" => Self::parse_address(name).ok_or_else(|| {
+                format!(
+                    "invalid address {name:?}: use an IP address, or a subnet such as 10.0.0.0/24"
+                )
+            }),
             _ => {
                 Err(format!("unknown target {kind:?}: choose prefix, user, certificate or address"))
             }
         }
+    }
+
+    /// Ignores a port, because the client gets another one with each connection.
+    fn parse_address(text: &str) -> Option<Self> {
+        if let Ok(subnet) = text.parse::<IpNet>() {
+            return Some(Self::Subnet(subnet.trunc()));
+        }
+        let address =
+            text.parse().or_else(|_| text.parse().map(|with_port: SocketAddr| with_port.ip()));
+        address.ok().map(|address: IpAddr| Self::Address(address.to_canonical()))
     }
 
     /// Returns the two words that name the target.
@@ -66,6 +77,7 @@ impl Target {
             Self::User(name) => ("user", name.clone()),
             Self::Certificate(name) => ("certificate", name.clone()),
             Self::Address(address) => ("address", address.to_string()),
+            Self::Subnet(subnet) => ("address", subnet.to_string()),
         };
         [kind.to_owned(), name]
     }
@@ -163,6 +175,11 @@ impl Rule {
         Ok(rule)
     }
 
+    /// Returns the limits that the rule has, with their maxima.
+    pub fn limits(&self) -> impl Iterator<Item = (Limit, u64)> {
+        self.target.limits().iter().filter_map(|limit| Some((*limit, self.max(*limit)?)))
+    }
+
     /// Returns the maximum, if the rule has one.
     #[must_use]
     pub fn max(&self, limit: Limit) -> Option<u64> {
@@ -186,13 +203,17 @@ mod tests {
             [Limit::Bytes, Limit::Keys, Limit::WriteRate].map(|limit| rule.max(limit)),
             [Some(1500), Some(0), None]
         );
-        assert!(
-            parse("address/::ffff:10.0.0.7", "leases=1")
-                .unwrap()
-                .target
-                .key()
-                .ends_with("address/10.0.0.7")
-        );
+        for (text, name) in [
+            ("::ffff:10.0.0.7", "10.0.0.7"),
+            ("10.0.0.7:51234", "10.0.0.7"),
+            ("[fd00::7]:51234", "fd00::7"),
+            ("10.0.0.7/24", "10.0.0.0/24"),
+        ] {
+            assert_eq!(
+                parse(&format!("address/{text}"), "leases=1").unwrap().target.words(),
+                ["address", name]
+            );
+        }
     }
 
     #[test]
@@ -201,7 +222,7 @@ mod tests {
             ("prefix/", "keys=1", "is empty"),
             ("prefix", "keys=1", "limit set"),
             ("team/a", "keys=1", "choose prefix"),
-            ("address/10.0.0.7:51234", "leases=1", "without a port"),
+            ("address/10.0.0", "leases=1", "or a subnet"),
             ("user/ann", "bytes=1GB", "choose from request-rate"),
             ("user/ann", "report-only", "has no limit"),
             ("user/ann", "leases=-1", "whole number"),

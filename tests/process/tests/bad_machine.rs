@@ -161,11 +161,14 @@ async fn one_bad_machine_is_invisible_to_clients() {
 /// `QUORATE_EARLIER_BIN` adds a cluster with an earlier release of Quorate.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_clusters_stay_linearizable_through_lost_leaders() {
-    let earlier = std::env::var_os("QUORATE_EARLIER_BIN")
-        .map(|path| Program { path: path.into(), ..subject() });
+    let earlier = std::env::var_os("QUORATE_EARLIER_BIN").map(|path| Program {
+        path: path.into(),
+        name: "earlier release".into(),
+        ..subject()
+    });
     let others = [Program::etcd("3.5.1"), Some(Program::newest_etcd()), earlier];
     let run = async |other: Program| {
-        let (name, programs) = (other.path.display().to_string(), [subject(), subject(), other]);
+        let (name, programs) = (other.name.clone(), [subject(), subject(), other]);
         let (mut cluster, mut lost) =
             (Cluster::start_with_proxies(&programs, &Options::default()).await, 0);
         while lost < 30 {

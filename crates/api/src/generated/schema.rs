@@ -574,6 +574,9 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 1, name: "path", json_name: "path", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 2, name: "expiry_time", json_name: "expiryTime", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
+    Message { name: "quoratepb.CollectResponse", fields: &[
+        Field { number: 1, name: "members", json_name: "members", kind: Kind::Message(145), repeated: true, oneof: None },
+    ] },
     Message { name: "quoratepb.Effect", fields: &[
         Field { number: 1, name: "limit", json_name: "limit", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 2, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
@@ -585,7 +588,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.EffectsResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(126), repeated: true, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(127), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.FactsRequest", fields: &[
         Field { number: 1, name: "details", json_name: "details", kind: Kind::Bool, repeated: false, oneof: None },
@@ -596,7 +599,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "start_time", json_name: "startTime", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 3, name: "end_time", json_name: "endTime", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "shared_settings", json_name: "sharedSettings", kind: Kind::String, repeated: true, oneof: None },
-        Field { number: 5, name: "links", json_name: "links", kind: Kind::Message(137), repeated: true, oneof: None },
+        Field { number: 5, name: "links", json_name: "links", kind: Kind::Message(142), repeated: true, oneof: None },
         Field { number: 6, name: "syncs", json_name: "syncs", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 7, name: "sync_seconds", json_name: "syncSeconds", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 8, name: "elections", json_name: "elections", kind: Kind::Double, repeated: false, oneof: None },
@@ -617,6 +620,20 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 23, name: "snapshot_time", json_name: "snapshotTime", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 24, name: "flags", json_name: "flags", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 25, name: "warnings", json_name: "warnings", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 26, name: "status", json_name: "status", kind: Kind::Message(98), repeated: false, oneof: None },
+        Field { number: 27, name: "is_serving", json_name: "isServing", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 28, name: "write_error", json_name: "writeError", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 29, name: "failed_connections", json_name: "failedConnections", kind: Kind::Message(132), repeated: true, oneof: None },
+        Field { number: 30, name: "rejections", json_name: "rejections", kind: Kind::Message(146), repeated: true, oneof: None },
+        Field { number: 31, name: "activity", json_name: "activity", kind: Kind::Message(124), repeated: false, oneof: None },
+        Field { number: 32, name: "effects", json_name: "effects", kind: Kind::Message(127), repeated: true, oneof: None },
+        Field { number: 33, name: "rules", json_name: "rules", kind: Kind::Message(150), repeated: true, oneof: None },
+        Field { number: 34, name: "has_authentication", json_name: "hasAuthentication", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 35, name: "history_share", json_name: "historyShare", kind: Kind::Double, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.FailedConnection", fields: &[
+        Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },
+        Field { number: 2, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.HistoryRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -627,9 +644,18 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.HistoryResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(142), repeated: true, oneof: None },
+        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(149), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.HoldRequest", fields: &[
+        Field { number: 1, name: "key", json_name: "key", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 2, name: "value", json_name: "value", kind: Kind::String, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.HoldResponse", fields: &[
+        Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
+        Field { number: 2, name: "previous_value", json_name: "previousValue", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 3, name: "missing_members", json_name: "missingMembers", kind: Kind::String, repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.KeyEntry", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -651,7 +677,12 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.LeaseClientsResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(134), repeated: true, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(138), repeated: true, oneof: None },
+    ] },
+    Message { name: "quoratepb.LimitUse", fields: &[
+        Field { number: 1, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 2, name: "used", json_name: "used", kind: Kind::Uint64, repeated: false, oneof: None },
+        Field { number: 3, name: "max", json_name: "max", kind: Kind::Uint64, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.Link", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -667,8 +698,17 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.ListResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(133), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(137), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.MemberFacts", fields: &[
+        Field { number: 1, name: "member", json_name: "member", kind: Kind::Message(73), repeated: false, oneof: None },
+        Field { number: 2, name: "facts", json_name: "facts", kind: Kind::Message(131), repeated: false, oneof: None },
+        Field { number: 3, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.Rejection", fields: &[
+        Field { number: 1, name: "cause", json_name: "cause", kind: Kind::Enum(&[(0, "AUDIT_LOG"), (1, "CONNECTIONS")]), repeated: false, oneof: None },
+        Field { number: 2, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.RestoreRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -677,7 +717,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 5, name: "unchanged_since", json_name: "unchangedSince", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 6, name: "busy_keys", json_name: "busyKeys", kind: Kind::Enum(&[(0, "FAIL"), (1, "SKIP"), (2, "OVERWRITE")]), repeated: false, oneof: None },
         Field { number: 7, name: "include_locks", json_name: "includeLocks", kind: Kind::Bool, repeated: false, oneof: None },
-        Field { number: 8, name: "keys", json_name: "keys", kind: Kind::Message(141), repeated: true, oneof: None },
+        Field { number: 8, name: "keys", json_name: "keys", kind: Kind::Message(148), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.RestoredKey", fields: &[
         Field { number: 1, name: "old", json_name: "old", kind: Kind::Message(121), repeated: false, oneof: None },
@@ -687,6 +727,21 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 1, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
         Field { number: 2, name: "deleted", json_name: "deleted", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 3, name: "bytes", json_name: "bytes", kind: Kind::Int64, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.RuleUse", fields: &[
+        Field { number: 1, name: "target", json_name: "target", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 2, name: "key", json_name: "key", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 3, name: "value", json_name: "value", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 4, name: "limits", json_name: "limits", kind: Kind::Message(141), repeated: true, oneof: None },
+        Field { number: 5, name: "is_report_only", json_name: "isReportOnly", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 6, name: "is_held", json_name: "isHeld", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 7, name: "applies_to_caller", json_name: "appliesToCaller", kind: Kind::Bool, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.RulesRequest", fields: &[
+    ] },
+    Message { name: "quoratepb.RulesResponse", fields: &[
+        Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
+        Field { number: 2, name: "rules", json_name: "rules", kind: Kind::Message(150), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.Sample", fields: &[
         Field { number: 1, name: "time", json_name: "time", kind: Kind::Int64, repeated: false, oneof: None },
@@ -701,6 +756,8 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 10, name: "size_bytes", json_name: "sizeBytes", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 11, name: "apply_lag", json_name: "applyLag", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 12, name: "backup_lag_seconds", json_name: "backupLagSeconds", kind: Kind::Double, repeated: false, oneof: None },
+        Field { number: 13, name: "write_p99_seconds", json_name: "writeP99Seconds", kind: Kind::Double, repeated: false, oneof: None },
+        Field { number: 14, name: "memory_bytes", json_name: "memoryBytes", kind: Kind::Double, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.SearchRequest", fields: &[
         Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -714,7 +771,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.SearchResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(133), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(137), repeated: true, oneof: None },
         Field { number: 3, name: "searched", json_name: "searched", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
@@ -723,8 +780,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.SeriesResponse", fields: &[
         Field { number: 1, name: "start_time", json_name: "startTime", kind: Kind::Int64, repeated: false, oneof: None },
-        Field { number: 2, name: "samples", json_name: "samples", kind: Kind::Message(143), repeated: true, oneof: None },
-        Field { number: 3, name: "current", json_name: "current", kind: Kind::Message(143), repeated: false, oneof: None },
+        Field { number: 2, name: "samples", json_name: "samples", kind: Kind::Message(153), repeated: true, oneof: None },
+        Field { number: 3, name: "current", json_name: "current", kind: Kind::Message(153), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.SkippedKeys", fields: &[
         Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Bytes, repeated: true, oneof: None },
@@ -744,8 +801,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.StorageResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(149), repeated: true, oneof: None },
-        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(149), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(159), repeated: true, oneof: None },
+        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(159), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.TimesRequest", fields: &[
         Field { number: 1, name: "revisions", json_name: "revisions", kind: Kind::Int64, repeated: true, oneof: None },
@@ -767,12 +824,12 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.UndoResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(133), repeated: true, oneof: None },
+        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(137), repeated: true, oneof: None },
         Field { number: 3, name: "puts", json_name: "puts", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "deletes", json_name: "deletes", kind: Kind::Int64, repeated: false, oneof: None },
-        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(148), repeated: false, oneof: None },
-        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(148), repeated: false, oneof: None },
-        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(148), repeated: false, oneof: None },
+        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(158), repeated: false, oneof: None },
+        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(158), repeated: false, oneof: None },
+        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(158), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.CampaignRequest", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -781,7 +838,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(158), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(168), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -797,14 +854,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(158), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(168), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(158), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(168), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -872,23 +929,26 @@ pub static METHODS: &[Method] = &[
     Method { name: "grpc.health.v1.Health/Check", request: 106, response: 107 },
     Method { name: "grpc.health.v1.Health/List", request: 108, response: 109 },
     Method { name: "grpc.health.v1.Health/Watch", request: 106, response: 107 },
-    Method { name: "quoratepb.Doctor/Facts", request: 129, response: 130 },
-    Method { name: "quoratepb.Doctor/Series", request: 146, response: 147 },
-    Method { name: "quoratepb.Explore/History", request: 131, response: 132 },
-    Method { name: "quoratepb.Explore/List", request: 138, response: 139 },
-    Method { name: "quoratepb.Explore/Search", request: 144, response: 145 },
-    Method { name: "quoratepb.Explore/Undo", request: 154, response: 155 },
-    Method { name: "quoratepb.Limits/Effects", request: 127, response: 128 },
-    Method { name: "quoratepb.Past/Restore", request: 140, response: 155 },
-    Method { name: "quoratepb.Past/Times", request: 152, response: 153 },
+    Method { name: "quoratepb.Doctor/Facts", request: 130, response: 131 },
+    Method { name: "quoratepb.Doctor/Series", request: 156, response: 157 },
+    Method { name: "quoratepb.Examination/Collect", request: 130, response: 126 },
+    Method { name: "quoratepb.Explore/History", request: 133, response: 134 },
+    Method { name: "quoratepb.Explore/List", request: 143, response: 144 },
+    Method { name: "quoratepb.Explore/Search", request: 154, response: 155 },
+    Method { name: "quoratepb.Explore/Undo", request: 164, response: 165 },
+    Method { name: "quoratepb.Limits/Effects", request: 128, response: 129 },
+    Method { name: "quoratepb.Past/Restore", request: 147, response: 165 },
+    Method { name: "quoratepb.Past/Times", request: 162, response: 163 },
+    Method { name: "quoratepb.Rules/Hold", request: 135, response: 136 },
+    Method { name: "quoratepb.Rules/List", request: 151, response: 152 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
-    Method { name: "quoratepb.Usage/LeaseClients", request: 135, response: 136 },
-    Method { name: "quoratepb.Usage/Storage", request: 150, response: 151 },
-    Method { name: "v3electionpb.Election/Campaign", request: 156, response: 157 },
-    Method { name: "v3electionpb.Election/Leader", request: 159, response: 160 },
-    Method { name: "v3electionpb.Election/Observe", request: 159, response: 160 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 161, response: 162 },
-    Method { name: "v3electionpb.Election/Resign", request: 163, response: 164 },
-    Method { name: "v3lockpb.Lock/Lock", request: 165, response: 166 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 167, response: 168 },
+    Method { name: "quoratepb.Usage/LeaseClients", request: 139, response: 140 },
+    Method { name: "quoratepb.Usage/Storage", request: 160, response: 161 },
+    Method { name: "v3electionpb.Election/Campaign", request: 166, response: 167 },
+    Method { name: "v3electionpb.Election/Leader", request: 169, response: 170 },
+    Method { name: "v3electionpb.Election/Observe", request: 169, response: 170 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 171, response: 172 },
+    Method { name: "v3electionpb.Election/Resign", request: 173, response: 174 },
+    Method { name: "v3lockpb.Lock/Lock", request: 175, response: 176 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 177, response: 178 },
 ];

@@ -8,19 +8,13 @@ use crate::key_text::message_text;
 use crate::output::Format;
 use crate::{Call, Exit};
 use api::quoratepb::FactsRequest;
-use doctor::{Access, Cluster, Report, Thresholds, shell_word};
+use doctor::{Access, Cluster, Report, Thresholds, Verdict, shell_word};
+use std::path::{Path, PathBuf};
+
+const STANDARD_OUTPUT: &str = "-";
 
 pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
-    let bundle_path = match (call.switch("bundle"), &call.args[..]) {
-        (true, []) => Some(
-            chrono::Utc::now().format("quorate-bundle-%Y%m%d-%H%M%S.tar.gz").to_string().into(),
-        ),
-        (true, [path]) => Some(crate::path(path)),
-        _ => {
-            no_arguments(call, "doctor accepts only one argument: the file for --bundle")?;
-            reject_flags(call, &["include-key-names"], "requires --bundle").map(|()| None)?
-        }
-    };
+    let bundle_path = bundle_path(call)?;
     let mut thresholds = Thresholds::default();
     call.list("threshold")
         .iter()
@@ -51,8 +45,13 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
     })?;
 
     if let Some(path) = &bundle_path {
-        bundle::write(path, &access, &cluster, cluster.report(&thresholds), request.key_names)
-            .await?;
+        let archive =
+            bundle::archive(&access, &cluster, cluster.report(&thresholds), request.key_names)
+                .await?;
+        if path == Path::new(STANDARD_OUTPUT) {
+            return call.io.print(archive);
+        }
+        bundle::save(path, &archive)?;
         call.io.print_error(&format!("Bundle saved at {}", path.display()));
     }
     let (is_good, text, json) = if let Some(name) = call.optional_text("before-stop")? {
@@ -63,16 +62,43 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
     } else {
         let (report, program) =
             (cluster.report(&thresholds), program_with_endpoints(call, &cluster) + &own_flags);
-        (report.is_well(), text(&report, &program), report.to_json(&program))
+        (report.verdict != Verdict::Problems, text(&report, &program), report.to_json(&program))
     };
     call.io.print(if is_json { json.to_string() } else { text } + "\n")?;
     if is_good { Ok(()) } else { Err(Exit::silent(1)) }
 }
 
+fn bundle_path(call: &Call) -> Result<Option<PathBuf>, Exit> {
+    let value = call.optional_text("bundle")?.unwrap_or("false");
+    let path = match (go::parse_bool(value), &call.args[..]) {
+        (Err(_), []) => value.into(),
+        (Ok(true), []) => {
+            chrono::Utc::now().format("quorate-bundle-%Y%m%d-%H%M%S.tar.gz").to_string().into()
+        }
+        (Ok(true), [path]) => crate::path(path),
+        _ => {
+            no_arguments(call, "doctor accepts only one argument: the file for --bundle")?;
+            return reject_flags(call, &["include-key-names"], "requires --bundle").map(|()| None);
+        }
+    };
+    if path == Path::new(STANDARD_OUTPUT) {
+        reject_flags(
+            call,
+            &["before-stop"],
+            "cannot be combined with a bundle on standard output",
+        )?;
+    }
+    Ok(Some(path))
+}
+
 /// Names the leader, because `move-leader` needs it.
 fn program_with_endpoints(call: &Call, cluster: &Cluster) -> String {
     let leader = cluster.members.iter().find_map(|member| {
-        member.observation.as_ref().ok().filter(|found| found.status.leader == member.info.id)
+        member
+            .observation
+            .as_ref()
+            .ok()
+            .filter(|found| found.status.leader == member.info.id && !found.url.is_empty())
     });
     let endpoints = shell_word(
         &leader.map_or_else(|| call.list("endpoints").join(","), |found| found.url.clone()),

@@ -6,10 +6,11 @@ use crate::exit::Exit;
 use crate::key_text::message_text;
 use crate::output::{Json, Printable, Rows, TextOutput, align};
 use api::mvccpb::KeyValue;
-use client::{Client, Code, Error};
+use api::quoratepb::{HoldRequest, HoldResponse, LimitUse, RuleUse, RulesRequest, RulesResponse};
+use client::{Client, Code, Error, EtcdError};
 use usage::rule::{KEYS_START, Limit, REPORT_ONLY, Rule, Target};
 
-const HEAD: [&str; 3] = ["target", "name", "limits"];
+const HEAD: [&str; 4] = ["target", "name", "limits", "use"];
 
 fn target(call: &Call) -> Result<Target, Exit> {
     match call.args.iter().map(|word| str::from_utf8(word)).collect::<Vec<_>>()[..] {
@@ -29,19 +30,67 @@ pub(crate) async fn set(call: &mut Call) -> Result<(), Exit> {
     let (key, limits) = (target.key(), words.join(" "));
     Rule::parse(key.as_bytes(), limits.as_bytes()).map_err(Exit::bad_flag_value)?;
     let client = call.connect().await?;
-    if let Some(previous) = client.put(&key[..], &limits[..]).prev_kv().await?.prev_kv {
-        let [.., previous] = cells(&previous);
-        call.io.print_error(&format!("Note: this replaces {previous}"));
+    let previous = match client.put(&key[..], &limits[..]).prev_kv().await {
+        Ok(response) => response.prev_kv.map(|kv| stored(&kv).value),
+        Err(error @ Error::Refused(EtcdError::NoSpace)) => {
+            let response = hold(call, &client, &key, &limits).await?.ok_or(error)?;
+            call.io.print_error(
+                "Note: the store is full, so the members keep the rule in memory until they can write it. It is lost if all of \
+                 them stop before that",
+            );
+            Some(response.previous_value).filter(|value| !value.is_empty())
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if let Some(previous) = previous {
+        call.io.print_error(&format!("Note: this replaces {}", message_text(&previous)));
+    }
+    let has_port = str::from_utf8(&call.args[1])
+        .is_ok_and(|name| name.parse::<std::net::SocketAddr>().is_ok());
+    if has_port && matches!(target, Target::Address(_)) {
+        call.io.print_error("Note: the rule applies to all ports of this address");
     }
     if let Some(reason) = reason_for_no_effect(&client, &target).await {
         call.io.print_error(&format!("Warning: {reason}"));
     }
-    call.show(&RuleList(vec![KeyValue { key: key.into(), value: limits.into(), ..<_>::default() }]))
+    call.show(&RuleList(vec![RuleUse { key, value: limits, ..<_>::default() }]))
+}
+
+/// Returns `None` if the member cannot hold rules.
+async fn hold(
+    call: &mut Call,
+    client: &Client,
+    key: &str,
+    value: &str,
+) -> Result<Option<HoldResponse>, Exit> {
+    let request = HoldRequest { key: key.to_owned(), value: value.to_owned() };
+    let response: Option<HoldResponse> =
+        if_supported(client.call("/quoratepb.Rules/Hold", &request).await)?;
+    if let Some(response) =
+        response.as_ref().filter(|response| !response.missing_members.is_empty())
+    {
+        let names = message_text(&response.missing_members.join(", "));
+        call.io
+            .print_error(&format!("Warning: these members have not confirmed the change: {names}"));
+    }
+    Ok(response)
+}
+
+fn if_supported<T>(result: client::Result<T>) -> client::Result<Option<T>> {
+    match result {
+        Err(Error::Other { code: Code::Unimplemented, .. }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 async fn reason_for_no_effect(client: &Client, target: &Target) -> Option<&'static str> {
     if let Err(Error::Other { code: Code::Unimplemented, .. }) = client.limit_effects().await {
         return Some("this member ignores limits, as it does not run a current version of Quorate");
+    }
+    if matches!(target, Target::Prefix(prefix) if prefix.contains('*')) {
+        return Some(
+            "the * is no wildcard, so the rule only applies to keys that contain it: omit it, or set a rule for each prefix",
+        );
     }
     let Target::User(name) = target else { return None };
     let exists = client.auth_status().await.ok()?.enabled
@@ -51,27 +100,51 @@ async fn reason_for_no_effect(client: &Client, target: &Target) -> Option<&'stat
 
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "limit list accepts no arguments")?;
-    let rules = call.connect().await?.get(KEYS_START).prefix().await?.kvs;
-    call.show(&RuleList(rules))
+    let client = call.connect().await?;
+    let active: Option<RulesResponse> =
+        if_supported(client.call("/quoratepb.Rules/List", &RulesRequest {}).await)?;
+    // The keys also have the rules that this member ignores.
+    let keys = match client.get(KEYS_START).prefix().await {
+        Err(Error::Refused(EtcdError::PermissionDenied)) if active.is_some() => Vec::new(),
+        result => result?.kvs,
+    };
+    let rules = keys.iter().map(stored).chain(active.unwrap_or_default().rules);
+    let by_key = std::collections::BTreeMap::from_iter(rules.map(|rule| (rule.key.clone(), rule)));
+    call.show(&RuleList(by_key.into_values().collect()))
 }
 
 pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
-    let key = target(call)?.key();
-    let removed = call.connect().await?.delete(&key[..]).prev_kv().await?.prev_kvs;
-    if removed.is_empty() {
-        return Err(Exit::error("there is no such rule: `limit list` shows all"));
-    }
-    call.show(&RuleList(removed))
+    let (key, client) = (target(call)?.key(), call.connect().await?);
+    let held = hold(call, &client, &key, "")
+        .await?
+        .map(|response| response.previous_value)
+        .filter(|value| !value.is_empty());
+    let deleted =
+        client.delete(&key[..]).prev_kv().await?.prev_kvs.first().map(|kv| stored(kv).value);
+    let value = held
+        .or(deleted)
+        .ok_or_else(|| Exit::error("there is no such rule: `limit list` shows all"))?;
+    call.show(&RuleList(vec![RuleUse { key, value, ..<_>::default() }]))
 }
 
-fn cells(rule: &KeyValue) -> [String; 3] {
-    let key = String::from_utf8_lossy(&rule.key);
-    let target = key.trim_start_matches(KEYS_START);
+fn stored(kv: &KeyValue) -> RuleUse {
+    let [key, value] =
+        [&kv.key, &kv.value].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    RuleUse { key, value, ..<_>::default() }
+}
+
+fn cells(rule: &RuleUse) -> [String; 4] {
+    let target = rule.key.trim_start_matches(KEYS_START);
     let (kind, name) = target.split_once('/').unwrap_or((target, ""));
-    [kind, name, &String::from_utf8_lossy(&rule.value)].map(message_text)
+    let share = |LimitUse { name, used, max }: &LimitUse| {
+        format!("{name} {:.0} %", 100.0 * *used as f64 / *max as f64)
+    };
+    let shares = rule.limits.iter().filter(|limit| limit.max > 0).map(share);
+    let notes = Vec::from_iter(shares.chain(rule.is_held.then(|| "only in memory".to_owned())));
+    [kind, name, &rule.value, &notes.join(", ")].map(message_text)
 }
 
-struct RuleList(Vec<KeyValue>);
+struct RuleList(Vec<RuleUse>);
 
 impl Printable for RuleList {
     fn simple(&self, out: &mut TextOutput) {

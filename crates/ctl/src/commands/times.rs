@@ -13,6 +13,8 @@ type Time = DateTime<FixedOffset>;
 const FORMAT: &str = "%Y-%m-%d %H:%M:%S%.3f %:z";
 const EXAMPLES: &str =
     r#"is not a time: write 14:05, "yesterday 14:05", "10m ago" or "2026-03-01 14:05 +01:00""#;
+const OTHER_ZONE: &str =
+    "names another zone than that of this machine: write an offset, such as +01:00";
 const REVISIONS_PER_REQUEST: usize = 1000;
 
 /// Returns the value of `--at`, if it is set.
@@ -94,13 +96,78 @@ fn parse(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str
             .and_then(|age| now.clone().checked_sub_signed(age))
             .ok_or(EXAMPLES)?
             .fixed_offset(),
-        None => parse_date(&text, now)?,
+        None => {
+            let complete = parse_unix_time(&text)
+                .map(Ok)
+                .or_else(|| parse_date_output(&text, now, own_zone_name));
+            complete.unwrap_or_else(|| parse_date(&text, now))?
+        }
     };
     if time > *now { Err("is in the future: add the date or the zone") } else { Ok(time) }
 }
 
+/// Accepts `10m`, and also `10 minutes`.
 fn parse_age(text: &str) -> Option<TimeDelta> {
-    go::parse_duration_with_days(&text.replace(' ', "")).ok().map(TimeDelta::nanoseconds)
+    let units =
+        [("day", "d"), ("hour", "h"), ("minute", "m"), ("min", "m"), ("second", "s"), ("sec", "s")];
+    let text = units.into_iter().fold(text.replace(' ', ""), |text, (word, unit)| {
+        text.replace(&format!("{word}s"), unit).replace(word, unit)
+    });
+    go::parse_duration_with_days(&text).ok().map(TimeDelta::nanoseconds)
+}
+
+/// Accepts seconds or milliseconds since 1970. A shorter number is more likely a revision, or a time without its colon.
+fn parse_unix_time(text: &str) -> Option<Time> {
+    let digits = text.strip_prefix('@').unwrap_or(text);
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let millis = match whole.len() {
+        10 => format!("{whole}{fraction:0<3.3}").parse(),
+        13 => digits.parse(),
+        _ => return None,
+    };
+    Some(DateTime::from_timestamp_millis(millis.ok()?)?.fixed_offset())
+}
+
+/// Parses the output of `date` and of `date -R` in English. The name of a zone is ambiguous, so it must be UTC or ours.
+fn parse_date_output(
+    text: &str,
+    now: &DateTime<impl TimeZone>,
+    own_zone: impl Fn(Time) -> Option<String>,
+) -> Option<Result<Time, &'static str>> {
+    if let Ok(time) = DateTime::parse_from_rfc2822(text) {
+        return Some(Ok(time));
+    }
+    let words = Vec::from_iter(text.split_whitespace());
+    let formats =
+        ["%a %b %e %T %Y", "%a %b %e %r %Y", "%a %e %b %Y %T", "%a %e %b %Y %r", "%a %e %b %T %Y"];
+    let (time, zone) = (words.len().checked_sub(2)?..words.len()).find_map(|index| {
+        let without_zone = [&words[..index], &words[index + 1..]].concat().join(" ");
+        let time = formats
+            .iter()
+            .find_map(|format| NaiveDateTime::parse_from_str(&without_zone, format).ok())?;
+        Some((time, words[index]))
+    })?;
+    let zone = if matches!(zone, "utc" | "gmt") { "z" } else { zone };
+    let local = now.timezone().from_local_datetime(&time);
+    let mut local = [local.clone().earliest(), local.latest()]
+        .into_iter()
+        .flatten()
+        .map(|time| time.fixed_offset());
+    let with_offset = DateTime::parse_from_str(&format!("{time} {zone}"), "%F %T %#z").ok();
+    Some(
+        with_offset
+            .or_else(|| {
+                local.find(|time| own_zone(*time).is_some_and(|own| own.eq_ignore_ascii_case(zone)))
+            })
+            .ok_or(OTHER_ZONE),
+    )
+}
+
+/// Returns the abbreviation of the local zone at a time, such as `CET`.
+fn own_zone_name(time: Time) -> Option<String> {
+    let zone = std::env::var("TZ")
+        .map_or_else(|_| tz::TimeZone::local(), |name| tz::TimeZone::from_posix_tz(&name));
+    Some(zone.ok()?.find_local_time_type(time.timestamp()).ok()?.time_zone_designation().to_owned())
 }
 
 fn parse_date(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'static str> {
@@ -140,6 +207,15 @@ mod tests {
             ("10m ago", 10),
             ("1d 1h AGO", 1500),
             ("2d ago", 2880),
+            ("1 minute ago", 1),
+            ("1 day 2 hours 3 mins ago", 1563),
+            ("1772459700", 5),
+            ("@1772459700.000", 5),
+            ("1772459700000", 5),
+            ("Mon Mar  2 13:55:00 UTC 2026", 5),
+            ("Mon Mar  2 01:55:00 PM UTC 2026", 5),
+            ("Mon 02 Mar 2026 04:55:00 PM +03", 5),
+            ("Mon, 02 Mar 2026 14:55:00 +0100", 5),
             ("Yesterday 14:00", 1500),
             ("14:00 yesterday", 1500),
             ("2026-03-01 14:00", 1500),
@@ -162,5 +238,14 @@ mod tests {
             assert_eq!(parse(text, &now), Err(EXAMPLES), "{text}");
         }
         assert!(parse("15:01", &now).unwrap_err().contains("future"));
+        let in_cet = |zone| {
+            parse_date_output(&format!("mon mar  2 14:55:00 {zone} 2026"), &now, |_| {
+                Some("CET".into())
+            })
+        };
+        assert_eq!(
+            ["cet", "ist"].map(in_cet),
+            [Some(Ok(now - TimeDelta::minutes(5))), Some(Err(OTHER_ZONE))]
+        );
     }
 }

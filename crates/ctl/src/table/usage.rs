@@ -88,6 +88,7 @@ pub(super) static LIMIT: Command = Command::group(
         .examples(&[
             "limit set prefix /teams/a/ --bytes 1GB # at most 1 GB, with the history",
             "limit set address 10.0.0.7 --request-rate 0 # stop this client",
+            "limit set address 10.0.1.0/24 --connections 500 # for all clients of this subnet together",
             "limit set user ann --watches 1000 --report-only # try a limit",
         ])
         .flags(&[
@@ -100,7 +101,7 @@ pub(super) static LIMIT: Command = Command::group(
             Flag::text("leases", "of a client: leases that it was granted"),
             Flag::switch("report-only", "counts the requests above a limit, but serves them"),
         ]),
-        &Command::leaf(|call| block_on(limit::list(call)), "list", "", "Lists all limits").examples(&["limit list -w json # for programs"]),
+        &Command::leaf(|call| block_on(limit::list(call)), "list", "", "Lists the limits with their use at one member").examples(&["limit list -w json # for programs"]),
         &Command::leaf(|call| block_on(limit::remove(call)), "remove", "<prefix|user|certificate|address> <name>", "Removes the limits of a target").examples(&["limit remove address 10.0.0.7 # serve this client again"]),
     ],
 )
@@ -112,14 +113,14 @@ pub(super) static DOCTOR: Command = Command::leaf(
     "[bundle-file]",
     "Examines the cluster, and prints its problems with their remedies",
 )
-.details("It only reads. The exit code is 1 if there is a problem; advice does not change it.")
+.details("It changes no data. The exit code is 1 if there is a problem; advice does not change it.")
 .examples(&[
     "doctor # one endpoint is enough",
     "doctor --before-stop m2 # fails if the cluster needs m2 now",
 ])
 .flags(&[
     Flag::text("before-stop", "only checks that the quorum survives a stop of this member"),
-    Flag::switch("bundle", "also writes an archive for a support request, without secrets"),
+    Flag::new("bundle", Kind::OptionalText, "", "also writes an archive for a support request, without secrets; the file - is standard output"),
     Flag::switch("include-key-names", "keeps the names of keys in the bundle"),
     Flag::new("threshold", Kind::List, "", "changes thresholds, as in sync-seconds=0.1"),
 ])

@@ -1,6 +1,7 @@
 //! The quorum, and members that are absent or damaged.
 
 use super::{Checks, join};
+
 use crate::{Cluster, Member};
 
 const DAMAGE_PREFIX: &str = "damage in ";
@@ -9,16 +10,12 @@ const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check 
     data is lost for good, see \"Recover from a lost quorum\" in docs/backups.md.";
 
 impl Member {
-    fn damage(&self) -> Option<String> {
+    pub(super) fn damage(&self) -> Option<String> {
         let text = self
             .observation
             .as_ref()
             .map_or_else(String::clone, |found| found.status.errors.join("; "));
         Some(text[text.find(DAMAGE_PREFIX)?..].trim_end_matches("\")").to_owned())
-    }
-
-    pub(super) fn is_sound(&self) -> bool {
-        self.observation.as_ref().is_ok_and(|found| found.is_serving) && self.damage().is_none()
     }
 }
 
@@ -44,63 +41,6 @@ impl Cluster {
         self.observed()
             .any(|(_, found)| found.is_serving || (has_majority && found.status.leader != 0))
     }
-
-    /// Returns whether the cluster keeps its quorum without a member, and the reason. Only proven members count.
-    ///
-    /// # Errors
-    /// If `name` is not the name or id of exactly one member.
-    pub fn can_stop(&self, name: &str) -> Result<(bool, String), String> {
-        let named = Vec::from_iter(self.members.iter().filter(|member| {
-            member.info.name == name || u64::from_str_radix(name, 16) == Ok(member.info.id)
-        }));
-        let member = match named[..] {
-            _ if self.members.is_empty() => {
-                return Ok((
-                    false,
-                    format!(
-                        "Do not stop {name} now: the members are unknown ({}).",
-                        self.failures.join("; ")
-                    ),
-                ));
-            }
-            [member] => member,
-            _ => {
-                return Err(format!(
-                    "specify one of these names or ids: {}",
-                    join(self.members.iter().map(|member| format!(
-                        "{} ({:x})",
-                        member.name(),
-                        member.info.id
-                    )))
-                ));
-            }
-        };
-        if member.info.is_learner {
-            return Ok((true, format!("{name} can be stopped now: it has no vote.")));
-        }
-        let (ready, others): (Vec<_>, Vec<_>) = self
-            .voters()
-            .filter(|other| other.info.id != member.info.id)
-            .partition(|other| other.is_sound());
-        let counts = format!(
-            "the quorum needs {}, and {} of the other members are ready",
-            self.majority(),
-            ready.len()
-        );
-        Ok(match ready.len() >= self.majority() {
-            true => (true, format!("{name} can be stopped now: {counts}.")),
-            false if others.is_empty() => {
-                (false, format!("Do not stop {name} now: {counts}. Add members first."))
-            }
-            false => (
-                false,
-                format!(
-                    "Do not stop {name} now: {counts}. Wait for {}.",
-                    join(others.into_iter().map(Member::name))
-                ),
-            ),
-        })
-    }
 }
 
 pub(super) fn quorum(checks: &mut Checks<'_>) {
@@ -108,8 +48,20 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
     let absent = cluster.voters().filter_map(|member| {
         Some(format!("{}: {}", member.name(), member.observation.as_ref().err()?))
     });
-    let absent = Vec::from_iter(absent.chain(cluster.failures.clone())).join("; ");
-    if cluster.observed().next().is_none() && !cluster.has_member_without_leader {
+    let missing =
+        cluster.without_leader.iter().filter(|(_, ids)| !ids.is_empty()).map(|(url, ids)| {
+            format!(
+                "{url} has no connection to the members with the ids {}",
+                join(ids.iter().map(|id| format!("{id:x}")))
+            )
+        });
+    let absent = Vec::from_iter(absent.chain(missing).chain(cluster.failures.clone())).join("; ");
+    if cluster.members.is_empty() && absent.contains("learner") {
+        checks
+            .problem("unreachable", "The endpoint is a learner, which accepts no password.")
+            .evidence(absent)
+            .remedy("Add a voting member to --endpoints, or use a certificate of root.");
+    } else if cluster.observed().next().is_none() && cluster.without_leader.is_empty() {
         checks
             .problem("unreachable", "No member responds.")
             .evidence(absent)
@@ -186,20 +138,19 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
     {
         let name = member.name();
         match &member.observation {
-            Err(reason) if cluster.is_running(member) => {
-                checks
-                    .advice("unexamined", format!("{name} runs, but cannot be examined from here."))
-                    .evidence(reason)
-                    .remedy(
-                        "Add an address of it to --endpoints, or correct its \
-                     --advertise-client-urls.",
-                    );
-            }
             Err(reason) if reason.contains(api::NOT_EXECUTED) => {
                 checks
                     .problem("member-down", format!("{name} runs, but is cut off from the cluster."))
                     .evidence(reason)
                     .remedy("Check its disk, and the network between its peer port and those of the others.");
+            }
+            Err(reason) if cluster.is_running(member) => {
+                let relay_error =
+                    member.relay_error.as_ref().map(|error| format!("; through a peer: {error}"));
+                checks
+                    .add("unexamined", relay_error.is_some(), format!("{name} runs, but cannot be examined from here."))
+                    .evidence(format!("{reason}{}", relay_error.unwrap_or_default()))
+                    .remedy("Check its log. Add an address of it to --endpoints, or correct its --advertise-client-urls.");
             }
             Err(reason) => {
                 checks
@@ -210,10 +161,24 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                      whose disk is lost\" in docs/backups.md.",
                     );
             }
-            Ok(found) if found.facts.as_ref().is_none_or(|facts| facts.release.is_empty()) => {
+            Ok(found) if found.complete_facts().is_none() => {
+                let (missing, evidence) = match &found.facts {
+                    Some(facts) if !facts.release.is_empty() => (
+                        "limits, audit log and new connections",
+                        format!("it runs an earlier release, {}", facts.release),
+                    ),
+                    Some(_) => (
+                        "certificates, ports, settings and clients",
+                        "only its status and its metrics could be read".to_owned(),
+                    ),
+                    None => (
+                        "links, disk, certificates and settings",
+                        "only its status could be read".to_owned(),
+                    ),
+                };
                 checks
-                    .advice("unexamined", format!("The certificates, ports, settings and clients of {name} were not examined."))
-                    .evidence(format!("only its status{} could be read", if found.facts.is_some() { " and its metrics" } else { "" }))
+                    .advice("unexamined", format!("The {missing} of {name} were not examined."))
+                    .evidence(evidence)
                     .remedy("These checks need the user root, and a current release of Quorate.");
             }
             Ok(_) => {}
@@ -225,22 +190,67 @@ pub(super) fn stalled(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;
     let committed =
         cluster.observed().map(|(_, found)| found.status.raft_index).max().unwrap_or_default();
-    for (member, found) in cluster.observed().filter(|(member, found)| {
-        cluster.has_quorum() && !member.info.is_learner && !found.is_serving
-    }) {
+    for (member, found) in
+        cluster.observed().filter(|(member, _)| cluster.has_quorum() && !member.info.is_learner)
+    {
+        let trouble = match &found.facts {
+            _ if !found.is_serving => "it has not served a read",
+            Some(facts) if !facts.write_error.is_empty() => &facts.write_error,
+            _ => continue,
+        };
         let behind = committed.saturating_sub(found.status.raft_applied_index);
         checks
-            .problem(
-                "stalled",
-                format!("{} runs, but has not served a read in time.", member.name()),
-            )
+            .problem("stalled", format!("{} runs, but {trouble} in time.", member.name()))
             .evidence(format!(
                 "it knows {} leader, and is {behind} entries behind",
                 if found.status.leader == 0 { "no" } else { "a" }
             ))
             .remedy(
-                "After a start or an election, wait. Otherwise check its log, and the \
+                "After a start or an election, wait. Otherwise check its log, its disk, and the \
                      network to its peer port.",
             );
+    }
+}
+
+pub(super) fn connections(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let failures = cluster.facts().flat_map(|(from, _, facts)| {
+        facts.failed_connections.iter().filter_map(move |failed| {
+            let (to, _) = cluster.observed().find(|(to, _)| to.info.id == failed.member)?;
+            Some(format!("{} to {}: {}", from.name(), to.name(), failed.error))
+        })
+    });
+    let failures = Vec::from_iter(failures).join("; ");
+    if !failures.is_empty() {
+        checks
+            .problem("peer-connection", "Members cannot open new connections to each other, as they must after a restart.")
+            .evidence(failures)
+            .remedy("Check the certificates of the peer ports, the firewall and the MTU. Restart no member before this works.");
+    }
+}
+
+pub(super) fn client_ports(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    // Otherwise, our own flags can be the cause of an error of TLS.
+    let has_working_tls = cluster.observed().any(|(_, found)| found.url.starts_with("https:"));
+    for member in cluster.voters() {
+        let Some(error) = &member.client_error else { continue };
+        let has_word = |word| error.to_lowercase().contains(word);
+        if has_word("expired")
+            || (has_working_tls && (has_word("certificate") || has_word("fatal alert")))
+        {
+            checks
+                .problem(
+                    "certificate",
+                    format!("Clients cannot open a TLS connection to {}.", member.name()),
+                )
+                .evidence(error)
+                .remedy("Correct its --cert-file or its --trusted-ca-file.");
+        } else if member.observation.as_ref().is_ok_and(|found| found.url.is_empty()) {
+            checks
+                .advice("client-port", format!("{} works, but was only reached through a peer.", member.name()))
+                .evidence(error)
+                .remedy("This is normal behind a load balancer or a tunnel. Otherwise check its --advertise-client-urls and the firewall.");
+        }
     }
 }

@@ -1,26 +1,32 @@
 //! Turns facts into findings.
 
 mod members;
+mod rejections;
 mod settings;
 mod space;
 mod speed;
+mod stops;
 #[cfg(test)]
 mod tests;
 
-use crate::{Cluster, Finding, Member, Observation, Report, Thresholds};
+use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 16] = [
+const CHECKS: [fn(&mut Checks<'_>); 20] = [
     members::quorum,
     members::damage,
     space::quota,
     space::disk,
     members::absent,
+    rejections::members,
     speed::disks,
     speed::links,
     members::stalled,
     settings::certificates,
+    members::connections,
+    members::client_ports,
+    rejections::limits,
     settings::backup,
     settings::clocks,
     settings::differences,
@@ -89,30 +95,33 @@ impl Cluster {
         findings.sort_by_key(|finding| !finding.is_problem);
 
         let running = self.voters().filter(|member| self.is_running(member)).count();
-        let stalled = self
-            .voters()
-            .filter(|member| member.observation.as_ref().is_ok_and(|found| !found.is_serving))
-            .count();
-        let tolerated_failures = running.saturating_sub(stalled + self.majority());
-        let mut summary = match findings.iter().filter(|finding| finding.is_problem).count() {
-            0 => "The cluster is well.".to_owned(),
-            1 => "The cluster has 1 problem.".to_owned(),
-            count => format!("The cluster has {count} problems."),
-        };
+        let tolerated_failures = self.tolerated_failures();
+        let (verdict, mut summary) =
+            match findings.iter().filter(|finding| finding.is_problem).count() {
+                0 if self.voters().all(Member::is_fully_examined) => {
+                    (Verdict::Well, "The cluster is well.".to_owned())
+                }
+                0 => (
+                    Verdict::PartlyExamined,
+                    "The cluster is partly examined, and has no known problem.".to_owned(),
+                ),
+                1 => (Verdict::Problems, "The cluster has 1 problem.".to_owned()),
+                count => (Verdict::Problems, format!("The cluster has {count} problems.")),
+            };
         if !self.members.is_empty() {
             summary += &format!(
                 " {running} of {} voting members run. Further failures tolerated: {tolerated_failures}.",
                 self.voters().count()
             );
         }
-        Report { summary, tolerated_failures, findings }
+        Report { verdict, summary, tolerated_failures, findings }
     }
 
     fn observed(&self) -> impl Iterator<Item = (&Member, &Observation)> {
         self.members.iter().filter_map(|member| Some((member, member.observation.as_ref().ok()?)))
     }
 
-    fn facts(&self) -> impl Iterator<Item = (&Member, &Observation, &FactsResponse)> {
+    pub(crate) fn facts(&self) -> impl Iterator<Item = (&Member, &Observation, &FactsResponse)> {
         self.observed().filter_map(|(member, found)| Some((member, found, found.facts.as_ref()?)))
     }
 }

@@ -149,10 +149,8 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
             .evidence(evidence)
             .remedy(format!("Give all members the same value. {RESTART}"));
     }
-    let releases = cluster.facts().map(|(member, found, facts)| match &*facts.release {
-        "" => (member.name(), format!("etcd {}", found.status.version)),
-        release => (member.name(), format!("Quorate {release}")),
-    });
+    let releases =
+        cluster.observed().filter_map(|(member, found)| Some((member.name(), found.program()?)));
     if let Some(evidence) = differing(releases.collect()) {
         checks
             .advice("releases", "The members run different releases.")

@@ -14,6 +14,11 @@ const FORECAST_SECONDS: f64 = 7.0 * 86_400.0;
 /// Room for new files of the log and the store.
 const FREE_BYTES_MIN: f64 = 256e6;
 
+/// A smaller gain is not worth the history.
+const USEFUL_HISTORY_SHARE: f64 = 0.1;
+
+const COMPACTION_PRICE: &str = "Nobody can then read, watch from or undo to an earlier revision:";
+
 fn compact_command(found: &Observation) -> String {
     format!("compaction --physical {}", found.status.header.unwrap_or_default().revision)
 }
@@ -81,14 +86,19 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
     if has_alarm && percent > 0.0 && percent < ADVICE_PERCENT {
         finding.remedy("There is space again, so end the alarm:").command("alarm disarm");
     } else if (found.status.db_size_in_use as f64) < 0.75 * used {
-        finding.remedy("Return the unused space of the files:").command("defrag --cluster");
-    } else if facts.old_revisions > 1.0 {
+        finding.remedy("Return the unused space of the files. A member of etcd serves nothing while it does that:").command("defrag --cluster");
+    } else if facts.history_share >= USEFUL_HISTORY_SHARE {
         finding
             .remedy(
-                "Raise --quota-backend-bytes on all members, delete keys, or drop the \
-                     earlier values of all keys:",
+                format!("Raise --quota-backend-bytes on all members, delete keys, or drop the earlier values of all keys. {COMPACTION_PRICE}"),
             )
             .command(compact_command(found));
+    } else if !found.is_quorate {
+        // etcd reports the space that a compaction has freed only after its next write.
+        finding
+            .remedy("Raise --quota-backend-bytes on all members, or delete keys and compact. After a compaction, return the unused space. \
+                A member of etcd serves nothing while it does that:")
+            .command("defrag --cluster");
     } else {
         finding
             .remedy(
@@ -152,8 +162,7 @@ pub(super) fn compaction(checks: &mut Checks<'_>) {
                 duration(facts.seconds_since_compaction)
             ))
             .remedy(
-                "Restart the members in turn with --auto-compaction-retention=1h. This \
-                     drops the earlier values of all keys once:",
+                format!("Restart the members in turn with --auto-compaction-retention=1h, or drop the earlier values of all keys once. {COMPACTION_PRICE}"),
             )
             .command(compact_command(found));
     }

@@ -2,14 +2,18 @@
 
 use super::{Checks, duration, join};
 use crate::{Finding, Member, shell_word};
+use api::quoratepb::Activity;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// A finding is advice from this part of its threshold on.
 const ADVICE_FACTOR: f64 = 0.25;
 
 /// Fewer seconds of slow syncs can be a single hiccup.
 const SLOW_SYNCS_SECONDS_MIN: f64 = 0.5;
+
+/// A connection with less than this part of the heaviest one's load belongs to a quiet client.
+const QUIET_FACTOR: f64 = 0.1;
 
 impl Finding {
     /// Adds the command that makes another member the leader, if `slow` leads.
@@ -18,12 +22,18 @@ impl Finding {
         slow: &Member,
         mut others: impl Iterator<Item = &'a Member>,
     ) {
-        let is_leader =
-            slow.observation.as_ref().is_ok_and(|found| found.status.leader == slow.info.id);
-        if let Some(other) =
-            others.find(|other| is_leader && other.info.id != slow.info.id && other.is_sound())
-        {
-            self.remedy += &format!(" Until then, let {} lead:", other.name());
+        let is_leader = slow
+            .observation
+            .as_ref()
+            .is_ok_and(|found| found.status.leader == slow.info.id && !found.url.is_empty());
+        if let Some(other) = others.find(|other| {
+            is_leader
+                && other.info.id != slow.info.id
+                && !other.info.is_learner
+                && other.obstacle().is_none()
+        }) {
+            self.remedy +=
+                &format!(" Until then, let {} lead. Writes wait for a moment:", other.name());
             self.command(format!("move-leader {:x}", other.info.id));
         }
     }
@@ -114,44 +124,92 @@ pub(super) fn elections(checks: &mut Checks<'_>) {
     }
 }
 
+/// The connections to which one limit would apply.
+#[derive(Default)]
+struct Connections {
+    /// The load of each, per second.
+    loads: Vec<f64>,
+    requests_per_second: f64,
+}
+
+/// Returns the arguments of `limit set` that name a connection's client. A limit for root would stop its operators too.
+fn target(row: &Activity, has_authentication: bool) -> Option<(&'static str, String)> {
+    match (&*row.user, has_authentication) {
+        ("", _) | ("root", true) => {
+            let address = row
+                .client
+                .parse()
+                .or_else(|_| row.client.parse().map(|with_port: SocketAddr| with_port.ip()));
+            address.ok().map(|address: IpAddr| ("address", address.to_string()))
+        }
+        (user, true) => Some(("user", user.to_owned())),
+        (name, false) => Some(("certificate", name.to_owned())),
+    }
+}
+
 pub(super) fn clients(checks: &mut Checks<'_>) {
-    // The load and the requests per second, by the arguments of `limit set`.
-    let (mut clients, mut total) = (BTreeMap::<_, (f64, f64)>::new(), 0.0);
+    let (mut targets, mut total) = (BTreeMap::<_, Connections>::new(), 0.0);
+    // An earlier release does not say it.
+    let has_authentication = checks
+        .cluster
+        .observed()
+        .filter_map(|(_, found)| found.complete_facts())
+        .all(|facts| facts.has_authentication);
     for (_, found) in checks.cluster.observed() {
         let seconds = found.activity.period.max(1) as f64 / 1e3;
         total += found.activity.total.as_ref().map_or(0.0, |total| total.load / seconds);
         for row in &found.activity.rows {
-            let client = match (&*row.user, row.client.parse::<SocketAddr>()) {
-                ("" | "root", Ok(address)) => ("address", address.ip().to_string()),
-                ("" | "root", Err(_)) => continue,
-                (user, _) => ("user", user.to_owned()),
-            };
-            let (load, requests) = clients.entry(client).or_default();
-            *load += row.load / seconds;
-            *requests += (row.reads as f64 + row.writes as f64 + row.deletes as f64) / seconds;
+            let own = target(row, has_authentication);
+            let address = target(&Activity { client: row.client.clone(), ..<_>::default() }, false)
+                .filter(|address| own.as_ref() != Some(address));
+            for (target, is_own) in [(own, true), (address, false)] {
+                let Some(target) = target else { continue };
+                let connections = targets.entry(target).or_default();
+                // A limit for the address would also hit the clients that have a name.
+                connections.loads.push(if is_own { row.load / seconds } else { 0.0 });
+                if is_own {
+                    connections.requests_per_second +=
+                        (row.reads + row.writes + row.deletes) as f64 / seconds;
+                }
+            }
         }
     }
     let threshold = checks.thresholds.client_load;
-    if let Some(((kind, name), (load, requests))) = clients
-        .into_iter()
-        .find(|(_, (load, _))| *load > total / 2.0 && *load > threshold * ADVICE_FACTOR)
-    {
+    for ((kind, name), Connections { loads, requests_per_second: requests }) in targets {
+        let load: f64 = loads.iter().sum();
+        if load <= total / 2.0 || load <= threshold * ADVICE_FACTOR {
+            continue;
+        }
+        let heaviest = loads.iter().copied().fold(0.0, f64::max);
+        let quiet = loads.iter().filter(|load| **load < heaviest * QUIET_FACTOR).count();
         // Each member applies the limit by itself.
         let rate =
             (requests * threshold * ADVICE_FACTOR / load / checks.cluster.members.len() as f64)
                 .ceil()
                 .max(1.0);
-        checks
-            .add("noisy-client", load > threshold, format!("The {kind} {name} dominates the load."))
-            .evidence(format!(
-                "{requests:.0} requests a second, as costly as {load:.0} small puts: \
-                     {:.0} % of all",
-                100.0 * load / total
-            ))
-            .remedy(
-                "`quoratectl top --cluster` shows its keys. If the load is not intended, \
-                     limit it:",
-            )
-            .command(format!("limit set --request-rate {rate} -- {kind} {}", shell_word(&name)));
+        // The doctor itself has a connection to each member.
+        let has_quiet_clients = quiet > checks.cluster.members.len();
+        let finding = checks.add(
+            "noisy-client",
+            load > threshold,
+            format!("The {kind} {name} dominates the load."),
+        );
+        finding.evidence(format!(
+            "{requests:.0} requests a second, as costly as {load:.0} small puts: {:.0} % of all",
+            100.0 * load / total
+        ));
+        if has_quiet_clients {
+            finding.remedy(format!(
+                "{quiet} quiet connections share this {kind}, and a limit would slow them too. Find the noisy one with \
+                 `quoratectl top --cluster`, and stop it or give it its own user."
+            ));
+        } else {
+            finding
+                .remedy(format!(
+                    "`quoratectl top --cluster` shows its keys. If the load is not intended, limit it. Further requests of \
+                     all clients with this {kind} then wait or fail:"
+                ))
+                .command(format!("limit set --request-rate {rate} -- {kind} {}", shell_word(&name)));
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Cases that `tests/process` cannot create in seconds.
 
 use super::*;
-use api::quoratepb::{Activity, Link};
+use api::quoratepb::{Activity, FailedConnection, Link};
 
 fn cluster(change: impl Fn(&mut Observation, &mut FactsResponse)) -> Cluster {
     let member = |id| {
@@ -12,9 +12,11 @@ fn cluster(change: impl Fn(&mut Observation, &mut FactsResponse)) -> Cluster {
             quota_bytes: 2e9,
             free_disk_bytes: 1e12,
             has_continuous_backup: true,
+            status: Some(<_>::default()),
+            has_authentication: true,
             ..<_>::default()
         };
-        let mut found = Observation { is_serving: true, ..<_>::default() };
+        let mut found = Observation { is_serving: true, is_quorate: true, ..<_>::default() };
         (found.status.db_size, found.status.db_size_in_use, found.status.leader) =
             (1_000_000_000, 1_000_000_000, 1);
         if id == 1 {
@@ -23,6 +25,8 @@ fn cluster(change: impl Fn(&mut Observation, &mut FactsResponse)) -> Cluster {
         Member {
             info: api::etcdserverpb::Member { id, name: format!("m{id}"), ..<_>::default() },
             observation: Ok(Observation { facts: Some(facts), ..found }),
+            client_error: None,
+            relay_error: None,
         }
     };
     Cluster { members: (1..=3).map(member).collect(), ..<_>::default() }
@@ -35,6 +39,65 @@ fn findings(change: impl Fn(&mut Observation, &mut FactsResponse)) -> Vec<(&'sta
         .iter()
         .map(|finding| (finding.check, finding.is_problem))
         .collect()
+}
+
+fn verdict(cluster: &Cluster) -> Verdict {
+    cluster.report(&Thresholds::default()).verdict
+}
+
+fn first_command(change: impl Fn(&mut Observation, &mut FactsResponse)) -> String {
+    cluster(change).report(&Thresholds::default()).findings.remove(0).command
+}
+
+#[test]
+fn missing_facts_are_neither_well_nor_a_problem() {
+    assert_eq!(verdict(&cluster(|_, _| {})), Verdict::Well);
+    assert_eq!(verdict(&cluster(|_, facts| facts.status = None)), Verdict::PartlyExamined);
+}
+
+#[test]
+fn a_compaction_is_offered_only_if_it_frees_space() {
+    let command = |share| {
+        first_command(move |_, facts| {
+            (facts.quota_bytes, facts.old_revisions, facts.history_share) = (1e9, 9.0, share)
+        })
+    };
+    assert_eq!([0.01, 0.5].map(command), ["usage", "compaction --physical 0"]);
+}
+
+#[test]
+fn a_limit_hits_the_noisy_client_and_no_other() {
+    let command = |user: &str, has_authentication, neighbours: Option<&str>| {
+        let row = |user: &str, load| Activity {
+            client: "10.0.0.7:1".into(),
+            user: user.into(),
+            load,
+            ..<_>::default()
+        };
+        first_command(|found, facts| {
+            facts.has_authentication = has_authentication;
+            found.activity.rows = neighbours.map_or(Vec::new(), |user| vec![row(user, 1.0); 9]);
+            found.activity.rows.push(row(user, 1e6));
+        })
+    };
+    assert!(command("", false, None).ends_with("address 10.0.0.7"));
+    assert!(command("ann", false, None).ends_with("certificate ann"));
+    assert!(command("ann", true, Some("bob")).ends_with("user ann"));
+    for (user, has_authentication, others) in
+        [("", false, ""), ("root", true, "bob"), ("ann", true, "ann")]
+    {
+        assert_eq!(command(user, has_authentication, Some(others)), "");
+    }
+}
+
+#[test]
+fn differing_targets_of_the_backup_are_a_finding() {
+    let mut differing = cluster(|_, _| {});
+    for member in &mut differing.members {
+        let facts = member.observation.as_mut().unwrap().facts.as_mut().unwrap();
+        facts.shared_settings = vec![format!("--backup-to=/{}", member.info.id)];
+    }
+    assert!(differing.report(&Thresholds::default()).findings[0].text.contains("--backup-to"));
 }
 
 #[test]
@@ -75,13 +138,23 @@ fn only_proven_members_permit_a_stop() {
     let mut hidden = cluster(|_, _| {});
     assert!(hidden.can_stop("m2").unwrap().0 && hidden.can_stop("m4").is_err());
     hidden.members[0].observation = Err(String::new());
-    assert!(hidden.report(&Thresholds::default()).is_well(), "the peers reach it");
+    assert_eq!(verdict(&hidden), Verdict::PartlyExamined, "the peers reach it");
+    hidden.members[0].relay_error = Some(String::new());
+    assert_eq!(verdict(&hidden), Verdict::Problems);
     for cluster in [
         hidden,
         cluster(|found, _| found.is_serving = false),
+        cluster(|_, facts| facts.write_error = "its disk hangs".into()),
+        cluster(|_, facts| facts.rejections = vec![<_>::default()]),
+        cluster(|_, facts| facts.links.retain(|link| link.member != 3)),
+        cluster(|_, facts| {
+            facts.failed_connections = vec![FailedConnection { member: 3, error: "expired".into() }]
+        }),
         cluster(|found, _| found.status.errors = vec!["damage in log".into()]),
     ] {
         assert_eq!(["m1", "2"].map(|name| cluster.can_stop(name).unwrap().0), [true, false]);
+        let report = cluster.report(&Thresholds::default());
+        assert_eq!((report.verdict, report.tolerated_failures), (Verdict::Problems, 0));
     }
 }
 

@@ -239,6 +239,7 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         | Method::MemberRemove
         | Method::MemberUpdate
         | Method::MemberPromote
+        | Method::RulesHold
         | Method::AuthEnable
         | Method::AuthDisable
         | Method::UserAdd
@@ -279,6 +280,10 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         Method::Downgrade => {
             let request: DowngradeRequest = decode(request);
             fields.text("action", request.action().as_str_name()).text("version", &request.version);
+        }
+        Method::RulesHold => {
+            let request: api::quoratepb::HoldRequest = decode(request);
+            fields.text("key", &request.key).text("limits", &request.value);
         }
         Method::MoveLeader => {
             fields.id("member", decode::<MoveLeaderRequest>(request).target_id);

@@ -160,6 +160,11 @@ impl AuditLog {
         self.buffer.lost()
     }
 
+    /// Returns the error with which changes are rejected, while they are.
+    pub(crate) fn rejection(&self) -> Option<String> {
+        self.buffer.check().err().map(|status| status.message.into_owned())
+    }
+
     /// Writes the remaining lines and the final `stop` line. Lines that are added later are ignored.
     pub(crate) fn close(&self) {
         self.writer.lock().stop();

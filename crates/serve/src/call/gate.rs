@@ -240,7 +240,10 @@ impl OpenCall {
         let entered = self.gate.enter(&mut self.record, request);
         if let Request::Other(message) = request {
             // These are slow on purpose: they measure the load for a period, or wait for silent peers.
-            let waits = matches!(method, Method::UsageActivity | Method::DoctorFacts);
+            let waits = matches!(
+                method,
+                Method::UsageActivity | Method::DoctorFacts | Method::ExaminationCollect
+            );
             self.timer = (method.is_unary() && !waits).then(Instant::now);
             if let Some(requester) = requester {
                 self.audit = requester.call(method, message)?;

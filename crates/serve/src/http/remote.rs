@@ -2,7 +2,8 @@
 //! transfer must be requested from the leader.
 //!
 //! This member first checks a call as if it executed the call itself. Then it sends the request to the client URLs of
-//! the other member, as `etcdctl` would. The target must be a member of the cluster, so this is no general proxy.
+//! the other member, as `etcdctl` would. If those do not respond, it relays a read of the member's state to its peer port.
+//! The target must be a member of the cluster, so this is no general proxy.
 
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
@@ -10,6 +11,8 @@ use crate::damage::FINDING_PREFIX;
 use crate::grpc::handler::{CallReplies, Messages, Reply, malformed};
 use crate::grpc::service::GrpcService;
 use crate::methods::Method;
+use crate::relay;
+use crate::services::doctor::collect;
 use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
@@ -18,11 +21,13 @@ use api::quoratepb::{
     LeaseClientsRequest, LeaseClientsResponse, SeriesRequest, SeriesResponse,
 };
 use client::{Client, Config, Tls};
-use futures_util::StreamExt as _;
+use futures_util::future::FusedFuture as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use grpc::{Code, Status};
 use http::HeaderMap;
 use net::TlsOptions;
 use prost::Message;
+use server::Server;
 use std::time::Duration;
 
 limits::limit! {
@@ -33,6 +38,9 @@ limits::limit! {
 
 /// Time after which the cause of a missing status is examined, and the time for that. The console waits for 2 s.
 const DAMAGE_CHECK_TIME: Duration = Duration::from_millis(700);
+
+/// Time after which a call is also relayed to the peer port.
+const RELAY_DELAY: Duration = Duration::from_millis(300);
 
 /// The HTTP header with the decimal id of the member that shall execute the call.
 const MEMBER: &str = "x-quorate-member";
@@ -84,12 +92,14 @@ impl Remote {
         let reply = match method {
             Method::Status => {
                 let path = "/etcdserverpb.Maintenance/Status";
-                let response = tokio::select! {
-                    response = forward::<StatusRequest, StatusResponse>(&client, path, requests) => response?,
-                    Some(damage) = self.damage(urls, token) => return Err(Status::new(Code::Unavailable, damage)),
+                let direct = async {
+                    let response = tokio::select! {
+                        response = forward::<StatusRequest, StatusResponse>(&client, path, requests) => response?,
+                        Some(damage) = self.damage(urls, token) => return Err(Status::new(Code::Unavailable, damage)),
+                    };
+                    check_responder(self.id, response.header.as_ref()).map(|()| response)
                 };
-                check_responder(self.id, response.header.as_ref())?;
-                Reply::new(response)
+                Reply::new(self.or_relayed(server, relay::STATUS, &StatusRequest {}, direct).await?)
             }
             Method::MoveLeader => {
                 let path = "/etcdserverpb.Maintenance/MoveLeader";
@@ -122,15 +132,18 @@ impl Remote {
                 Reply::new(response)
             }
             Method::DoctorSeries => {
-                check_responder(self.id, client.status().await.map_err(status)?.header.as_ref())?;
-                Reply::new(
-                    forward::<SeriesRequest, SeriesResponse>(
-                        &client,
-                        "/quoratepb.Doctor/Series",
-                        requests,
-                    )
-                    .await?,
-                )
+                let request: SeriesRequest = decode(requests).await?;
+                let direct = async {
+                    check_responder(
+                        self.id,
+                        client.status().await.map_err(status)?.header.as_ref(),
+                    )?;
+                    client
+                        .call::<_, SeriesResponse>("/quoratepb.Doctor/Series", &request)
+                        .await
+                        .map_err(status)
+                };
+                Reply::new(self.or_relayed(server, relay::SERIES, &request, direct).await?)
             }
             _ => {
                 let text = format!("the console sends {} only to its own member", method.name());
@@ -140,13 +153,38 @@ impl Remote {
         Ok(CallReplies::One(reply))
     }
 
+    /// Returns the response of `direct`, or that of the relayed call if it succeeds sooner or alone.
+    async fn or_relayed<R: Message + Default>(
+        &self,
+        server: &Server,
+        name: &str,
+        request: &impl Message,
+        direct: impl Future<Output = Result<R, Status>>,
+    ) -> Result<R, Status> {
+        let mut relayed = std::pin::pin!(
+            async {
+                tokio::time::sleep(RELAY_DELAY).await;
+                server.relay(self.id, name, request, DAMAGE_CHECK_TIME).await.ok().flatten()
+            }
+            .fuse()
+        );
+        let result = tokio::select! {
+            result = direct => result,
+            Some(response) = &mut relayed => Ok(response),
+        };
+        match result {
+            Err(error) if !relayed.is_terminated() => relayed.await.ok_or(error),
+            result => result,
+        }
+    }
+
     /// Examines the cluster as `quoratectl doctor` does, and returns the same JSON.
     pub(super) async fn examine(
         &self,
         grpc: &GrpcService,
         caller: &Caller,
     ) -> Result<String, Status> {
-        Call::admit(&grpc.resources, caller, Method::DoctorFacts).await?;
+        let call = Call::admit(&grpc.resources, caller, Method::ExaminationCollect).await?;
         let urls = grpc
             .resources
             .server()
@@ -159,8 +197,13 @@ impl Remote {
             self.config(urls, caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN)),
         )
         .map_err(status)?;
-        let cluster = doctor::examine(&access, FactsRequest::default()).await.map_err(status)?;
-        Ok(cluster.report(&doctor::Thresholds::default()).to_json(&program).to_string())
+        let collected = collect(call, FactsRequest::default()).map(Result::ok);
+        let cluster = doctor::examine_with(&access, FactsRequest::default(), collected)
+            .await
+            .map_err(status)?;
+        let mut report = cluster.report(&doctor::Thresholds::default()).to_json(&program);
+        report["members"] = cluster.members_json();
+        Ok(report.to_string())
     }
 
     /// Returns the certificates of this server for connections to other members.
@@ -206,15 +249,17 @@ impl Remote {
 async fn forward<Request, Response>(
     client: &Client,
     path: &'static str,
-    mut requests: Messages,
+    requests: Messages,
 ) -> Result<Response, Status>
 where
     Request: Message + Default,
     Response: Message + Default + 'static,
 {
-    let request = requests.next().await.transpose()?.unwrap_or_default();
-    let request = Request::decode(request).map_err(|_| malformed())?;
-    client.call(path, &request).await.map_err(status)
+    client.call(path, &decode::<Request>(requests).await?).await.map_err(status)
+}
+
+async fn decode<Request: Message + Default>(mut requests: Messages) -> Result<Request, Status> {
+    Request::decode(requests.next().await.transpose()?.unwrap_or_default()).map_err(|_| malformed())
 }
 
 /// Fails if `header` shows that another member than `id` has responded. This happens if members advertise the same

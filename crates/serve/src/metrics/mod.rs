@@ -13,7 +13,7 @@ pub(crate) mod call_counter;
 mod connection_counts;
 mod go_runtime;
 mod names;
-mod process;
+pub(crate) mod process;
 mod requests;
 mod text;
 

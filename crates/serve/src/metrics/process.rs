@@ -42,6 +42,21 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
+    pub(crate) fn read() -> Self {
+        Self::parse(&fs::read_to_string("/proc/self/status").unwrap_or_default())
+    }
+
+    fn parse(status: &str) -> Self {
+        let bytes = |name: &str| number(value_of(status, name)) * KIB;
+        Self {
+            virtual_size: bytes("VmSize:"),
+            resident: bytes("VmRSS:"),
+            resident_private: bytes("RssAnon:"),
+            data: bytes("VmData:"),
+            stack: bytes("VmStk:"),
+        }
+    }
+
     /// Returns the allocated memory that is not resident.
     pub(crate) fn non_resident(&self) -> u64 {
         self.data.saturating_sub(self.resident_private)
@@ -58,7 +73,6 @@ impl Process {
         let read = |file: &str| fs::read_to_string(format!("{proc}/{file}")).unwrap_or_default();
         let (self_stat, status, limits) =
             (read("self/stat"), read("self/status"), read("self/limits"));
-        let bytes = |name: &str| number(value_of(&status, name)) * KIB;
         // The second field of `self_stat` is the name of the program in parentheses, which can contain
         // any character. So `fields` starts after the last parenthesis, with the third field.
         let fields: Vec<&str> = self_stat
@@ -79,13 +93,7 @@ impl Process {
             files: u64::try_from(files).unwrap_or_default().saturating_sub(1),
             file_limit: number(value_of(&limits, "Max open files")),
             virtual_limit: virtual_limit(&limits),
-            memory: Memory {
-                virtual_size: bytes("VmSize:"),
-                resident: bytes("VmRSS:"),
-                resident_private: bytes("RssAnon:"),
-                data: bytes("VmData:"),
-                stack: bytes("VmStk:"),
-            },
+            memory: Memory::parse(&status),
             network: octets(&read("self/net/netstat")),
         }
     }

@@ -7,6 +7,7 @@ pub(crate) mod account;
 pub(crate) mod changes;
 pub(crate) mod effects;
 mod fair_queue;
+pub(crate) mod held_rules;
 #[cfg(test)]
 mod model;
 pub(crate) mod pool;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
+use usage::rule::Limit;
 
 /// The time whose rate an idle client may use at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -27,6 +28,7 @@ const QUICK_KEYS_MAX: u64 = 10_000;
 pub(super) struct RuleState {
     /// The time at which the accepted requests would end at exactly the permitted rate.
     busy_until: Option<Instant>,
+    rate: RateMeter,
     connections: HashMap<u64, Weak<Account>>,
     /// The leases that this member has granted. The reference is alive while the grant is in progress.
     leases: HashMap<i64, Weak<()>>,
@@ -34,6 +36,28 @@ pub(super) struct RuleState {
     pub stored: Size,
     /// The writes that were accepted since the start of the latest measurement.
     added: Size,
+}
+
+/// Measures an amount per second.
+#[derive(Debug, Clone, Copy, Default)]
+struct RateMeter {
+    /// The end of the current second.
+    end: Option<Instant>,
+    current: u64,
+    previous: u64,
+}
+
+impl RateMeter {
+    fn at(self, now: Instant) -> Self {
+        const SECOND: Duration = Duration::from_secs(1);
+        match self.end {
+            Some(end) if now < end => self,
+            Some(end) if now < end + SECOND => {
+                Self { end: Some(end + SECOND), current: 0, previous: self.current }
+            }
+            _ => Self { end: Some(now + SECOND), current: 0, previous: 0 },
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,7 +90,22 @@ impl RuleState {
         let delay =
             Some((start - now).saturating_sub(BURST)).filter(|delay| *delay <= DELAY_MAX)?;
         self.busy_until = Some(start + time);
+        self.rate = self.rate.at(now);
+        self.rate.current += amount;
         Some(delay)
+    }
+
+    pub(super) fn used(&self, limit: Limit, server: &Server) -> u64 {
+        match limit {
+            Limit::Bytes => self.stored.bytes,
+            Limit::Keys => self.stored.keys,
+            Limit::WriteRate | Limit::RequestRate => self.rate.at(Instant::now()).previous,
+            Limit::Connections => {
+                self.connections.values().filter(|open| open.strong_count() > 0).count() as u64
+            }
+            Limit::Watches => self.watchers(),
+            Limit::Leases => self.leases.keys().filter(|id| server.has_lease(**id)).count() as u64,
+        }
     }
 
     /// Forgets what depends on the previous limits.
@@ -170,5 +209,8 @@ mod tests {
         assert_eq!(delays, [0, 0, 0, 500, 1000, 1500, 2000]);
         tokio::time::advance(Duration::from_secs(3)).await;
         assert_eq!((state.delay(5, 10), state.delay(1, 0)), (Some(Duration::ZERO), None));
+        let rate_after =
+            |millis| state.rate.at(Instant::now() + Duration::from_millis(millis)).previous;
+        assert_eq!([500, 1500, 2500].map(rate_after), [0, 5, 0]);
     }
 }

@@ -3,21 +3,25 @@
 use super::account::Sender;
 use super::changes::{Change, PossibleChanges};
 use super::effects::{Action, Effects};
+use super::held_rules::HeldRules;
 use super::rule_state::{RuleState, Size};
 use api::etcdserverpb::PutRequest;
+use api::quoratepb::{LimitUse, RuleUse};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use mvcc::{RangeQuery, Read as _};
 use parking_lot::Mutex;
 use server::{Identity, Server};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use usage::rule::{self, KEYS_END, KEYS_START, Limit, Rule, Target};
 
-/// The rules in the store of a member.
+/// The rules of a member.
 pub(crate) struct Rules {
+    pub held: Arc<HeldRules>,
     server: Server,
     runtime: Handle,
     effects: Arc<Effects>,
@@ -28,6 +32,9 @@ pub(crate) struct Rules {
 
 struct ActiveRule {
     rule: Rule,
+    /// The text of its limits.
+    value: String,
+    is_held: bool,
     state: Arc<Mutex<RuleState>>,
 }
 
@@ -39,6 +46,7 @@ pub(crate) fn has_only_rules(key: &[u8], range_end: &[u8]) -> bool {
 impl Rules {
     pub(crate) fn new(server: Server, effects: Arc<Effects>) -> Self {
         Self {
+            held: Arc::new(HeldRules::new(server.clone())),
             server,
             runtime: Handle::current(),
             effects,
@@ -222,6 +230,44 @@ impl Rules {
         result
     }
 
+    /// Returns the rules that a caller may see, with their use. Without a caller, returns all.
+    pub(crate) fn list(&self, caller: Option<(&Identity, Sender<'_>)>) -> Vec<RuleUse> {
+        let (auth, rules) = (self.server.auth(), self.current());
+        let applies =
+            |active: &ActiveRule| caller.is_some_and(|(_, sender)| active.applies_to(sender));
+        let is_visible = |active: &&ActiveRule| match (caller, &active.rule.target) {
+            (None, _) => true,
+            (Some((identity, _)), Target::Prefix(prefix)) => {
+                let (user, key, no_end) =
+                    (identity.info(), Bytes::from(prefix.clone()), Bytes::new());
+                auth.check_read(user, &key, &no_end)
+                    .or_else(|_| auth.check_write(user, &key, &no_end))
+                    .is_ok()
+            }
+            (Some((identity, _)), _) => {
+                applies(active) || auth.check_admin(identity.info()).is_ok()
+            }
+        };
+        let row = |active: &ActiveRule| {
+            let state = active.state.lock();
+            let limits = active.rule.limits().map(|(limit, max)| LimitUse {
+                name: limit.name().to_owned(),
+                used: state.used(limit, &self.server),
+                max,
+            });
+            RuleUse {
+                target: active.rule.target.words().join(" "),
+                key: active.rule.target.key(),
+                value: active.value.clone(),
+                limits: limits.collect(),
+                is_report_only: active.rule.is_report_only,
+                is_held: active.is_held,
+                applies_to_caller: applies(active),
+            }
+        };
+        rules.iter().filter(is_visible).map(row).collect()
+    }
+
     /// Returns the rules. After a failed read, the previous ones stay until the next call.
     fn current(&self) -> Arc<[ActiveRule]> {
         let mut loaded = self.loaded.lock();
@@ -231,13 +277,24 @@ impl Rules {
         if loaded.0 != version
             && let Ok(found) = self.server.view().range(&all())
         {
-            let rules = found.records.into_iter().map(apply::decode_record).filter_map(|kv| {
+            let stored = found.records.into_iter().map(apply::decode_record);
+            let held = self
+                .held
+                .rules()
+                .into_iter()
+                .map(|(key, value)| (key.into(), (value.into(), true)));
+            let texts: BTreeMap<Bytes, (Bytes, bool)> =
+                stored.map(|kv| (kv.key, (kv.value, false))).chain(held).collect();
+            let rules = texts.into_iter().filter_map(|(key, (value, is_held))| {
                 let warn = |error: &String| {
-                    tracing::warn!(key = go::quote(&kv.key), error, "ignored an invalid limit")
+                    tracing::warn!(key = go::quote(&key), error, "ignored an invalid limit")
                 };
-                Rule::parse(&kv.key, &kv.value).inspect_err(warn).ok()
+                let rule = Rule::parse(&key, &value).inspect_err(warn).ok()?;
+                let (state, value) =
+                    (self.state_of(&rule, &loaded.1), String::from_utf8_lossy(&value).into_owned());
+                Some(ActiveRule { rule, value, is_held, state })
             });
-            *loaded = (version, rules.map(|rule| self.activate(rule, &loaded.1)).collect());
+            *loaded = (version, rules.collect());
             if loaded.1.is_empty() {
                 self.empty_version.store(version, Relaxed);
             }
@@ -245,11 +302,10 @@ impl Rules {
         Arc::clone(&loaded.1)
     }
 
-    fn activate(&self, rule: Rule, previous: &[ActiveRule]) -> ActiveRule {
-        let state = match (previous.iter().find(|old| old.rule.target == rule.target), &rule.target)
-        {
+    fn state_of(&self, rule: &Rule, previous: &[ActiveRule]) -> Arc<Mutex<RuleState>> {
+        match (previous.iter().find(|old| old.rule.target == rule.target), &rule.target) {
             (Some(old), _) => {
-                if old.rule != rule {
+                if old.rule != *rule {
                     old.state.lock().restart(rule.max(Limit::Connections));
                 }
                 Arc::clone(&old.state)
@@ -261,8 +317,7 @@ impl Rules {
                 state
             }
             (None, _) => Arc::default(),
-        };
-        ActiveRule { rule, state }
+        }
     }
 }
 
@@ -273,6 +328,9 @@ impl ActiveRule {
             Target::User(name) => name == sender.user,
             Target::Certificate(name) => **name == *sender.account.certificate,
             Target::Address(address) => sender.account.address == Some(*address),
+            Target::Subnet(subnet) => {
+                sender.account.address.is_some_and(|address| subnet.contains(&address))
+            }
         }
     }
 

@@ -39,7 +39,10 @@ pub(crate) async fn alarm(call: Call<'_>, alarm: AlarmRequest) -> Result<AlarmRe
 
 /// Handles the call `Maintenance.Status`: returns the state of this member.
 pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<StatusResponse, Status> {
-    let server = call.server();
+    Ok(own_status(call.server()))
+}
+
+pub(crate) fn own_status(server: &Server) -> StatusResponse {
     let member_status = server.status();
     let mut errors = Vec::new();
     if member_status.lead == 0 {
@@ -50,8 +53,8 @@ pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<Status
     let target = server.cluster().downgrade().target.map(|version| version.to_string());
     let downgrade =
         DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() };
-    let mut response = StatusResponse {
-        header: None,
+    StatusResponse {
+        header: Some(server.headers().at(server.revision())),
         version: VERSION.to_owned(),
         db_size: signed(member_status.size_bytes),
         leader: member_status.lead,
@@ -65,9 +68,7 @@ pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<Status
         // -1 means that there is no quota.
         db_size_quota: server.config().quota_bytes.map_or(-1, signed),
         downgrade_info: Some(downgrade),
-    };
-    fill_revision(server, &mut response.header);
-    Ok(response)
+    }
 }
 
 /// Makes the store return all free space to the file system immediately, which is useful when the quota

@@ -6,6 +6,7 @@ pub(crate) mod requests;
 
 use crate::call::budget::block_in_place;
 use crate::call::gate::Call;
+use crate::call::resources::Resources;
 use api::quoratepb::activity_request::Group;
 use api::quoratepb::{
     ActivityRequest, ActivityResponse, EffectsRequest, EffectsResponse, LeaseClientsRequest,
@@ -40,7 +41,16 @@ pub(crate) async fn activity(
         return Err(invalid("group: choose CLIENT, PREFIX or USER"));
     };
     let (limit, duration) = (rows_max(request.limit)?, period_duration(request.period)?);
-    let (usage, service_state) = (&call.resources().usage, &call.resources().usage_requests);
+    Ok(measure_activity(call.resources(), group, duration, limit).await)
+}
+
+pub(super) async fn measure_activity(
+    resources: &Resources,
+    group: Group,
+    duration: Duration,
+    limit: usize,
+) -> ActivityResponse {
+    let (usage, service_state) = (&resources.usage, &resources.usage_requests);
     // Without a period, the response has the statistics since the start of the member (`only_recent` is false).
     let (response, period) = if duration.is_zero() {
         (block_in_place(|| usage.activity(group, false, limit)), service_state.start.elapsed())
@@ -48,9 +58,9 @@ pub(crate) async fn activity(
         let read = |period| (usage.activity(group, true, limit), period);
         service_state.periods.wait(usage, duration, read).await
     };
-    let header = Some(call.server().headers().at(call.server().revision()));
+    let header = Some(resources.headers.at(resources.server().revision()));
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-    Ok(ActivityResponse { header, period, ..response })
+    ActivityResponse { header, period, ..response }
 }
 
 /// Returns the connections that have granted or renewed the requested leases.

@@ -2,23 +2,32 @@
 
 mod series;
 
+use crate::audit::AuditLog;
+use crate::limits::ConnectionPermits;
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
-use api::quoratepb::{CertificateFile, FactsRequest, FactsResponse, Link, Sample, SeriesResponse};
+use crate::metrics::process::Memory;
+use api::quoratepb::rejection::Cause;
+use api::quoratepb::{
+    CertificateFile, FactsRequest, FactsResponse, FailedConnection, Link, Rejection, Sample,
+    SeriesResponse,
+};
 use config::{ServerSettings, Url, log};
-use mvcc::Read as _;
+use mvcc::{Read as _, SizeQuery};
 use net::{Endpoint, TlsOptions};
 use parking_lot::Mutex;
 use series::Series;
+use server::metrics::HistogramSnapshot;
 use server::{AutoCompaction, Config, Server};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
 
-const OBSERVATION: Duration = Duration::from_secs(1);
+pub(crate) const OBSERVATION: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The facts that do not change while the member runs.
 #[derive(Debug, Default)]
@@ -63,6 +72,8 @@ pub(crate) struct Vitals {
     server: Server,
     requests: Arc<RequestMetrics>,
     setup: Setup,
+    audit: Option<Arc<AuditLog>>,
+    pub client_permits: OnceLock<ConnectionPermits>,
     started: (Instant, i64),
     series: Mutex<Series>,
     /// The number of requests for snapshots, and the time at which it has last changed.
@@ -78,12 +89,19 @@ fn unix_millis() -> i64 {
 }
 
 impl Vitals {
-    pub(crate) fn new(server: Server, requests: Arc<RequestMetrics>, setup: Setup) -> Self {
+    pub(crate) fn new(
+        server: Server,
+        requests: Arc<RequestMetrics>,
+        setup: Setup,
+        audit: Option<Arc<AuditLog>>,
+    ) -> Self {
         let series = Mutex::new(Series::new(Sample::default()));
         let vitals = Self {
             server,
             requests,
             setup,
+            audit,
+            client_permits: OnceLock::new(),
             started: (Instant::now(), unix_millis()),
             series,
             snapshots: Mutex::default(),
@@ -94,6 +112,7 @@ impl Vitals {
 
     /// Takes samples until the member stops.
     pub(crate) async fn record(self: Arc<Self>) {
+        let mut earlier_writes = Vec::new();
         loop {
             log::name_members(
                 self.server.cluster().members().map(|member| (member.id, member.name.clone())),
@@ -108,20 +127,18 @@ impl Vitals {
             {
                 return;
             }
+            let (writes, memory_bytes) =
+                (self.write_times().buckets, Memory::read().resident_private as f64);
+            let write_p99_seconds = series::percentile(0.99, &earlier_writes, &writes);
+            earlier_writes = writes;
             let mut series = self.series.lock();
-            series.push(self.totals());
+            series.push(Sample { write_p99_seconds, memory_bytes, ..self.totals() });
         }
     }
 
     fn totals(&self) -> Sample {
         let (metrics, status, time) = (self.server.metrics(), self.server.status(), unix_millis());
-        let writes = apply::Op::ALL
-            .iter()
-            .filter(|op| **op != apply::Op::Range)
-            .map(|op| metrics.requests.of(*op));
-        let writes = writes.flat_map(|outcomes| [outcomes.good.read(), outcomes.bad.read()]);
-        let (writes, write_seconds) = writes
-            .fold((0.0, 0.0), |(count, sum), read| (count + read.count as f64, sum + read.sum));
+        let writes = self.write_times();
         let (syncs, calls, mut snapshots) =
             (metrics.log.syncs.read(), self.requests.started_calls(), self.snapshots.lock());
         if calls[Method::Snapshot.index()] > snapshots.0 {
@@ -131,8 +148,8 @@ impl Vitals {
             time,
             seconds: self.started.0.elapsed().as_secs_f64(),
             requests: calls.iter().sum::<u64>() as f64,
-            writes,
-            write_seconds,
+            writes: writes.count as f64,
+            write_seconds: writes.sum,
             syncs: syncs.count as f64,
             sync_seconds: syncs.sum,
             // The first leader of a process is no news.
@@ -141,7 +158,22 @@ impl Vitals {
             size_bytes: status.size_bytes as f64,
             apply_lag: status.committed.saturating_sub(status.applied) as f64,
             backup_lag_seconds: self.server.backup_status().unwrap_or_default().lag.as_secs_f64(),
+            ..Sample::default()
         }
+    }
+
+    /// Returns the times of all requests that were added to the log.
+    fn write_times(&self) -> HistogramSnapshot {
+        let requests = apply::Op::ALL
+            .iter()
+            .filter(|op| **op != apply::Op::Range)
+            .map(|op| self.server.metrics().requests.of(*op));
+        let histograms = requests.flat_map(|outcomes| [outcomes.good.read(), outcomes.bad.read()]);
+        let sum = histograms.reduce(|mut sum, other| {
+            sum.buckets.iter_mut().zip(other.buckets).for_each(|(sum, (_, count))| sum.1 += count);
+            HistogramSnapshot { count: sum.count + other.count, sum: sum.sum + other.sum, ..sum }
+        });
+        sum.expect("there are writes among the requests")
     }
 
     pub(crate) fn series(&self, after: i64) -> SeriesResponse {
@@ -166,8 +198,12 @@ impl Vitals {
             };
             (Vec::from_iter(paths.iter().filter_map(file)), disk.free_disk_bytes())
         });
-        let (links, files, ()) = tokio::join!(
-            server.round_trips(OBSERVATION * 3 / 2),
+        let (links, failed_connections, write, read, history_share, files, ()) = tokio::join!(
+            server.round_trips(PROBE_TIMEOUT),
+            server.failed_connections(PROBE_TIMEOUT),
+            server.probe_write(PROBE_TIMEOUT),
+            timeout(PROBE_TIMEOUT, server.linearizable()),
+            self.history_share(),
             timeout(OBSERVATION, files),
             sleep(OBSERVATION)
         );
@@ -219,7 +255,44 @@ impl Vitals {
             } else {
                 Vec::new()
             },
+            is_serving: matches!(read, Ok(Ok(()))),
+            write_error: write.err().unwrap_or_default().to_owned(),
+            failed_connections: failed_connections
+                .into_iter()
+                .map(|(member, error)| FailedConnection { member, error })
+                .collect(),
+            rejections: self.rejections(),
+            has_authentication: server.is_auth_enabled(),
+            history_share: history_share.unwrap_or_default(),
+            ..FactsResponse::default()
         }
+    }
+
+    fn rejections(&self) -> Vec<Rejection> {
+        let audit = self.audit.as_ref().and_then(|log| log.rejection());
+        let is_full = self.client_permits.get().is_some_and(|permits| permits.available() == 0);
+        let connections =
+            is_full.then(|| "it has reached its limit of client connections".to_owned());
+        let causes = [(Cause::AuditLog, audit), (Cause::Connections, connections)];
+        causes
+            .into_iter()
+            .filter_map(|(cause, error)| Some(Rejection { cause: cause.into(), error: error? }))
+            .collect()
+    }
+
+    /// Visits all keys, so it does that only if more than half of the quota is used, and only for a limited time.
+    async fn history_share(&self) -> Option<f64> {
+        self.server
+            .config()
+            .quota_bytes
+            .filter(|quota| self.server.status().size_bytes > quota / 2)?;
+        let (view, deadline) = (self.server.view(), Instant::now() + OBSERVATION);
+        let query = SizeQuery { prefix: <_>::default(), depth: 1, rows: 1 };
+        let scan = tokio::task::spawn_blocking(move || {
+            view.key_sizes(&query, || Instant::now() > deadline)
+        });
+        let (_, total) = scan.await.ok()??;
+        Some(total.old_bytes as f64 / (total.bytes + total.old_bytes).max(1) as f64)
     }
 
     /// Returns the number and the total time of the newest syncs that are enough to judge the disk.

@@ -29,9 +29,28 @@ pub(super) fn between(start: &Sample, end: Sample) -> Sample {
     }
 }
 
+/// Estimates a percentile of the values between two readings of a histogram's cumulative buckets.
+pub(super) fn percentile(share: f64, earlier: &[(f64, u64)], later: &[(f64, u64)]) -> f64 {
+    let earlier = earlier.iter().map(|(_, count)| *count).chain(std::iter::repeat(0));
+    let buckets = Vec::from_iter(
+        later
+            .iter()
+            .zip(earlier)
+            .map(|((bound, count), earlier)| (*bound, count.saturating_sub(earlier) as f64)),
+    );
+    let (rank, mut below) = (share * buckets.last().map_or(0.0, |(_, count)| *count), (0.0, 0.0));
+    for (bound, count) in buckets {
+        if count > rank {
+            return below.0 + (bound - below.0) * (rank - below.1) / (count - below.1);
+        }
+        below = (bound, count);
+    }
+    0.0
+}
+
 impl Series {
     pub(super) fn new(totals: Sample) -> Self {
-        Self { totals, samples: VecDeque::new() }
+        Self { totals, samples: VecDeque::with_capacity(SAMPLES_MAX) }
     }
 
     pub(super) fn current(&self, totals: Sample) -> Sample {
@@ -69,6 +88,17 @@ impl Series {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_percentile_covers_only_the_latest_period() {
+        let (earlier, later) =
+            ([(1.0, 0), (2.0, 0), (4.0, 50)], [(1.0, 98), (2.0, 100), (4.0, 150)]);
+        assert_eq!(
+            [percentile(0.99, &earlier, &later), percentile(0.99, &later, &later)]
+                .map(|time| time.to_string()),
+            ["1.5", "0"]
+        );
+    }
 
     #[test]
     fn a_week_needs_little_memory_and_compactions_do_not_count_as_growth() {

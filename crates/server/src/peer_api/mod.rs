@@ -15,10 +15,12 @@ mod leader;
 #[cfg(test)]
 pub(crate) mod mock;
 mod promotion_check;
+mod relay;
 pub(crate) mod request_body;
 mod responses;
 
 pub(crate) use bodies::{HashKvRequest, HashKvResponse, HistoryResponse, Versions};
+pub use relay::RELAY_PREFIX;
 pub use responses::PeerPaths;
 pub(crate) use responses::WithFallback;
 

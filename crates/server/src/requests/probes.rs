@@ -2,36 +2,86 @@
 
 use crate::Server;
 use crate::peers::join_all_small::join_all_small;
-use peer::PeerRequest;
+use api::etcdserverpb::AlarmType;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use peer::{PeerRequest, PeerUrl};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The first request may have to open a connection.
 const PROBES: usize = 3;
+const PROBE_PATH: &str = "/raft/probing";
+const PROBE_BYTES_MAX: usize = 4 << 10;
+/// With this, a request does not fit into one packet.
+const PADDING_BYTES: usize = 2000;
+const POLL_PERIOD: Duration = Duration::from_millis(20);
+
+/// Returns false if the deadline passes first.
+async fn becomes_true(deadline: Instant, condition: impl Fn() -> bool) -> bool {
+    while !condition() && Instant::now() < deadline {
+        sleep(POLL_PERIOD).await;
+    }
+    condition()
+}
 
 impl Server {
-    /// Returns the shortest round trip to each peer that responds within `limit`.
+    /// Returns the shortest round trip to each peer that exchanges raft messages with this member, and responds within `limit`.
     #[doc(hidden)]
     pub async fn round_trips(&self, limit: Duration) -> Vec<(u64, Duration)> {
         let (deadline, request) =
-            (Instant::now() + limit, &PeerRequest::get("/raft/probing", 4 << 10));
-        let probes = self.peers().into_iter().filter(|(_, is_active)| *is_active).map(
-            |(id, _)| async move {
-                let mut times = Vec::new();
-                for _ in 0..PROBES {
-                    let sent = Instant::now();
-                    times.extend(
-                        timeout_at(deadline, self.transport.request(id, request))
-                            .await
-                            .ok()
-                            .and_then(Result::ok)
-                            .map(|_| sent.elapsed()),
-                    );
+            (Instant::now() + limit, &PeerRequest::get(PROBE_PATH, PROBE_BYTES_MAX));
+        let probes = self.peers().into_iter().map(|(id, _)| async move {
+            becomes_true(deadline, || self.peers().contains(&(id, true))).await.then_some(())?;
+            let mut times = Vec::new();
+            for _ in 0..PROBES {
+                let sent = Instant::now();
+                if let Ok(Ok(_)) = timeout_at(deadline, self.transport.request(id, request)).await {
+                    times.push(sent.elapsed());
                 }
-                Some((id, times.into_iter().min()?))
-            },
-        );
+            }
+            Some((id, times.into_iter().min()?))
+        });
         join_all_small(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the peers to which this member cannot send a large request on a new connection, with the errors. Open
+    /// connections outlive their certificates, so they prove nothing about the time after a restart.
+    #[doc(hidden)]
+    pub async fn failed_connections(&self, limit: Duration) -> Vec<(u64, String)> {
+        let (cluster, path) =
+            (self.cluster(), &format!("{PROBE_PATH}?{}", "0".repeat(PADDING_BYTES)));
+        let probes =
+            cluster.members().filter(|member| member.id != self.id()).map(|member| async move {
+                let urls = Vec::from_iter(
+                    member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()),
+                );
+                let attempts = urls
+                    .iter()
+                    .map(|url| peer::get(&self.dialer, url, path, limit, PROBE_BYTES_MAX));
+                let errors: Option<Vec<_>> = join_all_small(attempts)
+                    .await
+                    .into_iter()
+                    .map(|result| Some(result.err()?.to_string()))
+                    .collect();
+                Some((member.id, errors?.join("; ")))
+            });
+        join_all_small(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Sends an entry without an effect through the log, and waits until this member has applied it and synced its log.
+    #[doc(hidden)]
+    pub async fn probe_write(&self, limit: Duration) -> Result<(), &'static str> {
+        let (deadline, syncs) = (Instant::now() + limit, || self.metrics().log.syncs.read().count);
+        let earlier_syncs = syncs();
+        let applied =
+            timeout_at(deadline, self.change_alarm(AlarmAction::Get, AlarmType::None, 0)).await;
+        // A follower can apply an entry that only the others have stored.
+        let is_synced = || self.config().unsafe_no_fsync || syncs() > earlier_syncs;
+        match applied {
+            Ok(Ok(())) if becomes_true(deadline, is_synced).await => Ok(()),
+            Ok(Ok(())) => Err("its disk has not synced a new entry"),
+            _ => Err("it has not applied a new entry"),
+        }
     }
 
     /// Returns the free bytes on the fuller one of the disks of the log and the store. Blocks.

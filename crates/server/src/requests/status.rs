@@ -169,6 +169,12 @@ impl Server {
         self.shared.rules_version()
     }
 
+    /// Increases [`Server::rules_version`], after a change of rules that are not in the store.
+    #[doc(hidden)]
+    pub fn rules_changed(&self) {
+        self.shared.rules_changed();
+    }
+
     /// Returns the active alarms, as last applied here.
     #[must_use]
     pub fn alarms(&self) -> Arc<Vec<AlarmMember>> {

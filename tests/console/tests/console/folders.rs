@@ -112,3 +112,25 @@ fn an_import_restores_an_export_except_for_locks_and_busy_keys() {
         .map(|name| console.get(format!("/app/{name}")));
     assert_eq!(json!(values), json!(["\u{fffd}", "newer", "old", null, null]));
 }
+
+#[test]
+fn an_import_reads_the_output_of_etcdctl_and_erases_no_value() {
+    let (console, browser) = Story::start();
+    let lease = i64::MAX - 1;
+    console.call(0, "lease/grant", &json!({"ID": lease.to_string(), "TTL": 600}));
+    console.put("/app/a", "old");
+    browser.open(&format!("{}/#keys?prefix=/app/", console.url));
+    browser.click("Import");
+    let output = |kvs| format!("{:#}", json!({"header": {}, "kvs": kvs}));
+    choose_file(&browser, &output(json!([{"key": base64("/app/a"), "mod_revision": 2}])));
+    browser.see("without --keys-only");
+    let kvs = json!([{"key": base64("/app/b"), "value": base64("new"), "mod_revision": 2, "lease": lease}]);
+    choose_file(&browser, &(output(kvs) + r#"[{"key": "/app/a", "value": "}\"["}]"#));
+    browser.click("Import 2 keys");
+    browser.see("Imported 2 keys");
+    assert_eq!(console.get("/app/a").unwrap(), "}\"[");
+    assert_eq!(
+        console.call(0, "kv/range", &json!({"key": base64("/app/b")}))["kvs"][0]["lease"],
+        lease.to_string()
+    );
+}

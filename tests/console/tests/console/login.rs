@@ -79,6 +79,7 @@ fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
         let range = json!({"permType": kind, "key": base64(prefix), "range_end": base64(prefix_end(prefix))});
         console.call(0, "auth/role/grant", &json!({"name": "ann", "perm": range}));
     }
+    console.put("__quorate/limits/prefix//team/", "keys=7");
     console.enable_auth();
     let log_in = |user| {
         browser.fill("User", user);
@@ -103,6 +104,7 @@ fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
         ("changes?recent=100000", "/team/ann/a", ""),
         ("cluster", "Follower", ""),
         ("access", "write /team/ann/", ""),
+        ("access", "keys: 2 of 7", ""),
     ] {
         browser.open(&format!("{}/#{page}", console.url));
         browser.see(text);
@@ -115,4 +117,5 @@ fn users_see_their_rights_and_only_the_pages_and_buttons_for_them() {
     log_in("guest");
     browser.see("Your rights");
     see_all("#views a", "Cluster,Access");
+    browser.see_no("Your limits");
 }

@@ -120,4 +120,5 @@ fn a_client_above_a_limit_is_shown_with_its_rule() {
         console.put("/<b>/a", "1");
     }
     browser.see("bytes of prefix /<b>/");
+    browser.wait("/bytes: [1-9].* of 0 .*only reports/s.test(document.querySelector('[aria-label=Rules]').innerText)");
 }

@@ -3,6 +3,9 @@
 use process::{free_address, subject};
 use quorate_kubernetes::{ControlPlane, Store};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -14,7 +17,7 @@ fn has_socket(pid: u32, address: SocketAddr) -> bool {
     let rows = sockets.lines().map(|line| Vec::from_iter(line.split_whitespace()));
     let rows = rows.filter(|row| row[1].ends_with(&format!(":{:04X}", address.port())));
     let names = Vec::from_iter(rows.map(|row| format!("socket:[{}]", row[9])));
-    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("the member runs").flatten();
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     files
         .filter_map(|file| file.path().read_link().ok())
         .any(|link| names.iter().any(|name| link.as_os_str() == &**name))
@@ -23,18 +26,20 @@ fn has_socket(pid: u32, address: SocketAddr) -> bool {
 /// Forwards connections to a member. Once `is_cut` is set, those that `is_affected` selects by their source fall silent.
 async fn relay(
     listener: TcpListener,
-    target: String,
+    target: SocketAddr,
     is_cut: watch::Receiver<bool>,
-    is_affected: impl Fn(SocketAddr) -> bool,
+    is_affected: impl Fn(SocketAddr) -> bool + Clone + Send + Sync + 'static,
 ) {
     while let Ok((mut client, source)) = listener.accept().await {
-        let mut member = TcpStream::connect(&target).await.expect("the member runs");
-        let (is_affected, mut is_cut) = (is_affected(source), is_cut.clone());
+        let Ok(mut member) = TcpStream::connect(target).await else { continue };
+        let (is_affected, mut is_cut) = (is_affected.clone(), is_cut.clone());
         tokio::spawn(async move {
             drop((client.set_nodelay(true), member.set_nodelay(true)));
+            let falls_silent =
+                async { is_cut.wait_for(|is_cut| *is_cut).await.is_ok() && is_affected(source) };
             tokio::select! {
                 biased;
-                _ = is_cut.wait_for(|is_cut| *is_cut), if is_affected => {}
+                true = falls_silent => {}
                 _ = tokio::io::copy_bidirectional(&mut client, &mut member) => return,
             }
             std::future::pending::<()>().await;
@@ -48,16 +53,20 @@ async fn no_controller_loses_its_leadership_beside_a_member_that_is_cut_off() {
     let Some(mut plane) = ControlPlane::start_with(&subject(), &[], &[], &defaults).await else {
         return;
     };
-    let (bad, (cut, is_cut)) = (plane.store.leader().await, watch::channel(false));
-    let pid = plane.store.process_ids().nth(bad).expect("all members run");
+    let (bad, pid, (cut, is_cut)) = (0, Arc::<AtomicU32>::default(), watch::channel(false));
     let listed = plane.store.query(0, &["member", "list"]);
     for member in listed["members"].as_array().expect("the members are listed") {
-        let (address, is_bad) = (free_address(), member["name"] == format!("m{bad}"));
-        let target = member["peerURLs"][0].as_str().unwrap().replace("https://", "");
-        let listener = TcpListener::bind(address).await.unwrap();
-        tokio::spawn(relay(listener, target, is_cut.clone(), move |source| {
-            is_bad || has_socket(pid, source)
-        }));
+        let (address, is_bad, pid) =
+            (free_address(), member["name"] == format!("m{bad}"), Arc::clone(&pid));
+        let target =
+            member["peerURLs"][0].as_str().unwrap().replace("https://", "").parse().unwrap();
+        let is_affected = move |source| is_bad || has_socket(pid.load(Relaxed), source);
+        tokio::spawn(relay(
+            TcpListener::bind(address).await.unwrap(),
+            target,
+            is_cut.clone(),
+            is_affected,
+        ));
         let (id, url) = (
             format!("{:x}", member["ID"].as_u64().unwrap()),
             format!("--peer-urls=https://{address}"),
@@ -65,6 +74,10 @@ async fn no_controller_loses_its_leadership_beside_a_member_that_is_cut_off() {
         assert!(plane.store.query(0, &["member", "update", &id, &url]).is_object());
         sleep(Duration::from_secs(6)).await;
     }
+    // No connection of this member may remain from the time before the relays.
+    plane.store.stop(bad).await;
+    plane.store.start().await;
+    pid.store(plane.store.process_ids().nth(bad).expect("all members run"), Relaxed);
 
     cut.send_replace(true);
     sleep(Duration::from_secs(60)).await;

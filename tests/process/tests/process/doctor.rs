@@ -91,6 +91,18 @@ impl Patient {
         }
     }
 
+    /// Waits until the doctor prints a text, and returns its success and its output.
+    fn expect_text(&self, flags: &str, text: &str) -> (bool, String) {
+        let started = Instant::now();
+        loop {
+            let (has_succeeded, output) = self.doctor(flags);
+            if output.contains(text) {
+                return (has_succeeded, output);
+            }
+            assert!(started.elapsed() < TIMEOUT, "expected {text:?}: {output}");
+        }
+    }
+
     fn apply_remedy(&self, check: &str, text: &str) {
         let (has_worked, output) =
             self.shell(self.expect(check, text)["command"].as_str().expect("there is a command"));
@@ -174,6 +186,12 @@ async fn a_nearly_full_store_no_compaction_and_a_noisy_client() {
     (0..50).for_each(|_| patient.add_writer(Duration::from_millis(50), 1));
     patient.apply_remedy("noisy-client", "127.0.0.1");
     patient.expect("", "");
+
+    client.put("__quorate/limits/address/127.0.0.1", "request-rate=0").await.unwrap();
+    patient.apply_remedy("limit", "rejects all requests");
+    patient.load.abort_all();
+    patient.expect("", "");
+    client.put("quiet", "").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -242,6 +260,8 @@ async fn members_of_etcd_are_judged_by_their_metrics() {
     let mut patient =
         Patient::start(&[etcd.clone(), etcd, subject()], Options::without_sync()).await;
     patient.expect("", "");
+    patient.expect_text("", "partly examined");
+    patient.expect_text("--before-stop m2", "can be stopped");
     patient.restart(1, |member| member.add_flag("--quota-backend-bytes=1000000000"));
     patient.expect("settings", "m1 has 1000000000");
     assert!(patient.doctor("").1.contains("different releases"));
@@ -264,6 +284,7 @@ async fn a_bundle_has_no_secrets() {
     .await;
     patient.load.abort_all();
     let (member, client) = (&patient.cluster.members[0], client(&patient.cluster.members));
+    client.put("__quorate/limits/prefix//NAMED/full/", "keys=0").await.unwrap();
     let put = client::Put::new("/NAMED/key", "MARKED");
     client.txn().when(Compare::value("/NAMED/key").equal("MARKED")).or_else(put).await.unwrap();
     client.get("/NAMED/").prefix().await.unwrap();
@@ -282,6 +303,12 @@ async fn a_bundle_has_no_secrets() {
         }
         content
     };
+    for flags in ["--bundle=c.tgz >&2; cat c.tgz", "--bundle -"] {
+        assert!(
+            patient.doctor(&format!("{flags} | tar -tz")).1.contains("findings.txt"),
+            "{flags}"
+        );
+    }
     let plain = bundle("");
     assert!(!plain.contains("MARKED") && !plain.contains("NAMED"));
 
@@ -296,5 +323,77 @@ async fn a_bundle_has_no_secrets() {
             named.lines().find(|line| line.is_ascii() && line.len() > 20 && line.contains(secret)),
             None
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_endpoint_shows_an_idle_member_whose_disk_hangs() {
+    let hidden = format!("--advertise-client-urls=http://{}", quorate_process::free_address());
+    let mut patient =
+        Patient::of_quorate(Options::default().with_rare_elections().flag(&hidden)).await;
+    patient.load.abort_all();
+    patient.thresholds += ",sync-seconds=9";
+    patient.cluster.transfer_leadership(0).await;
+    patient.expect_text("", "The cluster is well");
+    assert!(patient.expect_text("--before-stop m1", "can be stopped").0);
+
+    let member = &patient.cluster.members[2];
+    if !member.has_failpoints() {
+        return testkit::installed::report_skipped("a build with fail points");
+    }
+    member.set_failpoint("diskSync", "sleep(600000)").unwrap();
+    let (can_stop, reason) = patient.doctor("--before-stop m1");
+    assert!(!can_stop && reason.contains("m2 is not ready"), "{reason}");
+    assert!(!patient.expect_text("", "tolerated: 0").0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_audit_log_and_a_lost_quorum_with_a_password() {
+    let mut patient = Patient::of_quorate(Options::without_sync().flag("--bcrypt-cost=4")).await;
+    patient.restart(1, |member| {
+        member.add_flag("--audit-log=/dev/full");
+        member.add_flag("--audit-log-on-error=reject");
+    });
+    patient.expect("audit-log", "m1 rejects all writes");
+
+    users::enable(&patient.cluster.members[0]).await;
+    patient.cluster.members[1..].iter_mut().for_each(Server::kill);
+    let flags =
+        format!("--user root:{} --bundle=b.tgz; tar -xOf b.tgz; rm b.tgz", users::ROOT_PASSWORD);
+    let (_, output) = patient.expect_text(&flags, "no connection to the members");
+    let ids = [1, 2].map(|index| format!("{:x}", patient.cluster.id(index)));
+    let evidence = output.lines().find(|line| line.contains("Evidence")).unwrap();
+    assert!(
+        ids.iter().all(|id| evidence.contains(id)) && output.contains("etcd_server_has_leader 0"),
+        "{output}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remedies_for_a_full_store_of_etcd_end_the_alarm() {
+    let Some(etcd) = Program::current_etcd() else { return };
+    let mut patient =
+        Patient::start(&[etcd], Options::without_sync().flag("--quota-backend-bytes=8000000"))
+            .await;
+    patient.load.abort_all();
+    let client = client(&patient.cluster.members);
+    while client.put("large", vec![0; 100_000]).await.is_ok() {}
+    for command in ["compaction --physical", "defrag", "alarm disarm"] {
+        patient.apply_remedy("quota", command);
+    }
+    patient.expect("", "");
+    client.put("quiet", "").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_member_gets_facts_at_the_peer_port() {
+    let patient = Patient::of_quorate(Options::without_sync()).await;
+    let sender = [&[9][..], &patient.cluster.id(1).to_le_bytes()].concat();
+    std::fs::write(patient.folder.path().join("request"), sender).unwrap();
+    for name in ["facts", "held-rules"] {
+        let url =
+            format!("http://{}/quorate/relay/{name}", patient.cluster.members[0].peer_address());
+        let (_, output) = patient.shell(&format!("curl -s --data-binary @request {url}"));
+        assert!(output.contains("has not confirmed"), "{output}");
     }
 }

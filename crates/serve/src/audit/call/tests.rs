@@ -51,9 +51,13 @@ fn rows() -> Vec<Row> {
         (Method::DoctorFacts, Read),
         (Method::DoctorSeries, Read),
         (Method::LimitsEffects, Read),
+        (Method::RulesList, Read),
+        (Method::ExaminationCollect, Read),
         (Method::PastTimes, Read),
         (Method::UsageLeaseClients, Read),
     ];
+    let hold = api::quoratepb::HoldRequest { key: "k".into(), value: "keys=1".into() };
+    rows.push(row(Method::RulesHold, Change, &hold, r#"{"key":"k","limits":"keys=1"}"#));
     rows.extend(without_fields.map(|(method, class)| row(method, class, &(), "{}")));
     rows
 }

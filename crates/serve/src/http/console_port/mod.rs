@@ -21,8 +21,11 @@ use http::{HeaderValue, Request, header};
 use net::{Endpoint, TlsOptions};
 use std::net::SocketAddr;
 
-/// The only call that the client port lacks. It makes this member a client of all others.
+/// A call that the client port lacks. It makes this member a client of all others.
 const DOCTOR_PATH: &str = "/v3/doctor/report";
+
+/// Lists the ids of the peers without a connection, while there is no leader and so no login. `/metrics` shows the same.
+const MISSING_PATH: &str = "/v3/doctor/missing";
 
 /// The handler of a console port.
 #[derive(Debug)]
@@ -131,6 +134,17 @@ impl ConsolePort {
             head.extensions.insert(Remote { id, tls: self.tls.clone() });
         }
         let caller = caller.without_certificate();
+        if path == MISSING_PATH {
+            let server = self.grpc.resources.server();
+            let missing = server
+                .peers()
+                .into_iter()
+                .filter(|(_, is_active)| !is_active && !server.has_leader());
+            let ids = Vec::from_iter(missing.map(|(id, _)| member::format_id(id)));
+            return Ok(gateway::json_response(Ok(
+                serde_json::json!({ "members": ids }).to_string()
+            )));
+        }
         if path == DOCTOR_PATH {
             let remote = Remote { id: self.grpc.resources.server().id(), tls: self.tls.clone() };
             return Ok(gateway::json_response(

@@ -54,7 +54,9 @@ fn invalid_values(path: &str, flag: &Flag) -> Vec<Case> {
     let name = flag.name;
     let value = match flag.kind {
         Kind::Text => return vec![Case::parse(&format!("{path} --{name}"))],
-        Kind::Switch => return vec![Case::parse(&format!("{path} --{name}=maybe"))],
+        Kind::Switch | Kind::OptionalText => {
+            return vec![Case::parse(&format!("{path} --{name}=maybe"))];
+        }
         Kind::Int | Kind::Uint => "1x",
         Kind::Duration => "5",
         Kind::List => "a\"",

@@ -122,3 +122,67 @@ async fn a_user_stays_within_its_counts_and_cannot_change_its_rule() {
     drop(watcher);
     wait_until("the next watcher", async || ann.watch("/b").await.is_ok()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rule_holds_in_a_full_store_through_restarts_and_is_written_later() {
+    let options = Options::without_sync().flag("--quota-backend-bytes=3MB");
+    let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
+    let all = client(&cluster.members);
+    for number in 0.. {
+        if is_refused(
+            &all.put(format!("/full/{number}"), vec![0; 200_000]).await,
+            EtcdError::NoSpace,
+        ) {
+            break;
+        }
+    }
+    for name in ["127.0.0.0/8", "10.0.0.7:51234"] {
+        let output =
+            run(&cluster.members[0], &format!("limit set address {name} --request-rate 0"));
+        assert!(output.contains("in memory"), "{output}");
+    }
+    assert!(run(&cluster.members[1], "limit remove address 10.0.0.7").contains("request-rate=0"));
+    for member in &mut cluster.members {
+        member.kill();
+        member.add_flag("--quota-backend-bytes=30MB");
+        block_in_place(|| member.restart());
+        let own = client(from_ref(member));
+        wait_until("the member has the rule", async || {
+            is_refused(&own.get("a").await, EtcdError::TooManyRequests)
+        })
+        .await;
+    }
+    wait_until("the rule is written", async || {
+        run(&cluster.members[0], "alarm disarm");
+        run(&cluster.members[2], "limit list") == "address  127.0.0.0/8  request-rate=0\n"
+    })
+    .await;
+    assert_eq!(all.get("__quorate/limits/").prefix().await.unwrap().count, 1);
+    cluster.members.iter().for_each(|member| drop(run(member, "limit remove address 127.0.0.0/8")));
+    wait_until("the rule has ended", async || all.put("a", "").await.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_team_sees_the_use_of_its_own_limits() {
+    let server = Server::start(&subject(), Options::without_sync().flag("--bcrypt-cost=4"));
+    assert!(run(&server, "limit set prefix /teams/* --keys 1").contains("no wildcard"));
+    for line in [
+        "limit set prefix /a/ --keys 4",
+        "limit set user ann --leases 2",
+        "limit set user bob --leases 2",
+        "put /a/1 x",
+        "user add ann:pw",
+        "role add a",
+        "role grant-permission a readwrite /a/ --prefix",
+        "user grant-role ann a",
+    ] {
+        run(&server, line);
+    }
+    users::enable(&server).await;
+    run(&server, "--user=ann:pw lease grant 600");
+    assert_eq!(
+        run(&server, "--user=ann:pw limit list"),
+        "prefix  /a/  keys=4    keys 25 %\nuser    ann  leases=2  leases 50 %\n"
+    );
+    assert!(run(&server, "--user=ann:pw limit remove user ann").contains("permission denied"));
+}

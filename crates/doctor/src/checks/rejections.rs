@@ -1,0 +1,83 @@
+//! Members and limits that reject requests.
+
+use super::{Checks, join};
+use crate::shell_word;
+use api::quoratepb::rejection::Cause;
+use api::quoratepb::{LimitUse, RuleUse};
+use std::collections::BTreeMap;
+
+pub(super) fn members(checks: &mut Checks<'_>) {
+    for (member, _, facts) in checks.cluster.facts() {
+        for rejection in &facts.rejections {
+            let (check, effect, remedy) = match rejection.cause() {
+                Cause::AuditLog => (
+                    "audit-log",
+                    "rejects all writes, because it cannot write its audit log",
+                    "Free or repair the disk of its --audit-log. The member then continues by itself.",
+                ),
+                Cause::Connections => (
+                    "connections",
+                    "accepts no new clients",
+                    "Stop the client that opens too many connections, or raise the member's limit of open files.",
+                ),
+            };
+            checks
+                .problem(check, format!("{} {effect}.", member.name()))
+                .evidence(&rejection.error)
+                .remedy(remedy);
+        }
+    }
+}
+
+pub(super) fn limits(checks: &mut Checks<'_>) {
+    let all = || checks.cluster.facts().map(|(_, _, facts)| facts);
+    let mut rules = BTreeMap::<&str, Vec<&RuleUse>>::new();
+    for rule in all().flat_map(|facts| &facts.rules).filter(|rule| !rule.is_report_only) {
+        rules.entry(&rule.target).or_default().push(rule);
+    }
+    let rejected =
+        Vec::from_iter(all().flat_map(|facts| &facts.effects).filter(|effect| effect.rejected > 0));
+    for (target, copies) in rules {
+        let limits = || copies.iter().flat_map(|rule| &rule.limits);
+        let is_its_limit =
+            |name: &str| name.split_once(" of ").is_some_and(|(_, named)| named == target);
+        let count: i64 = rejected
+            .iter()
+            .filter(|effect| is_its_limit(&effect.limit))
+            .map(|effect| effect.rejected)
+            .sum();
+        let is_reached = |limit: &&LimitUse| limit.used >= limit.max;
+        if count == 0 && limits().all(|limit| !is_reached(&limit)) {
+            continue;
+        }
+        let stops_us = copies.iter().any(|rule| rule.applies_to_caller)
+            && limits().any(|limit| {
+                limit.max == 0 && matches!(&*limit.name, "request-rate" | "connections")
+            });
+        let effect = if stops_us {
+            "rejects all requests of clients like this one"
+        } else {
+            "rejects requests"
+        };
+        let (kind, name) = target.split_once(' ').unwrap_or_default();
+        checks
+            .add("limit", stops_us, format!("The limit for the {target} {effect}."))
+            .evidence(format!("{}; recently rejected: {count}", copies[0].value))
+            .remedy("If that is not intended, raise or remove the limit. Nothing then protects the others from this load:")
+            .command(format!("limit remove -- {kind} {}", shell_word(name)));
+    }
+    let mut overloaded = Vec::from_iter(
+        rejected
+            .iter()
+            .filter(|effect| !effect.limit.contains(" of "))
+            .map(|effect| format!("{} ({})", effect.client, effect.limit)),
+    );
+    overloaded.sort();
+    overloaded.dedup();
+    if !overloaded.is_empty() {
+        checks
+            .advice("overload", "Members have rejected requests, because they were overloaded.")
+            .evidence(join(overloaded.into_iter().take(10)))
+            .remedy("Slow these clients down, or raise --memory-budget.");
+    }
+}
