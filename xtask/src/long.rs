@@ -213,6 +213,15 @@ pub const TESTS: &[Long] = &[
         steps: &["cargo xtask test -p quorate-kubernetes --test long helm:: -- --test-threads=1"],
     },
     Long {
+        name: "real-node",
+        property: "in real pods, upgrades, scaling, a lost volume and a restore lose no write",
+        duration: "25 min",
+        steps: &[
+            "cargo build --release -p quorate && cargo xtask package",
+            "tests/kubernetes/on-real-node \"${TMPDIR:-/tmp}/quorate-real-node\"",
+        ],
+    },
+    Long {
         name: "backup",
         property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
         duration: "20 min",

@@ -165,6 +165,12 @@ impl Call {
         if let Some(tls) = tls {
             config = config.tls(tls);
         }
+        let either = |names: [&str; 2]| {
+            names.into_iter().map(|name| self.variable(name)).find(|value| !value.is_empty())
+        };
+        if let Some(url) = either(["HTTPS_PROXY", "https_proxy"]) {
+            config = config.http_proxy(url, either(["NO_PROXY", "no_proxy"]).unwrap_or_default());
+        }
         // With a token, the client does not log in.
         if !token.is_empty() {
             config = config.token(token);

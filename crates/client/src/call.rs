@@ -62,7 +62,9 @@ impl Caller {
             Some(dialer) => Ok(dialer.clone()),
             None => Dialer::for_http2(&config.tls.clone().unwrap_or_default().0),
         };
-        let dialer = dialer.map_err(|error| Error::Invalid(error.to_string()))?;
+        let dialer = dialer
+            .map_err(|error| Error::Invalid(error.to_string()))?
+            .with_proxy(config.proxy.clone());
         let mut headers = HeaderMap::with_capacity(8);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));

@@ -41,6 +41,7 @@ pub struct Config {
     pub(crate) sync_interval: Option<Duration>,
     /// Replaces the dialer that is otherwise created from the other settings.
     pub(crate) dialer: Option<Dialer>,
+    pub(crate) proxy: Option<net::HttpProxy>,
 }
 
 /// Omits the password and the token, so that a program can log its settings.
@@ -76,6 +77,7 @@ impl Config {
             response_max: usize::MAX,
             sync_interval: None,
             dialer: None,
+            proxy: None,
         }
     }
 
@@ -153,6 +155,18 @@ impl Config {
     #[doc(hidden)]
     pub fn only(self, endpoint: &str) -> Config {
         Config { endpoints: vec![endpoint.to_owned()], sync_interval: None, ..self }
+    }
+
+    /// Connects through the proxy at `url`, except to the hosts in `exceptions`.
+    #[doc(hidden)]
+    pub fn http_proxy(self, url: &str, exceptions: &str) -> Config {
+        Config { proxy: Some(net::HttpProxy::new(url, exceptions)), ..self }
+    }
+
+    /// Returns a dialer for HTTP/1.1 with the same settings.
+    #[doc(hidden)]
+    pub fn http1_dialer(&self) -> std::result::Result<Dialer, net::Error> {
+        Ok(Dialer::new(&self.tls_options())?.with_proxy(self.proxy.clone()))
     }
 
     /// Returns the files for TLS.

@@ -224,6 +224,8 @@ flags! {
         "Preference for this member as leader (not in etcd)";
     LeaderPlacement: Switch, "leader-placement" = "true",
         "Pass the leadership to a better member (not in etcd)";
+    HoldClusterVersion: Switch, "hold-cluster-version" = "false",
+        "Keep the cluster version from rising (not in etcd)";
     PreVote: Switch, "pre-vote" = "true",
         "Use the Pre-Vote algorithm of raft";
     AutoCompactionRetention: Text, "auto-compaction-retention" = "0",
@@ -234,6 +236,10 @@ flags! {
         "Deprecated; ignored with a warning";
 }
 "Security" {
+    ClusterKeyFile: Path, "cluster-key-file" = "",
+        "Key file from which the member signs its certificates (not in etcd)";
+    TlsExtraNames: List, "tls-extra-names" = "",
+        "Further host names and addresses for those certificates";
     CertFile: Path, "cert-file" = "", "Certificate file of the client port (PEM)",
         key "client-transport-security.cert-file";
     KeyFile: Path, "key-file" = "", "Key file of that certificate",

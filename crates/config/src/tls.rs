@@ -69,8 +69,9 @@ pub(super) fn tls(
         ..common
     };
     let (client_auto, peer_auto) = (on(Flag::AutoTls), on(Flag::PeerAutoTls));
+    let has_cluster_key = path(Flag::ClusterKeyFile).is_some();
     for url in client_urls.iter().filter(|url| url.address.secure) {
-        if client.lacks_cert_and_key() && !client_auto {
+        if client.lacks_cert_and_key() && !client_auto && !has_cluster_key {
             let reason = format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",
                 url.text
@@ -81,7 +82,7 @@ pub(super) fn tls(
         client.check().map_err(|error| start_error(Flag::CertFile, &error.to_string()))?;
     }
     for url in peer_urls.iter().filter(|url| url.address.secure) {
-        if peer.lacks_cert_and_key() && !peer_auto {
+        if peer.lacks_cert_and_key() && !peer_auto && !has_cluster_key {
             let reason = format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.address.authority()

@@ -4,7 +4,8 @@
 use crate::metrics::Page;
 use api::etcdserverpb::{self as pb, StatusResponse};
 use api::quoratepb::{
-    ActivityRequest, ActivityResponse, CollectResponse, FactsRequest, FactsResponse,
+    ActivityRequest, ActivityResponse, CollectResponse, FactsRequest, FactsResponse, RulesRequest,
+    RulesResponse,
 };
 use bytes::Bytes;
 use client::{Client, Error, EtcdError};
@@ -109,8 +110,7 @@ fn reason(error: Error) -> String {
 impl Access {
     /// Uses the endpoints, the TLS settings and the user of a client.
     pub fn new(config: client::Config) -> client::Result<Self> {
-        let dialer = Dialer::new(&config.tls_options())
-            .map_err(|error| Error::Invalid(error.to_string()))?;
+        let dialer = config.http1_dialer().map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(Self {
             endpoints: config
                 .clone()
@@ -181,7 +181,13 @@ impl Access {
         let (earlier, _) = self.metrics(url).await?;
         sleep(Duration::from_millis(OBSERVED_MILLIS.into())).await;
         let (page, clock) = self.metrics(url).await?;
-        let facts = Some(page.facts_since(&earlier, sent));
+        // A user other than root still sees its own limits.
+        let rules: client::Result<RulesResponse> =
+            client.call("/quoratepb.Rules/List", &RulesRequest {}).await;
+        let facts = Some(FactsResponse {
+            rules: rules.unwrap_or_default().rules,
+            ..page.facts_since(&earlier, sent)
+        });
         Some(Observation { facts, clock, is_quorate: page.is_of_quorate(), ..<_>::default() })
     }
 
@@ -261,6 +267,14 @@ impl Access {
     /// Examines the members at their client URLs.
     async fn examine(&self, request: FactsRequest) -> client::Result<Cluster> {
         let members = match self.members().await {
+            // Compat: a gRPC proxy lists itself as the only member, without an id.
+            Ok(members) if members.iter().any(|member| member.id == 0) => {
+                return Ok(self
+                    .without_members(Error::Invalid(
+                        "this is a gRPC proxy, which hides the members".into(),
+                    ))
+                    .await);
+            }
             Ok(members) => members,
             Err(
                 error @ Error::Refused(
@@ -284,6 +298,15 @@ impl Access {
             .iter()
             .zip(join_all(urls.iter().map(|url| self.observe(url, request))).await)
             .collect();
+        let clusters = BTreeMap::from_iter(self.endpoints.iter().filter_map(|url| {
+            Some((observed[url].as_ref().ok()?.status.header?.cluster_id, &**url))
+        }));
+        if clusters.len() > 1 {
+            let urls = Vec::from_iter(clusters.into_values()).join(" and ");
+            return Err(Error::Invalid(format!(
+                "{urls} belong to different clusters: correct --endpoints"
+            )));
+        }
         let members = members.into_iter().map(|info| {
             let own = observed.values().flatten().find(|found| {
                 found.status.header.is_some_and(|header| header.member_id == info.id)

@@ -10,6 +10,7 @@ mod overview;
 mod thresholds;
 
 pub use examine::{Access, Cluster, Member, Observation, examine, examine_with};
+pub use go::shell_word;
 pub use thresholds::Thresholds;
 
 use serde_json::{Value, json};
@@ -84,12 +85,4 @@ impl Report {
             "findings": Vec::from_iter(findings),
         })
     }
-}
-
-/// Returns a text as one word of a shell.
-#[must_use]
-pub fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty()
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

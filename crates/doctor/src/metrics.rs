@@ -37,6 +37,19 @@ impl Page {
             .collect()
     }
 
+    /// Estimates the median since the member's start. A single pause of the peer would dominate the mean.
+    fn usual_round_trip(&self, peer: u64) -> Option<f64> {
+        let label = format!("\"{peer:x}\"");
+        let buckets = Vec::from_iter(
+            self.samples("etcd_network_peer_round_trip_time_seconds_bucket")
+                .filter(|(labels, _)| labels.contains(&label)),
+        );
+        let total = buckets.last()?.1;
+        let (labels, _) = buckets.iter().find(|(_, count)| *count >= total / 2.0)?;
+        // Each bound is twice the previous one.
+        labels.split_once("le=\"")?.1.split('"').next()?.parse().ok().map(|bound: f64| 0.75 * bound)
+    }
+
     pub(crate) fn is_of_quorate(&self) -> bool {
         self.0.contains("\nquorate_")
     }
@@ -45,16 +58,10 @@ impl Page {
     pub(crate) fn facts_since(&self, earlier: &Self, now: f64) -> FactsResponse {
         let value = |name| self.value(name).unwrap_or_default();
         let increase = |name| value(name) - earlier.value(name).unwrap_or_default();
-        let to = |name, id: u64| {
-            let label = format!("\"{id:x}\"");
-            self.samples(name)
-                .find(|(labels, _)| labels.contains(&label))
-                .map_or(0.0, |(_, value)| value)
-        };
-        let links = self.peers("etcd_network_active_peers").into_iter().map(|member| Link {
+        let links = self.peers("etcd_network_active_peers").into_iter();
+        let links = links.map(|member| Link {
             member,
-            round_trip_seconds: to("etcd_network_peer_round_trip_time_seconds_sum", member)
-                / to("etcd_network_peer_round_trip_time_seconds_count", member).max(1.0),
+            round_trip_seconds: self.usual_round_trip(member).unwrap_or_default(),
         });
         let (start, revision) =
             (value("process_start_time_seconds"), value("etcd_debugging_mvcc_current_revision"));
@@ -76,5 +83,18 @@ impl Page {
             history_share: old_revisions / (old_revisions + keys).max(1.0) / 4.0,
             ..FactsResponse::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn one_slow_probe_makes_no_slow_link() {
+        let buckets = [("0.001", 0), ("0.002", 9), ("+Inf", 10)].map(|(bound, count)| {
+            format!("etcd_network_peer_round_trip_time_seconds_bucket{{To=\"a7\",le=\"{bound}\"}} {count}\n")
+        });
+        assert!(
+            (0.001..0.002).contains(&super::Page(buckets.concat()).usual_round_trip(0xa7).unwrap())
+        );
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! This crate is in the lowest layer (F0) of `ARCHITECTURE.md`. Each module contains a part of a Go package: `sort.rs`
 //! of `sort`, `number.rs` and `quote.rs` of `strconv`, `duration.rs` of `time`, `error.rs` of `os`, `json.rs` of
-//! `encoding/json`, `varint.rs` of `encoding/binary`, and `http.rs` of `net/http`.
+//! `encoding/json`, `varint.rs` of `encoding/binary`, and `http.rs` of `net/http`. `shell.rs` adds quoting for shells.
 
 mod duration;
 mod error;
@@ -12,6 +12,7 @@ mod http;
 mod json;
 mod number;
 mod quote;
+mod shell;
 mod sort;
 mod varint;
 
@@ -22,5 +23,6 @@ pub use http::{http_error, http_invalid_host, http_method_not_allowed, http_not_
 pub use json::{push_json_string, quote_json};
 pub use number::{parse_bool, parse_int, parse_uint};
 pub use quote::{quote, quote_char, unquote};
+pub use shell::shell_word;
 pub use sort::sort;
 pub use varint::{push_varint, take_varint};

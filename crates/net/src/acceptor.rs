@@ -11,12 +11,13 @@ use crate::stream::Socket;
 use crate::trust::ReloadingConfig;
 use crate::verify::Verifier;
 use crate::{ClientCertificate, Error, PortKind, Stream, TlsOptions};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{Acceptor as HelloReader, NoServerSessionStorage, WebPkiClientVerifier};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
@@ -35,6 +36,8 @@ pub struct Acceptor {
     addresses: LookupCache<IpAddr>,
     names: LookupCache<String>,
     port_kind: PortKind,
+    /// The end of each client's certificate, and its name, which exists as long as the connection.
+    clients: Mutex<Vec<(i64, Weak<str>)>>,
 }
 
 /// A rejected connection, with the data for the log.
@@ -99,6 +102,7 @@ impl Acceptor {
             revoked: options.crl_file.clone().map(Revoked::new),
             checks_client_address: port_kind == PortKind::Peer && !options.skip_client_san_verify,
             port_kind,
+            clients: Mutex::default(),
         })
     }
 
@@ -148,8 +152,7 @@ impl Acceptor {
         let certificate = presented.into_iter().next();
         match checked {
             Ok(()) => {
-                let client_certificate = certificate
-                    .map(|leaf| ClientCertificate { common_name: leaf.common_name.into() });
+                let client_certificate = certificate.map(|leaf| self.register(leaf));
                 Ok(Stream::tls(stream, client_certificate))
             }
             Err(reason) => {
@@ -163,6 +166,24 @@ impl Acceptor {
                 })
             }
         }
+    }
+
+    fn register(&self, leaf: Certificate) -> ClientCertificate {
+        let (mut clients, common_name) = (self.clients.lock(), Arc::<str>::from(leaf.common_name));
+        if clients.len() == clients.capacity() {
+            clients.retain(|(_, name)| name.strong_count() > 0);
+            let room = clients.len();
+            clients.reserve(room);
+        }
+        clients.push((leaf.not_after, Arc::downgrade(&common_name)));
+        ClientCertificate { common_name }
+    }
+
+    /// Returns the end in seconds since 1970, and the name, of the connected client's certificate that expires first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_expiring_client(&self) -> Option<(i64, Arc<str>)> {
+        self.clients.lock().iter().filter_map(|(end, name)| Some((*end, name.upgrade()?))).min()
     }
 
     /// Checks the client's address and the revocation list. `presented` is the client's certificate chain, leaf first.

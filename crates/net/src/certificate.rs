@@ -235,6 +235,17 @@ pub fn expiry(path: &Path) -> Result<i64, Error> {
         .unwrap_or(i64::MAX))
 }
 
+/// Returns true if a certificate is in both files.
+#[must_use]
+pub fn share_an_authority(one: &Path, other: &Path) -> bool {
+    // A pipe can be read only once.
+    let read = |path: &Path| {
+        read_certificates(path, &std::fs::read(path.is_file().then_some(path)?).ok()?).ok()
+    };
+    let [one, other] = [one, other].map(|path| read(path).unwrap_or_default());
+    one.iter().any(|one| other.iter().any(|other| one.der == other.der))
+}
+
 /// Returns the common name of the first certificate in a file; empty if it has none.
 ///
 /// # Errors

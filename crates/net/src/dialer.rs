@@ -10,7 +10,7 @@ use crate::revoked::check_file;
 use crate::stream::{Socket, set_tcp_options};
 use crate::trust::ReloadingConfig;
 use crate::verify::Verifier;
-use crate::{Address, Boxed, Endpoint, Error, Stream, TlsOptions, boxed};
+use crate::{Address, Boxed, Endpoint, Error, HttpProxy, Stream, TlsOptions, boxed};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -36,6 +36,7 @@ pub struct Dialer {
     /// If set, replaces all network connections; see [`Dialer::in_process`].
     in_process: Option<InProcess>,
     host_cache: LookupCache<SocketAddr>,
+    proxy: Option<HttpProxy>,
 }
 
 /// Creates connections within the process.
@@ -67,6 +68,13 @@ impl Dialer {
     #[must_use]
     pub fn with_local_address(self, local_address: Option<IpAddr>) -> Dialer {
         Dialer { local_address, ..self }
+    }
+
+    /// Sets the proxy of TCP connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_proxy(self, proxy: Option<HttpProxy>) -> Dialer {
+        Dialer { proxy, ..self }
     }
 
     /// Returns a dialer that supports TLS, for HTTP/1.1. Reads the certificate and key files that the options name.
@@ -164,14 +172,26 @@ impl Dialer {
             Endpoint::Tcp(authority) => authority,
             Endpoint::Unix(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
         };
+        let Some(tunnel) = self.proxy.as_ref().and_then(|proxy| proxy.tunnel(authority)) else {
+            return self.connect_tcp(authority).await.map(Socket::Tcp);
+        };
+        let mut stream =
+            self.connect_tcp(&tunnel.proxy).await.map_err(|error| tunnel.explain(&error))?;
+        tunnel.open(&mut stream).await.map_err(|error| tunnel.explain(&error))?;
+        Ok(Socket::Tcp(stream))
+    }
+
+    async fn connect_tcp(&self, authority: &str) -> io::Result<TcpStream> {
         let addresses = match parse_without_zone(authority) {
             Some(address) => vec![address],
-            None => self.host_cache.get(authority.clone(), resolve(authority.clone())).await?,
+            None => {
+                self.host_cache.get(authority.to_owned(), resolve(authority.to_owned())).await?
+            }
         };
         let connect = |address| connect_from(self.local_address, address);
         let stream = attempts::connect_any(&addresses, connect).await?;
         set_tcp_options(&stream)?;
-        Ok(Socket::Tcp(stream))
+        Ok(stream)
     }
 }
 

@@ -18,6 +18,7 @@ mod address;
 mod boxed;
 mod certificate;
 mod chain;
+mod cluster_key;
 mod der;
 mod dialer;
 mod dns;
@@ -27,10 +28,12 @@ mod gather;
 mod go_errors;
 mod listener;
 mod lookup_cache;
+mod member_key;
 mod names;
 mod notify;
 mod options;
 mod pem;
+mod proxy;
 mod reverse;
 mod revoked;
 mod rsa;
@@ -45,15 +48,21 @@ pub use address::{Address, AddressError, Endpoint, redact_credentials};
 pub use boxed::{Boxed, boxed};
 pub use certificate::common_name;
 #[doc(hidden)]
-pub use certificate::expiry;
+pub use certificate::{expiry, share_an_authority};
+#[doc(hidden)]
+pub use cluster_key::{ClusterKey, Holder};
 pub use dialer::Dialer;
 pub use dns::{Service, services};
 pub use error::Error;
 pub use gather::Gather;
 pub use listener::{ACCEPT_PAUSE, Incoming, Listener, Security, SocketOptions};
+#[doc(hidden)]
+pub use member_key::MemberKey;
 pub use notify::notify_ready;
 pub use options::{PortKind, TlsOptions, Version, supported_suites};
 pub use pem::{PemBlock, pem_blocks};
+#[doc(hidden)]
+pub use proxy::HttpProxy;
 pub use self_signed::self_signed;
 pub use stream::{ClientCertificate, Stream};
 pub use text::{decode as decode_text, decode_bom};

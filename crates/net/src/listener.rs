@@ -84,6 +84,16 @@ pub struct Incoming {
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Listener {
+    /// Returns the acceptor of a port with TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn acceptor(&self) -> Option<Arc<Acceptor>> {
+        let (Security::Tls(acceptor) | Security::Either(acceptor)) = &self.security else {
+            return None;
+        };
+        Some(Arc::clone(acceptor))
+    }
+
     /// Listens on an endpoint.
     ///
     /// # Errors

@@ -19,9 +19,9 @@ use crate::spans::{Exporter, Tracing};
 use crate::vitals::{Setup, Vitals};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
-use net::{Boxed, boxed};
+use net::{Boxed, MemberKey, PortKind, boxed};
 use parking_lot::Mutex;
-use server::{Config, EmptyMember, Fatal, Server};
+use server::{Config, EmptyMember, Fatal, Options, Server};
 use std::sync::Arc;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::watch;
@@ -53,6 +53,7 @@ pub enum StartError {
 /// A member that has not started yet, with its open ports.
 pub struct Opened {
     config: Config,
+    options: Options,
     ports: Ports,
     settings: ApiSettings,
     audit: Option<Arc<AuditLog>>,
@@ -79,18 +80,33 @@ impl Opened {
     /// # Errors
     /// Returns [`StartError`].
     pub async fn open(checked: ServerSettings) -> Result<Opened, StartError> {
-        Self::open_boxed(checked).await
+        Self::open_with(checked, Options::default()).await
     }
 
-    fn open_boxed(checked: ServerSettings) -> Boxed<'static, Result<Opened, StartError>> {
-        boxed(Self::open_inner(checked))
+    /// Like [`Opened::open`], with the result of [`config::options`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn open_with(
+        checked: ServerSettings,
+        options: Options,
+    ) -> Boxed<'static, Result<Opened, StartError>> {
+        boxed(Self::open_inner(checked, options))
     }
 
-    async fn open_inner(checked: ServerSettings) -> Result<Opened, StartError> {
+    async fn open_inner(
+        mut checked: ServerSettings,
+        mut options: Options,
+    ) -> Result<Opened, StartError> {
+        if let Some((path, hosts)) = &options.cluster_key {
+            let key = MemberKey::open(path, hosts.clone())?;
+            key.complete(PortKind::Peer, &mut checked.tls.peer);
+            key.complete(PortKind::Client, &mut checked.tls.client);
+            options.member_key = Some((key, checked.tls.client.clone()));
+        }
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;
-        let setup = Setup::new(&checked, &ports.client_tls, &ports.peer_tls);
+        let setup = Setup::new(&checked, &ports);
         // The audit log is opened after the ports, so that a second process with the same flags fails on the ports
         // before it writes to the log.
         let audit = checked.audit.clone();
@@ -117,7 +133,7 @@ impl Opened {
             tracing: checked.tracing,
             console: checked.console,
         };
-        Ok(Opened { config, ports, settings, audit })
+        Ok(Opened { config, options, ports, settings, audit })
     }
 
     /// Sets the text with the flags, without their secrets, for a support bundle.
@@ -141,7 +157,7 @@ impl Opened {
     }
 
     async fn start_inner(self) -> Result<Member, StartError> {
-        let Opened { config, ports, settings, audit } = self;
+        let Opened { config, options, ports, settings, audit } = self;
         // An invalid collector address must be reported before the member starts. Otherwise, the
         // member would have to be stopped again.
         let tracer_and_exporter =
@@ -153,7 +169,8 @@ impl Opened {
         let during_repair = DuringRepair { repairs: Arc::clone(&repairs), mode: config.repair };
         let probed = ports.clients.iter().chain(&ports.http).map(|port| &port.listener);
         let probed: Vec<_> = probed.chain(ports.metrics.iter().map(|(port, _)| port)).collect();
-        let start = Server::start_observed(config, empty_member.clone(), Arc::clone(&repairs));
+        let start =
+            Server::start_observed((config, options), empty_member.clone(), Arc::clone(&repairs));
         let start = during_repair.serve_until(&probed, start);
         let server =
             serve_peers_until_started(&ports.peers, empty_member.as_ref(), &repairs, start).await?;

@@ -51,7 +51,7 @@ pub(crate) struct Parts<P: Peers> {
 /// Creates a member from `booted`, the content of its data directory. `unix_millis` is the time of its start, from
 /// which request ids are derived. `connect` creates the connections to the other members.
 pub(crate) fn assemble<P: Peers>(
-    config: Config,
+    (config, options): (Config, crate::Options),
     Opened { booted, record, repairs, .. }: Opened,
     metrics: Arc<Metrics>,
     (clock, unix_millis): (Clock, u64),
@@ -64,7 +64,7 @@ pub(crate) fn assemble<P: Peers>(
     let (gate, guard) = Gate::open(&config, record, &booted.raw);
     let shared =
         Shared::new(config, &booted, (guard, repairs), metrics, (clock, ids), (inbox, apply));
-    let shared = Arc::new(shared);
+    let shared = Arc::new(shared.with_options(options));
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
         // This member applied its own removal before this start. It rejects requests, but the other members may still
@@ -99,7 +99,8 @@ pub(crate) fn assemble<P: Peers>(
     let durable = Arc::new(AtomicU64::new(booted.durable));
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.open(restored.flusher, restored.compactor);
-    let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
+    let driver =
+        Driver::new(shared.id, raw, booted.applied, &shared.config).with_options(&shared.options);
     let output_handler =
         DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable, gate);
     shared.snapshots.last_index.store(booted.snapshot_index, Ordering::Relaxed);

@@ -69,10 +69,6 @@ pub struct Config {
     pub quota_bytes: Option<u64>,
     /// Whether the member compacts the older half of the history when its store is nearly full.
     pub compact_near_quota: bool,
-    /// Whether this member passes its leadership to one that can lead better.
-    pub leader_placement: bool,
-    /// Among members that are fit and equally well connected, the one with the highest priority leads.
-    pub leader_priority: u16,
     /// Bytes of memory for the requests, responses and watches of all clients.
     pub memory_budget: u64,
     /// The settings of the continuous backup, if there is one.
@@ -201,8 +197,6 @@ impl Default for Config {
             max_wals: 5,
             quota_bytes: Some(2 << 30),
             compact_near_quota: false,
-            leader_placement: true,
-            leader_priority: 0,
             backup: None,
             // The other half is for the index of the keys, the log, and the page cache.
             memory_budget: MEMORY_LIMIT.map_or(512 << 20, |limit| limit / 2),

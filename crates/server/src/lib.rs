@@ -26,6 +26,7 @@ mod leases;
 pub mod metrics;
 pub mod offline;
 mod old_names;
+mod options;
 mod peer_api;
 mod peers;
 mod remedies;
@@ -57,6 +58,8 @@ pub use go::format_duration as go_duration;
 pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
+#[doc(hidden)]
+pub use options::Options;
 #[doc(hidden)]
 pub use peer_api::RELAY_PREFIX;
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};

@@ -59,6 +59,7 @@ pub(crate) struct Shared {
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
     pub compacted: watch::Sender<i64>,
+    pub options: crate::Options,
     pub snapshots: Snapshots,
     /// Requests that were rejected because the store is full. They get their response once the NOSPACE alarm is active.
     pub rejected_for_space: RejectedRequests,
@@ -246,6 +247,7 @@ impl Shared {
             reader: RwLock::new(booted.restored.reader.clone()),
             raft: Arc::new(PublishedRaftState::of(&booted.raw)),
             applied: watch::Sender::new(booted.applied),
+            options: <_>::default(),
             snapshots: Snapshots::default(),
             queues: Queues { driver: inbox, apply },
             requests: Requests {
@@ -350,6 +352,10 @@ impl Shared {
 
     pub(crate) fn set_learner(&self, is_learner: bool) {
         self.learner.store(is_learner, Ordering::Release);
+    }
+
+    pub(crate) fn with_options(self, options: crate::Options) -> Self {
+        Self { options, ..self }
     }
 
     /// See [`Server::rules_version`](crate::Server::rules_version).

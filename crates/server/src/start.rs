@@ -3,6 +3,7 @@
 //! Programs call [`Server::start`], and then [`Server::serve_peers`] for the connections of other members.
 //! [`Server::stop`] stops the threads and tasks of the member.
 
+use crate::Options;
 use crate::assemble::{Parts, assemble};
 use crate::backup::continuous::open_target;
 use crate::backup::thread::BackupThread;
@@ -53,22 +54,22 @@ impl Server {
         config: Config,
         empty: Option<EmptyMember>,
     ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(config, empty, Arc::default(), Ports::Closed))
+        boxed(Self::start_inner((config, Options::default()), empty, Arc::default(), Ports::Closed))
     }
 
     /// Like [`Server::start_with`]. The start waits for repairs that need other members, so the caller must serve the
     /// peer port with [`Repairs::respond`].
     #[doc(hidden)]
     pub fn start_observed(
-        config: Config,
+        settings: (Config, Options),
         empty: Option<EmptyMember>,
         repairs: Arc<Repairs>,
     ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(config, empty, repairs, Ports::Served))
+        boxed(Self::start_inner(settings, empty, repairs, Ports::Served))
     }
 
     async fn start_inner(
-        config: Config,
+        (config, options): (Config, Options),
         empty: Option<EmptyMember>,
         repairs: Arc<Repairs>,
         ports: Ports,
@@ -76,19 +77,25 @@ impl Server {
         let root_password =
             config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
         let backup_target = open_target(&config)?;
-        let dialer = Dialer::new(&config.peer_tls).map_err(|error| Fatal::Config {
-            field: "peer-cert-file",
-            reason: go::error_text(&error),
-        })?;
-        let dialer = dialer.with_local_address(config.local_address);
+        let new_dialer = |tls, field| match Dialer::new(tls) {
+            Ok(dialer) => Ok(dialer.with_local_address(config.local_address)),
+            Err(error) => Err(Fatal::Config { field, reason: go::error_text(&error) }),
+        };
+        let dialer = new_dialer(&config.peer_tls, "peer-cert-file")?;
+        let client_dialer = options
+            .member_key
+            .as_ref()
+            .map_or(Ok(dialer.clone()), |(_, tls)| new_dialer(tls, "cert-file"))?;
         let metrics = Arc::<Metrics>::default();
         let dirs = (Dirs::new(&config, &metrics), repairs);
-        let opened = boot::network::open(&config, dirs, &dialer, empty.as_ref(), ports).await?;
+        let opened =
+            boot::network::open(&config, dirs, (&dialer, client_dialer), empty.as_ref(), ports)
+                .await?;
         if opened.is_restart && opened.booted.durable > 0 && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &opened.booted, &dialer).check().await?;
         }
-        Ok(Self::run(config, opened, dialer, metrics, root_password, backup_target))
+        Ok(Self::run((config, options), opened, dialer, metrics, root_password, backup_target))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -101,7 +108,7 @@ impl Server {
 
     /// Starts the threads and tasks of a member.
     fn run(
-        config: Config,
+        settings: (Config, Options),
         opened: Opened,
         dialer: Dialer,
         metrics: Arc<Metrics>,
@@ -115,7 +122,7 @@ impl Server {
         let restored_alarms = tasks::space::restored_alarms(&opened.booted.restored.machine);
         let joined_version = opened.joined_version;
         let raft_thread = RaftThread::start();
-        let parts = assemble(config, opened, metrics, (clock, unix_millis), |shared| {
+        let parts = assemble(settings, opened, metrics, (clock, unix_millis), |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });

@@ -6,10 +6,12 @@
 //! This crate contains the commands:
 //! - `database.rs` opens all kinds of databases in the same way;
 //! - `status.rs`, `hashkv.rs` and `verify.rs` check them, and `dump_db.rs` and `dump_logs.rs` print their content;
-//! - `restore.rs`, `salvage.rs`, `defrag.rs` and `migrate.rs` write new databases.
+//! - `restore.rs`, `salvage.rs`, `defrag.rs` and `migrate.rs` write new databases;
+//! - `prepare.rs` and `cluster_key.rs` write the files of a secure cluster.
 //!
 //! `server::offline` does most of the work. Start reading at [`QUORATEUTL`].
 
+mod cluster_key;
 mod database;
 mod defrag;
 mod dump_db;
@@ -17,6 +19,8 @@ mod dump_logs;
 mod hashkv;
 mod log;
 mod migrate;
+mod new_files;
+mod prepare;
 mod restore;
 mod salvage;
 mod status;

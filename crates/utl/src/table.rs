@@ -42,6 +42,8 @@ pub(crate) static ROOT: Command = {
             &SALVAGE,
             &DUMP_DB,
             &DUMP_LOGS,
+            &crate::prepare::PREPARE,
+            &crate::cluster_key::CLUSTER_KEY,
         ],
     );
     root.flags = GLOBAL;

@@ -33,8 +33,12 @@ persistence:
   whenDeleted: Retain
 
 tls:
-  # Encrypts all connections, and accepts only clients and members with a certificate of the same CA.
+  # Encrypts all connections, and accepts only clients and members with a certificate.
   enabled: false
+  # A secret with a cluster key, and with a client's certificate for the jobs: see "Kubernetes" in docs/production.md. The
+  # members then sign their own certificates. With the two values below, clients and members have the same CA, so each
+  # client can pass as a member.
+  clusterKeySecret: ""
   # A secret with ca.crt, tls.crt and tls.key. The certificate must be valid for servers and clients, and for the names in
   # docs/kubernetes.md. An empty name makes cert-manager create the secret.
   existingSecret: ""
@@ -99,6 +103,9 @@ podDisruptionBudget: true
 # Keeps an upgrade from stopping a member while another one is down: auto, policy or none. See "Upgrades" in
 # docs/kubernetes.md.
 upgradeGuard: auto
+
+# The pause of an upgrade after each member. It must be longer than the time for which the cluster's DNS caches an address.
+minReadySeconds: 35
 
 resources:
   requests:

@@ -50,8 +50,6 @@ pub async fn run(folder: &Path) -> Outcome {
         max_wals: 5,
         quota_bytes: Some(2 << 30),
         compact_near_quota: false,
-            leader_placement: true,
-            leader_priority: 0,
         backup: None,
         memory_budget: 512 << 20,
         max_request_bytes: 3 << 19,

@@ -139,6 +139,10 @@ impl Containers {
                 .iter()
                 .find(|volume| volume["name"] == mount["name"]);
             let volume = volume.expect("the pod has the volume");
+            // The process uses the temporary folder of the machine.
+            if volume["emptyDir"].is_object() {
+                continue;
+            }
             let claim = volume["persistentVolumeClaim"]["claimName"].as_str();
             let folder =
                 self.volume(claim.unwrap_or_else(|| text(&volume["secret"]["secretName"])));

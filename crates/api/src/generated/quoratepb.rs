@@ -1450,6 +1450,34 @@ pub struct FactsResponse {
     /// The part of the store that a compaction would free, from 0 to 1. Only measured if the store is nearly full.
     #[prost(double, tag = "35")]
     pub history_share: f64,
+    /// The generations of `--cluster-key-file`, the signing one first, and the reason why that file is invalid now.
+    #[prost(string, repeated, tag = "36")]
+    pub key_generations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "37")]
+    pub key_error: ::prost::alloc::string::String,
+    /// Among the connected clients.
+    #[prost(message, optional, tag = "38")]
+    pub first_expiring_client: ::core::option::Option<ClientCertificate>,
+    /// Whether the peer port accepts the certificates of clients.
+    #[prost(bool, tag = "39")]
+    pub shares_authority: bool,
+    /// The members of etcd whose keys have had the same hash.
+    #[prost(message, repeated, tag = "40")]
+    pub equal_keys: ::prost::alloc::vec::Vec<EqualKeys>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientCertificate {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(int64, tag = "2")]
+    pub expiry_time: i64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EqualKeys {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailedConnection {

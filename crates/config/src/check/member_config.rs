@@ -76,8 +76,6 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         },
         backup: super::backup::settings(raw)?,
         compact_near_quota: raw.is_on(Flag::CompactNearQuota),
-        leader_placement: raw.is_on(Flag::LeaderPlacement),
-        leader_priority: convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?,
         memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
             .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,
         force_new_cluster: raw.is_on(Flag::ForceNewCluster),
@@ -124,7 +122,8 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         // This is only a threshold for a log line. The member never defragments at the start.
         defragment_at_start: defragment_threshold_bytes(raw)?,
         audit_leases: !raw.get(Flag::AuditLog).is_empty(),
-        client_cert_auth: raw.get(Flag::ClientCertAuth) == "true",
+        client_cert_auth: raw.get(Flag::ClientCertAuth) == "true"
+            || !raw.get(Flag::ClusterKeyFile).is_empty(),
         auth_token,
         root_password_file: Some(raw.get(Flag::RootPasswordFile))
             .filter(|path| !path.is_empty())

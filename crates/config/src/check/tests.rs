@@ -206,8 +206,6 @@ fn all_flags_are_applied() {
     sets("--repair=keep-id", &|c| c.repair = server::RepairMode::KeepId);
     sets("--memory-budget=1GiB", &|c| c.memory_budget = 1 << 30);
     sets("--compact-near-quota", &|c| c.compact_near_quota = true);
-    sets("--leader-priority=7", &|c| c.leader_priority = 7);
-    sets("--leader-placement=false", &|c| c.leader_placement = false);
     sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
     sets("--force-new-cluster", &|c| c.force_new_cluster = true);
     sets("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());

@@ -8,6 +8,7 @@ use crate::key_text::message_text;
 use crate::output::Format;
 use crate::{Call, Exit};
 use api::quoratepb::FactsRequest;
+use client::{Error, EtcdError};
 use doctor::{Access, Cluster, Report, Thresholds, Verdict, shell_word};
 use std::path::{Path, PathBuf};
 
@@ -41,7 +42,13 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
         key_names: call.switch("include-key-names"),
     };
     let cluster = doctor::examine(&access, request).await.map_err(|error| {
-        Exit::from(error).map_text(|text| format!("{text}: specify --user root")).with_code(2)
+        let lacks_user =
+            matches!(error, Error::Refused(refusal) if refusal != EtcdError::AuthFailed);
+        Exit::from(error)
+            .map_text(|text| {
+                format!("{text}{}", if lacks_user { ": specify --user root" } else { "" })
+            })
+            .with_code(2)
     })?;
 
     if let Some(path) = &bundle_path {
@@ -54,8 +61,13 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
         bundle::save(path, &archive)?;
         call.io.print_error(&format!("Bundle saved at {}", path.display()));
     }
-    let (is_good, text, json) = if let Some(name) = call.optional_text("before-stop")? {
-        let (can_stop, text) = cluster.can_stop(name).map_err(|text| {
+    let (is_good, text, json) = if call.is_set("before-stop") {
+        // Several members form no name, so they are rejected.
+        let name = call.list("before-stop").join(",");
+        if name.is_empty() {
+            return Err(Exit::error("the value of --before-stop is empty"));
+        }
+        let (can_stop, text) = cluster.can_stop(&name).map_err(|text| {
             Exit::bad_flag_value(format!("--before-stop: {}", message_text(&text)))
         })?;
         (can_stop, message_text(&text), serde_json::json!({"can_stop": can_stop, "summary": text}))

@@ -235,13 +235,28 @@ async fn connect(address: &str) -> Result<TcpStream, Error> {
     let port: u16 = port.parse().map_err(|_| Error::other("invalid port value"))?;
     let host = host.trim_matches(['[', ']']).to_owned();
     let lookup = tokio::task::spawn_blocking(move || {
-        let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-        let found =
-            getaddrinfo(Some(&host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)?;
+        let look_up = |host: &str| {
+            let hints =
+                AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+            getaddrinfo(Some(host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)
+        };
+        // The resolver also tries the name outside of the cluster, where no name server may respond.
+        let found = look_up(&host).or_else(|error| {
+            let settings = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+            absolute_name(&host, &settings).map_or(Err(error), |name| look_up(&name))
+        })?;
         found.map(|info| Ok(info?.sockaddr)).collect::<Result<Vec<SocketAddr>, Error>>()
     });
     let addresses = lookup.await??;
     TcpStream::connect(&addresses[..]).await
+}
+
+/// Adds the domain of the Kubernetes cluster to the name of a service. `settings` is the content of a pod's `resolv.conf`.
+fn absolute_name(host: &str, settings: &str) -> Option<String> {
+    let mut searched =
+        settings.lines().find_map(|line| line.strip_prefix("search"))?.split_whitespace();
+    let domain = searched.nth(1)?.strip_prefix("svc.")?.trim_end_matches('.');
+    host.ends_with(".svc").then(|| format!("{host}.{domain}."))
 }
 
 fn lookup_error(error: LookupError) -> Error {

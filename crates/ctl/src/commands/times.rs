@@ -176,7 +176,7 @@ fn parse_date(text: &str, now: &DateTime<impl TimeZone>) -> Result<Time, &'stati
         Some((before, after)) => (today - TimeDelta::days(1), [before, after].concat()),
         None => (today, text.to_owned()),
     };
-    let text = text.trim().replace("utc", "z").replace('t', " ");
+    let text = text.trim().replace("utc", "z").replace('t', " ").replace(',', ".");
     for text in [format!("{day} {text}"), text] {
         for format in ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"] {
             if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
@@ -220,6 +220,7 @@ mod tests {
             ("14:00 yesterday", 1500),
             ("2026-03-01 14:00", 1500),
             ("2026-03-02T13:05:00Z", 55),
+            ("2026-03-02T13:05:00,000000000+00:00", 55),
             ("2026-03-02 08:05:00.000 -05:00", 55),
         ] {
             assert_eq!(parse(text, &now), Ok(now - TimeDelta::minutes(minutes)), "{text}");

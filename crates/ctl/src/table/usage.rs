@@ -119,7 +119,7 @@ pub(super) static DOCTOR: Command = Command::leaf(
     "doctor --before-stop m2 # fails if the cluster needs m2 now",
 ])
 .flags(&[
-    Flag::text("before-stop", "only checks that the quorum survives a stop of this member"),
+    Flag::new("before-stop", Kind::List, "", "only checks that the quorum survives a stop of this member"),
     Flag::new("bundle", Kind::OptionalText, "", "also writes an archive for a support request, without secrets; the file - is standard output"),
     Flag::switch("include-key-names", "keeps the names of keys in the bundle"),
     Flag::new("threshold", Kind::List, "", "changes thresholds, as in sync-seconds=0.1"),

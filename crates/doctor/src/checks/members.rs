@@ -29,9 +29,13 @@ impl Cluster {
     }
 
     pub(super) fn is_running(&self, member: &Member) -> bool {
+        // Metrics show a connection for some seconds after a peer has hung. They count only if we reach few members ourselves.
+        let trusts_metrics =
+            self.observed().filter(|(_, found)| !found.url.is_empty()).count() < self.majority();
+        let mut witnesses =
+            self.facts().filter(|(_, _, facts)| trusts_metrics || !facts.release.is_empty());
         member.observation.is_ok()
-            || self
-                .facts()
+            || witnesses
                 .any(|(_, _, facts)| facts.links.iter().any(|link| link.member == member.info.id))
     }
 
@@ -151,6 +155,12 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                     .add("unexamined", relay_error.is_some(), format!("{name} runs, but cannot be examined from here."))
                     .evidence(format!("{reason}{}", relay_error.unwrap_or_default()))
                     .remedy("Check its log. Add an address of it to --endpoints, or correct its --advertise-client-urls.");
+            }
+            Err(reason) if member.info.name.is_empty() => {
+                checks
+                    .problem("member-down", format!("{name} was added, but has not started."))
+                    .evidence(reason)
+                    .remedy("Start it with the flags that `member add` has printed, or remove it.");
             }
             Err(reason) => {
                 checks

@@ -1,5 +1,6 @@
 //! Turns facts into findings.
 
+mod certificates;
 mod members;
 mod rejections;
 mod settings;
@@ -13,7 +14,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 20] = [
+const CHECKS: [fn(&mut Checks<'_>); 23] = [
     members::quorum,
     members::damage,
     space::quota,
@@ -23,7 +24,9 @@ const CHECKS: [fn(&mut Checks<'_>); 20] = [
     speed::disks,
     speed::links,
     members::stalled,
-    settings::certificates,
+    certificates::of_members,
+    certificates::cluster_key,
+    certificates::of_clients,
     members::connections,
     members::client_ports,
     rejections::limits,
@@ -34,6 +37,7 @@ const CHECKS: [fn(&mut Checks<'_>); 20] = [
     speed::elections,
     space::compaction,
     settings::open_ports,
+    certificates::shared_authority,
 ];
 
 struct Checks<'a> {

@@ -1,33 +1,9 @@
-//! Certificates, backups, clocks, ports, and differences between the members.
+//! Backups, clocks, ports, and differences between the members.
 
 use super::{Checks, duration, join, size};
 use std::collections::BTreeMap;
 
-const DAY: f64 = 86_400.0;
-
-pub(super) fn certificates(checks: &mut Checks<'_>) {
-    let threshold = checks.thresholds.certificate_days * DAY;
-    for (member, _, facts) in checks.cluster.facts() {
-        for file in &facts.certificates {
-            let seconds = file.expiry_time.saturating_sub(facts.end_time) as f64 / 1e3;
-            let state = if seconds > 0.0 {
-                format!("expires in {}", duration(seconds))
-            } else {
-                "has expired".to_owned()
-            };
-            if seconds < 2.0 * threshold {
-                checks
-                    .add(
-                        "certificate",
-                        seconds < threshold,
-                        format!("A certificate of {} {state}.", member.name()),
-                    )
-                    .evidence(&file.path)
-                    .remedy("Replace the file and its key. The member needs no restart.");
-            }
-        }
-    }
-}
+pub(super) const DAY: f64 = 86_400.0;
 
 pub(super) fn backup(checks: &mut Checks<'_>) {
     let all = Vec::from_iter(
@@ -151,7 +127,23 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
     }
     let releases =
         cluster.observed().filter_map(|(member, found)| Some((member.name(), found.program()?)));
-    if let Some(evidence) = differing(releases.collect()) {
+    if let Some(mut evidence) = differing(releases.collect()) {
+        for (member, _) in cluster.observed().filter(|(_, found)| !found.is_quorate) {
+            let equal = cluster
+                .facts()
+                .flat_map(|(_, _, facts)| &facts.equal_keys)
+                .filter(|equal| equal.member == member.info.id);
+            evidence += &match equal.map(|equal| equal.revision).max() {
+                Some(revision) => format!(
+                    "; the keys of {} were found equal to Quorate's up to revision {revision}",
+                    member.name()
+                ),
+                None => format!(
+                    "; the keys of {} have not been compared with Quorate's yet",
+                    member.name()
+                ),
+            };
+        }
         checks
             .advice("releases", "The members run different releases.")
             .evidence(evidence)

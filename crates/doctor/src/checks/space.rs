@@ -81,7 +81,8 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
     let finding = checks.add("quota", is_problem, text).evidence(format!(
         "{name} uses {} of {} ({percent:.0} %){forecast}",
         size(used),
-        size(facts.quota_bytes)
+        size(facts.quota_bytes),
+        forecast = if has_alarm { "" } else { &forecast }
     ));
     if has_alarm && percent > 0.0 && percent < ADVICE_PERCENT {
         finding.remedy("There is space again, so end the alarm:").command("alarm disarm");

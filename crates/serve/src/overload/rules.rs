@@ -240,9 +240,18 @@ impl Rules {
             (Some((identity, _)), Target::Prefix(prefix)) => {
                 let (user, key, no_end) =
                     (identity.info(), Bytes::from(prefix.clone()), Bytes::new());
-                auth.check_read(user, &key, &no_end)
-                    .or_else(|_| auth.check_write(user, &key, &no_end))
-                    .is_ok()
+                let roles = auth
+                    .user(user.username)
+                    .into_iter()
+                    .flat_map(|user| &user.roles)
+                    .filter_map(|name| auth.role(name));
+                roles
+                    .flat_map(|role| &role.key_permission)
+                    .any(|permission| permission.key.starts_with(&key))
+                    || auth
+                        .check_read(user, &key, &no_end)
+                        .or_else(|_| auth.check_write(user, &key, &no_end))
+                        .is_ok()
             }
             (Some((identity, _)), _) => {
                 applies(active) || auth.check_admin(identity.info()).is_ok()

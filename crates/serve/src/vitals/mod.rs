@@ -7,14 +7,15 @@ use crate::limits::ConnectionPermits;
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
 use crate::metrics::process::Memory;
+use crate::ports::Ports;
 use api::quoratepb::rejection::Cause;
 use api::quoratepb::{
-    CertificateFile, FactsRequest, FactsResponse, FailedConnection, Link, Rejection, Sample,
-    SeriesResponse,
+    CertificateFile, ClientCertificate, EqualKeys, FactsRequest, FactsResponse, FailedConnection,
+    Link, Rejection, Sample, SeriesResponse,
 };
 use config::{ServerSettings, Url, log};
 use mvcc::{Read as _, SizeQuery};
-use net::{Endpoint, TlsOptions};
+use net::{Acceptor, Endpoint, TlsOptions};
 use parking_lot::Mutex;
 use series::Series;
 use server::metrics::HistogramSnapshot;
@@ -37,10 +38,15 @@ pub(crate) struct Setup {
     /// URLs that other machines can use without a certificate.
     open_client_urls: Vec<String>,
     open_peer_urls: Vec<String>,
+    /// Whether the peer port accepts the certificates of clients.
+    shares_authority: bool,
+    client_acceptor: Option<Arc<Acceptor>>,
 }
 
 impl Setup {
-    pub(crate) fn new(settings: &ServerSettings, client: &TlsOptions, peer: &TlsOptions) -> Self {
+    pub(crate) fn new(settings: &ServerSettings, ports: &Ports) -> Self {
+        let (client, peer) = (&ports.client_tls, &ports.peer_tls);
+        let authorities = client.trusted_ca_file.as_ref().zip(peer.trusted_ca_file.as_ref());
         let is_remote = |url: &&Url| matches!(&url.address.endpoint, Endpoint::Tcp(address) if !address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback()));
         let open = |urls: &[Url], tls: &TlsOptions| {
             urls.iter()
@@ -64,6 +70,10 @@ impl Setup {
                 client,
             ),
             open_peer_urls: open(&settings.peer_urls, peer),
+            shares_authority: peer.allowed_cns.is_empty()
+                && peer.allowed_hostnames.is_empty()
+                && authorities.is_some_and(|(client, peer)| net::share_an_authority(client, peer)),
+            client_acceptor: ports.clients.iter().find_map(|port| port.listener.acceptor()),
         }
     }
 }
@@ -217,7 +227,26 @@ impl Vitals {
         let (growth_bytes_per_second, growth_seconds) = series.growth(end);
         let open_client_urls =
             self.setup.open_client_urls.iter().filter(|_| !server.is_auth_enabled());
+        let (key_generations, key_error) =
+            server.options().member_key.as_ref().map(|(key, _)| key.status()).unwrap_or_default();
+        let first_client = self
+            .setup
+            .client_acceptor
+            .as_ref()
+            .and_then(|acceptor| acceptor.first_expiring_client());
         FactsResponse {
+            key_generations,
+            key_error: key_error.unwrap_or_default(),
+            first_expiring_client: first_client.map(|(end, name)| ClientCertificate {
+                name: name.to_string(),
+                expiry_time: end.saturating_mul(1000),
+            }),
+            shares_authority: self.setup.shares_authority,
+            equal_keys: server
+                .equal_keys()
+                .into_iter()
+                .map(|(member, revision)| EqualKeys { member, revision })
+                .collect(),
             release: api::version::QUORATE_VERSION.to_owned(),
             start_time: start.time,
             end_time: end.time,

@@ -59,7 +59,7 @@ pub(crate) enum Ports {
 pub(crate) async fn open(
     config: &Config,
     (dirs, repairs): (Dirs, Arc<Repairs>),
-    dialer: &Dialer,
+    (dialer, client_dialer): (&Dialer, Dialer),
     empty: Option<&EmptyMember>,
     ports: Ports,
 ) -> Result<Opened, Fatal> {
@@ -71,6 +71,7 @@ pub(crate) async fn open(
         (ports == Ports::Served).then_some(ticket),
         Arc::clone(callers),
     );
+    let network = Network { client_dialer, ..network };
     let random = getrandom::u64().expect("the system has a source of random numbers");
     let retries = ReadRetries::new(READ_RETRY_TIME, |error| {
         tracing::warn!(
@@ -157,6 +158,7 @@ const CANCELED: &str = "the start was canceled";
 pub(super) struct Network {
     config: Arc<Config>,
     dialer: Dialer,
+    client_dialer: Dialer,
     runtime: Runtime,
     /// `None` if the peer port is not served, so that the ticket cannot be confirmed.
     ticket: Option<u64>,
@@ -178,6 +180,7 @@ impl Network {
             Self {
                 config: Arc::new(config.clone()),
                 dialer: dialer.clone(),
+                client_dialer: dialer.clone(),
                 runtime,
                 ticket,
                 callers,
@@ -256,9 +259,15 @@ impl Neighbours for Network {
         reports: &[KnownCluster],
         never_started: bool,
     ) -> Result<JoinedCluster, Refusal> {
-        let (Self { config, dialer, ticket, .. }, reports) = (self.clone(), reports.to_vec());
+        let (Self { config, dialer, client_dialer, ticket, .. }, reports) =
+            (self.clone(), reports.to_vec());
         let admitted = self.runtime.run(async move {
-            let applicant = Applicant { start: Start { config: &config }, dialer: &dialer, ticket };
+            let applicant = Applicant {
+                start: Start { config: &config },
+                dialer: &dialer,
+                client_dialer: &client_dialer,
+                ticket,
+            };
             admission::request(&applicant, &Vec::from_iter(&reports), never_started).await
         });
         admitted.ok_or(Refusal::Other(CANCELED.to_owned()))?

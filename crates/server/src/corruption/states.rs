@@ -156,7 +156,10 @@ async fn compare_keys(
         *count += 1;
         let Ok(own) = own else { continue };
         match has_same_keys(server, own, id).await {
-            Ok(Some(true)) => *count = KEY_HASH_ATTEMPTS,
+            Ok(Some(true)) => {
+                server.shared.comparison.equal_keys.lock().insert(id, own.hash_revision);
+                *count = KEY_HASH_ATTEMPTS;
+            }
             Ok(Some(false)) if *has_differed => {
                 digest::alert_difference(&server.shared, id, "keys");
                 *count = KEY_HASH_ATTEMPTS;

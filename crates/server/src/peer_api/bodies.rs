@@ -32,6 +32,10 @@ impl Versions {
         }
     }
 
+    pub(crate) fn with_server(self, version: Version) -> Self {
+        Self { server: version.to_string(), ..self }
+    }
+
     pub(crate) fn to_json(&self) -> String {
         let [server, cluster, storage] =
             [&self.server, &self.cluster, &self.storage].map(|text| Value::from(&**text));

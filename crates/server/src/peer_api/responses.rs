@@ -53,7 +53,9 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
     match path {
-        Path::Version => get_only(&request, || json(server.versions_json())),
+        Path::Version => get_only(&request, || {
+            json(server.versions().with_server(server.version_for_peers()).to_json())
+        }),
         Path::Members => get_only(&request, || members(server)),
         Path::Identity => get_only(&request, || {
             http_response(
@@ -110,8 +112,12 @@ impl Server {
     /// Returns the versions of this member, of its cluster and of its store, in the format of `/version`.
     #[must_use]
     pub fn versions_json(&self) -> String {
+        self.versions().to_json()
+    }
+
+    fn versions(&self) -> Versions {
         let cluster = self.cluster();
-        Versions::of_this_member(cluster.version(), cluster.storage_version()).to_json()
+        Versions::of_this_member(cluster.version(), cluster.storage_version())
     }
 }
 
@@ -135,7 +141,8 @@ fn members(server: &Server) -> Response<ResponseBody> {
     json(member::members_json(cluster.members()))
 }
 
-/// Returns whether the cluster is being downgraded. Members of etcd request this when they join the cluster.
+/// Returns whether the cluster version is still to be lowered. Members of etcd request this when they join. After `true`,
+/// they expect a cluster version above their own, so etcd's own `true` keeps them out until the downgrade has ended.
 async fn downgrade_enabled(server: &Server, request: &Request<Incoming>) -> Response<ResponseBody> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
@@ -144,7 +151,9 @@ async fn downgrade_enabled(server: &Server, request: &Request<Incoming>) -> Resp
         let text = format!("failed linearized read: {error}");
         return http_error(StatusCode::INTERNAL_SERVER_ERROR, &text);
     }
-    let enabled = server.cluster().downgrade().target.is_some();
+    let cluster = server.cluster();
+    let enabled =
+        cluster.downgrade().target.is_some_and(|target| cluster.version() != Some(target));
     http_response(StatusCode::OK, "text/plain", enabled.to_string())
 }
 

@@ -8,6 +8,7 @@
 //! Source: etcd `server/etcdserver/v3_server.go`, `server/etcdserver/version/manager.go`.
 
 use crate::requests::etcd_3_4::V3_5;
+use crate::requests::versions::all_can_step_down_from;
 use crate::{Error, Server};
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::DowngradeInfoSetRequest;
@@ -20,9 +21,18 @@ impl Server {
     /// # Errors
     /// The errors of [`Server::validate_downgrade`] and [`Server::linearizable`].
     pub async fn check_downgrade(&self, target: &str) -> Result<Version, Error> {
-        parse(target)?;
+        let parsed = parse(target)?;
         self.linearizable().await?;
-        self.validate_downgrade(target)
+        match (self.validate_downgrade(target), self.cluster().version()) {
+            // The target is valid, so the cluster has reached that of the previous step. Unlike etcd, permit the next one.
+            (Err(Error::Api(api::Error::DowngradeInProcess)), Some(version))
+                if self.cluster().downgrade().target == Some(version)
+                    && all_can_step_down_from(self, version).await =>
+            {
+                Ok(parsed)
+            }
+            (result, _) => result,
+        }
     }
 
     /// Like [`Server::check_downgrade`], but without the linearizable read. The check uses only the entries that this

@@ -169,6 +169,26 @@ impl Server {
         self.shared.rules_version()
     }
 
+    /// Returns the settings beside those of [`Server::config`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn options(&self) -> &crate::Options {
+        &self.shared.options
+    }
+
+    /// Returns the members without digests whose keys were found equal to those of this one, each with the revision.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn equal_keys(&self) -> Vec<(u64, i64)> {
+        self.shared
+            .comparison
+            .equal_keys
+            .lock()
+            .iter()
+            .map(|(id, revision)| (*id, *revision))
+            .collect()
+    }
+
     /// Increases [`Server::rules_version`], after a change of rules that are not in the store.
     #[doc(hidden)]
     pub fn rules_changed(&self) {

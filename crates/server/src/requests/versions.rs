@@ -3,7 +3,7 @@
 //! Source: etcd `server/etcdserver/cluster_util.go` (`getMembersVersions`).
 
 use crate::Server;
-use crate::peer_api::{Path, Versions};
+use crate::peer_api::{Path, Versions, is_decided};
 use crate::peers::join_all_small::join_all_small;
 use member::{Member, Version};
 use peer::PeerRequest;
@@ -53,17 +53,49 @@ pub(crate) async fn members_versions_within(
     join_all_small(cluster.members().map(request)).await
 }
 
+/// Returns true if all members can run at any cluster version up to `version`. etcd supports only one step below its own.
+pub(crate) async fn all_can_step_down_from(server: &Server, version: Version) -> bool {
+    let (cluster, timeout) = (server.cluster(), server.config().request_timeout());
+    let replies =
+        join_all_small(cluster.members().map(|member| request_program(server, member, timeout)))
+            .await;
+    replies.into_iter().all(|reply| {
+        reply.is_ok_and(|(own, is_quorate)| is_quorate || own.major_minor() <= version)
+    })
+}
+
+impl Server {
+    /// Returns the version that this member reports to its peers. No leader raises the cluster version above it.
+    pub(crate) fn version_for_peers(&self) -> Version {
+        let held = self
+            .cluster()
+            .version()
+            .filter(|version| self.options().holds_cluster_version && is_decided(version));
+        held.unwrap_or(member::SERVER_VERSION)
+    }
+}
+
 async fn request_version(
     server: &Server,
     member: &Member,
     timeout: Duration,
 ) -> Result<Version, String> {
+    request_program(server, member, timeout).await.map(|(version, _)| version)
+}
+
+/// Returns the version of a member, and whether it runs Quorate.
+async fn request_program(
+    server: &Server,
+    member: &Member,
+    timeout: Duration,
+) -> Result<(Version, bool), String> {
     if member.id == server.id() {
-        return Ok(member::SERVER_VERSION);
+        return Ok((server.version_for_peers(), true));
     }
     let request = PeerRequest::get(&Path::Version.to_string(), VERSION_REPLY_BYTES_MAX.get());
     match tokio::time::timeout(timeout, server.transport.request(member.id, &request)).await {
         Ok(Ok(reply)) => parse_version(&reply.body)
+            .map(|version| (version, reply.quorate))
             .ok_or_else(|| "the response contains no valid version".to_owned()),
         Ok(Err(error)) => Err(go::error_text(&error)),
         Err(_) => Err(format!("no response within {timeout:?}")),

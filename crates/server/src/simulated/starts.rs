@@ -205,7 +205,9 @@ impl Member {
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
         let clock = (Clock::Simulated(launch.clock), launch.unix_millis);
-        Self::from_parts(assemble(config, opened, metrics, clock, |_shared| mailbox))
+        Self::from_parts(assemble((config, <_>::default()), opened, metrics, clock, |_shared| {
+            mailbox
+        }))
     }
 
     pub(super) fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {

@@ -200,6 +200,11 @@ impl Driver {
         driver
     }
 
+    pub(crate) fn with_options(mut self, options: &crate::Options) -> Self {
+        self.placement.set_options(options);
+        self
+    }
+
     /// Sets the time since the member started. The caller does this before each step.
     pub(crate) fn set_time(&mut self, now: Duration) {
         self.now = now;

@@ -5,7 +5,7 @@
 
 use crate::Server;
 use crate::requests::etcd_3_4;
-use crate::requests::versions::members_versions;
+use crate::requests::versions::{all_can_step_down_from, members_versions};
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::ClusterVersionSetRequest;
 use member::Version;
@@ -30,9 +30,16 @@ pub(crate) async fn decide(server: Server) {
         if shared.leads() && server.linearizable().await.is_ok() {
             let versions = members_versions(&server).await;
             let has_etcd_3_4 = etcd_3_4::any_older(&versions);
-            let lowest = member::min_server_version(versions);
+            let mut lowest = member::min_server_version(versions);
             let cluster = shared.cluster();
             let version = cluster.version();
+            // A further step of a downgrade needs no members of the version in between.
+            if let (Some(version), Some(target)) = (version, cluster.downgrade().target)
+                && target < version
+                && all_can_step_down_from(&server, version).await
+            {
+                lowest = lowest.min(Some(version));
+            }
             match member::decide_cluster_version(version, lowest, &cluster.downgrade()) {
                 Ok(Some(decided)) => {
                     log_version(version, decided);

@@ -58,7 +58,7 @@ securityContext:
 {{- end }}
 
 {{- define "quorate.tlsSecret" -}}
-{{ .Values.tls.existingSecret | default (printf "%s-tls" (include "quorate.name" .)) }}
+{{ .Values.tls.clusterKeySecret | default .Values.tls.existingSecret | default (printf "%s-tls" (include "quorate.name" .)) }}
 {{- end }}
 
 {{- define "quorate.authSecret" -}}
@@ -134,6 +134,13 @@ volumes:
     secret:
       secretName: {{ include "quorate.tlsSecret" .root }}
       defaultMode: 0440
+      {{- if .root.Values.tls.clusterKeySecret }}
+      # Only members get the cluster key.
+      items:
+        {{- range list "ca.crt" "tls.crt" "tls.key" }}
+        - {key: {{ . }}, path: {{ . }}}
+        {{- end }}
+      {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -114,7 +114,11 @@ spec:
         - --listen-client-urls={{ $scheme }}://{{ .Values.listenAddress }}:2379
         - --advertise-client-urls={{ $url }}:2379
         - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
-        {{- if .Values.tls.enabled }}
+        {{- if .Values.tls.clusterKeySecret }}
+        {{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
+        - --cluster-key-file=/etc/quorate/tls/cluster.pem
+        - --tls-extra-names={{ $name }},{{ $service }},{{ $service }}.{{ .Values.clusterDomain }},$(POD_NAME).{{ include "quorate.peers" . }}.{{ .Values.clusterDomain }}
+        {{- else if .Values.tls.enabled }}
         - --cert-file=/etc/quorate/tls/tls.crt
         - --key-file=/etc/quorate/tls/tls.key
         - --trusted-ca-file=/etc/quorate/tls/ca.crt
@@ -160,7 +164,7 @@ spec:
         {{- end }}
         # For `kubectl exec`.
         - name: ETCDCTL_ENDPOINTS
-          value: {{ $scheme }}://127.0.0.1:2379
+          value: {{ $scheme }}://{{ if .Values.tls.enabled }}localhost{{ else }}127.0.0.1{{ end }}:2379
         {{- with include "quorate.clientTls" . }}{{ . | nindent 8 }}{{ end }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
@@ -177,6 +181,13 @@ spec:
           containerPort: 2380
         - name: metrics
           containerPort: 2381
+      {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+      # The service sends new connections to this pod for a moment after its deletion.
+      lifecycle:
+        preStop:
+          sleep:
+            seconds: 5
+      {{- end }}
       # A member can wait for the others for a long time before it starts. It has an hour, because a restart does not
       # help.
       startupProbe:
@@ -204,6 +215,9 @@ spec:
       volumeMounts:
         - name: data
           mountPath: /var/lib/etcd
+        # For commands that read a backup.
+        - name: temporary
+          mountPath: /tmp
         {{- if .Values.tls.enabled }}
         - name: tls
           mountPath: /etc/quorate/tls
@@ -219,8 +233,9 @@ spec:
           mountPath: /etc/quorate/backup
           readOnly: true
         {{- end }}
-  {{- if or .Values.tls.enabled .Values.auth.enabled .Values.restore.file $backup.publicKeySecret $privateKey }}
   volumes:
+    - name: temporary
+      emptyDir: {}
     {{- with $backup.publicKeySecret }}
     - name: public-key
       secret:
@@ -250,5 +265,4 @@ spec:
       persistentVolumeClaim:
         claimName: {{ .Values.restore.existingClaim | default .Values.backup.existingClaim | default (printf "%s-backups" $name) }}
     {{- end }}
-  {{- end }}
 {{- end }}

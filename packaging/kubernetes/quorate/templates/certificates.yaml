@@ -1,4 +1,4 @@
-{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) (not .Values.tls.clusterKeySecret) }}
 {{- $name := include "quorate.name" . }}
 {{- if not .Values.tls.issuerRef.name }}
 apiVersion: cert-manager.io/v1

@@ -8,6 +8,9 @@
 {{- if and .Values.forceNewCluster (gt (int .Values.replicaCount) 1) }}
 {{- fail "forceNewCluster requires replicaCount 1: set it to false when you add the other members" }}
 {{- end }}
+{{- if and .Values.tls.clusterKeySecret (or .Values.tls.existingSecret (not .Values.tls.enabled)) }}
+{{- fail "tls.clusterKeySecret requires tls.enabled=true, and no tls.existingSecret" }}
+{{- end }}
 # New members read this list when they start. It is not in the StatefulSet, because a change there restarts all members.
 apiVersion: v1
 kind: ConfigMap
@@ -32,6 +35,8 @@ spec:
   ordinals:
     start: {{ .Values.firstPod }}
   {{- end }}
+  {{- /* `--reuse-values` has no value from an earlier chart. */}}
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 }}
   serviceName: {{ $name }}-peers
   # The members of a new cluster wait for each other, so they must start together.
   podManagementPolicy: Parallel

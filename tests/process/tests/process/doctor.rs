@@ -397,3 +397,15 @@ async fn only_a_member_gets_facts_at_the_peer_port() {
         assert!(output.contains("has not confirmed"), "{output}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ambiguous_question_permits_no_stop() {
+    let patient = Patient::of_quorate(Options::without_sync()).await;
+    let other = block_in_place(|| Server::start(&subject(), Options::without_sync()));
+    for (flags, error) in [
+        (format!("--endpoints {}", other.client_address()), "different clusters"),
+        ("--before-stop m2".into(), "one of these names"),
+    ] {
+        assert!(!patient.expect_text(&format!("--before-stop m1 {flags}"), error).0);
+    }
+}

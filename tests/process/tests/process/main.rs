@@ -36,6 +36,7 @@ mod observed;
 mod older_members;
 mod overload;
 mod parts;
+mod production;
 mod promotions;
 mod recipes;
 mod rejoin;
@@ -48,5 +49,6 @@ mod stopping;
 mod terminal;
 mod times;
 mod tls;
+mod way_back;
 #[cfg(target_os = "linux")]
 mod write_errors;

@@ -302,3 +302,14 @@ async fn only_a_name_that_does_not_exist_counts_as_a_missing_pod() {
     let port = listener.local_addr().expect("the socket is bound").port();
     assert!(connect(&format!("localhost:{port}")).await.is_ok());
 }
+
+#[test]
+fn only_the_name_of_a_service_gets_the_domain_of_the_cluster() {
+    use super::absolute_name;
+    let pod = "nameserver 10.96.0.10\nsearch svc.svc.k8s.test svc.k8s.test k8s.test\n";
+    assert_eq!(absolute_name("a.b.svc", pod).as_deref(), Some("a.b.svc.k8s.test."));
+    assert_eq!(
+        [absolute_name("a.test", pod), absolute_name("a.b.svc", "search one.test two.test")],
+        [None, None]
+    );
+}

@@ -7,6 +7,8 @@ use net::Dialer;
 pub(crate) struct Applicant<'a> {
     pub start: Start<'a>,
     pub dialer: &'a Dialer,
+    /// For the client ports of members of etcd.
+    pub client_dialer: &'a Dialer,
     /// The ticket that this process confirms at its peer port; `None` if it does not serve that port.
     pub ticket: Option<u64>,
 }

@@ -3,9 +3,8 @@
 //! `member add` would. It sends these requests in the JSON form of the client API to the client URLs of the other
 //! members.
 //!
-//! The requests use the TLS settings for peers, and have no password or token. So they fail if a client URL rejects
-//! this member's peer certificate, if the CA for peers has not signed that URL's certificate, or if authentication is
-//! enabled.
+//! The requests use the TLS settings for peers, or those for clients with `--cluster-key-file`. They have no password or
+//! token, so they fail if authentication is enabled.
 
 use super::applicant::Applicant;
 use crate::boot::decisions::KnownCluster;
@@ -94,7 +93,8 @@ async fn send(
         answer_bytes_max: RESPONSE_BYTES_MAX,
     };
     let response =
-        peer::request_once(applicant.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
+        peer::request_once(applicant.client_dialer, &url, cluster_id, &request, CHANGE_TIMEOUT)
+            .await;
     let response = response.map_err(|error| go::error_text(&error))?;
     if response.status == 200 {
         return Ok(());

@@ -261,7 +261,14 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     let empty =
         EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
     let dirs = (Dirs::new(&config, &Arc::default()), Arc::default());
-    let opened = network::open(&config, dirs, &Dialer::plain(), Some(&empty), Ports::Served).await;
+    let opened = network::open(
+        &config,
+        dirs,
+        (&Dialer::plain(), Dialer::plain()),
+        Some(&empty),
+        Ports::Served,
+    )
+    .await;
     let joined = opened.expect("the cluster exists").booted;
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);

@@ -62,12 +62,16 @@ pub(super) struct Undelivered {
 }
 
 impl Placement {
+    pub(super) fn set_options(&mut self, options: &crate::Options) {
+        (self.is_enabled, self.own.priority) = (!options.keeps_leadership, options.leader_priority);
+    }
+
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            is_enabled: config.leader_placement,
+            is_enabled: true,
             election_timeout: config.election_timeout(),
             links: Links::new(config.raft_read_timeout.saturating_sub(Duration::from_secs(1))),
-            own: Standing { priority: config.leader_priority, ..Standing::default() },
+            own: Standing::default(),
             is_impaired: false,
             unfit_until: Duration::ZERO,
             paused_until: Duration::ZERO,

@@ -167,6 +167,7 @@ async fn a_team_sees_the_use_of_its_own_limits() {
     let server = Server::start(&subject(), Options::without_sync().flag("--bcrypt-cost=4"));
     assert!(run(&server, "limit set prefix /teams/* --keys 1").contains("no wildcard"));
     for line in [
+        "limit set prefix / --keys 2",
         "limit set prefix /a/ --keys 4",
         "limit set user ann --leases 2",
         "limit set user bob --leases 2",
@@ -182,7 +183,12 @@ async fn a_team_sees_the_use_of_its_own_limits() {
     run(&server, "--user=ann:pw lease grant 600");
     assert_eq!(
         run(&server, "--user=ann:pw limit list"),
-        "prefix  /a/  keys=4    keys 25 %\nuser    ann  leases=2  leases 50 %\n"
+        "prefix  /    keys=2    keys 50 %\nprefix  /a/  keys=4    keys 25 %\nuser    ann  leases=2  leases 50 %\n"
     );
     assert!(run(&server, "--user=ann:pw limit remove user ann").contains("permission denied"));
+    run(
+        &server,
+        &format!("--user=root:{} limit set user ann --request-rate 0", users::ROOT_PASSWORD),
+    );
+    assert!(run(&server, "--user=ann:pw doctor").contains("rejects all requests"));
 }

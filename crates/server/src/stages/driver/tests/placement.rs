@@ -37,12 +37,8 @@ impl Three {
                 ..config()
             };
             let leader_priority = priorities[usize::try_from(id).unwrap() - 1];
-            Driver::new(
-                id,
-                RawNode::new(raft, storage).unwrap(),
-                1,
-                &Config { leader_priority, ..Config::default() },
-            )
+            Driver::new(id, RawNode::new(raft, storage).unwrap(), 1, &Config::default())
+                .with_options(&crate::Options { leader_priority, ..<_>::default() })
         });
         let mut three = Self { drivers, now: Duration::ZERO, transfers: BTreeSet::new() };
         three.drivers[0].raw.campaign().unwrap();

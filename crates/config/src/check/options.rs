@@ -1,0 +1,117 @@
+//! The settings that `server::Config` lacks.
+
+use crate::error::{ConfigError, value_error};
+use crate::raw_settings::RawSettings;
+use crate::table::Flag;
+use crate::values::{convert, number, urls};
+use net::{Address, Endpoint};
+use server::Options;
+use std::net::IpAddr;
+
+/// The URLs that must have TLS with a cluster key.
+const URL_FLAGS: [Flag; 6] = [
+    Flag::ListenPeerUrls,
+    Flag::InitialAdvertisePeerUrls,
+    Flag::ListenClientUrls,
+    Flag::AdvertiseClientUrls,
+    Flag::ListenClientHttpUrls,
+    Flag::ListenConsoleUrls,
+];
+
+/// Returns the further settings of a member.
+///
+/// # Errors
+/// [`ConfigError`], which [`check`](crate::check) also reports.
+pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
+    let mut options = Options::default();
+    options.keeps_leadership = !raw.is_on(Flag::LeaderPlacement);
+    options.leader_priority = convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?;
+    options.holds_cluster_version = raw.is_on(Flag::HoldClusterVersion);
+    options.cluster_key = match raw.get(Flag::ClusterKeyFile) {
+        "" if raw.list(Flag::TlsExtraNames).is_empty() => None,
+        "" => return Err(value_error(Flag::TlsExtraNames, "requires --cluster-key-file")),
+        path => Some((path.into(), certificate_hosts(raw)?)),
+    };
+    Ok(options)
+}
+
+fn certificate_hosts(raw: &RawSettings) -> Result<Vec<String>, ConfigError> {
+    if let Some(flag) = [Flag::AutoTls, Flag::PeerAutoTls].into_iter().find(|flag| raw.is_on(*flag))
+    {
+        return Err(value_error(flag, "cannot be combined with --cluster-key-file: remove it"));
+    }
+    let mut hosts = raw.list(Flag::TlsExtraNames);
+    let is_name =
+        |host: &str| host.chars().all(|c| c.is_ascii_alphanumeric() || "-_.*".contains(c));
+    if let Some(host) = hosts.iter().find(|host| !is_name(host) && host.parse::<IpAddr>().is_err())
+    {
+        return Err(value_error(
+            Flag::TlsExtraNames,
+            &format!("{host:?} must be a host name or an address, without a scheme or a port"),
+        ));
+    }
+    for flag in URL_FLAGS
+        .into_iter()
+        .chain([Flag::ListenMetricsUrls])
+        .filter(|flag| !raw.get(*flag).is_empty())
+    {
+        for url in urls(raw, flag)? {
+            let address =
+                Address::parse(&url).map_err(|error| value_error(flag, &error.to_string()))?;
+            let is_tcp = matches!(address.endpoint, Endpoint::Tcp(_));
+            if is_tcp && !address.secure && flag != Flag::ListenMetricsUrls {
+                return Err(value_error(
+                    flag,
+                    &format!("{url} has no TLS, which --cluster-key-file requires: use https"),
+                ));
+            }
+            hosts.extend(
+                (is_tcp && !address.endpoint.is_unspecified()).then(|| address.host().to_owned()),
+            );
+        }
+    }
+    Ok(hosts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Action, parse};
+
+    fn of(line: &str) -> Result<Options, String> {
+        let Ok(Action::Run(raw)) = parse(line.split(' ').map(str::to_owned), []) else {
+            panic!("{line}")
+        };
+        options(&raw).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_flags_for_leaders_and_versions_take_effect() {
+        let options =
+            of("--leader-priority=7 --leader-placement=false --hold-cluster-version").unwrap();
+        assert_eq!(
+            (options.leader_priority, options.keeps_leadership, options.holds_cluster_version),
+            (7, true, true)
+        );
+    }
+
+    #[test]
+    fn a_cluster_key_covers_all_hosts_and_permits_no_open_port() {
+        let secure = "--cluster-key-file=k --listen-peer-urls=https://0.0.0.0:1 --initial-advertise-peer-urls=https://peer:1 \
+            --listen-client-urls=https://[fd00::1]:2 --advertise-client-urls=https://client:2 --listen-metrics-urls=http://0.0.0.0:3";
+        assert_eq!(
+            of(&format!("{secure} --tls-extra-names=lb,10.0.0.9")).unwrap().cluster_key.unwrap().1,
+            ["lb", "10.0.0.9", "peer", "fd00::1", "client"]
+        );
+        for (flag, remedy) in [
+            ("--listen-client-urls=http://127.0.0.1:2", "use https"),
+            ("--listen-console-urls=http://127.0.0.1:4", "use https"),
+            ("--peer-auto-tls", "remove it"),
+            ("--tls-extra-names=lb:2379", "without a scheme or a port"),
+        ] {
+            let error = of(&format!("{secure} {flag}")).unwrap_err();
+            assert!(error.contains(remedy), "{error}");
+        }
+        assert!(of("--cluster-key-file=k").is_err() && of("--tls-extra-names=lb").is_err());
+    }
+}

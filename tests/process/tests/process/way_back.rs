@@ -1,0 +1,169 @@
+//! A cluster of an older etcd goes to Quorate and back, member by member under load.
+
+use crate::http::client::send_request;
+use api::etcdserverpb::DowngradeRequest;
+use api::etcdserverpb::downgrade_request::DowngradeAction;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use client::{Client, Config};
+use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, subject, users};
+use std::time::{Duration, Instant};
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+const HOLD: &str = "--hold-cluster-version";
+
+fn root(members: &[Server]) -> Client {
+    let urls = members.iter().map(|member| format!("http://{}", member.client_address()));
+    Config::new(urls)
+        .user("root", users::ROOT_PASSWORD)
+        .timeout(Duration::from_secs(3))
+        .connect()
+        .expect("the settings are valid")
+}
+
+async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let started = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn wait_for_version(cluster: &Cluster, minor: &str) {
+    for member in &cluster.members {
+        eventually(async || {
+            let versions =
+                block_in_place(|| send_request(member.client_address(), "GET", "/version", &[]))
+                    .body;
+            if versions.contains(&format!("\"etcdcluster\":\"{minor}.0")) {
+                Ok(())
+            } else {
+                Err(versions)
+            }
+        })
+        .await;
+    }
+}
+
+async fn downgrade(member: &Server, action: DowngradeAction, version: &str) {
+    let token = users::log_in(member, "root", users::ROOT_PASSWORD).await.expect("the member runs");
+    let request = users::with_token(
+        &token,
+        DowngradeRequest { action: action.into(), version: version.to_owned() },
+    );
+    MaintenanceClient::new(member.channel())
+        .downgrade(request)
+        .await
+        .expect("the step is permitted");
+}
+
+/// Replaces a member by a new one of etcd.
+async fn replace(cluster: &mut Cluster, index: usize, etcd: &Program) {
+    let (client, url) = (root(&cluster.members), cluster.members[index].peer_url());
+    let member = &mut cluster.members[index];
+    member.kill();
+    member.delete_data();
+    eventually(async || {
+        let members = client.member_list(true).await.map_err(|error| error.to_string())?.members;
+        let change = match members.iter().find(|member| member.peer_urls == [&*url]) {
+            Some(added) if added.name.is_empty() => return Ok(()),
+            Some(old) => client.member_remove(old.id).await.map(drop),
+            None => client.member_add([url.clone()], false).await.map(drop),
+        };
+        Err(format!("{change:?}"))
+    })
+    .await;
+    member.set_program(etcd);
+    member.set_flags(&["--initial-cluster-state=existing"]);
+    block_in_place(|| member.restart());
+}
+
+async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: &[&str]) {
+    let Some(etcd) = Program::etcd(release) else { return };
+    let mut cluster = block_in_place(|| {
+        Cluster::start(&vec![etcd.clone(); 3], &Options::default().flag("--bcrypt-cost=4"))
+    });
+    wait_for_version(&cluster, &release[..3]).await;
+    users::enable(&cluster.members[0]).await;
+    let client = root(&cluster.members);
+    let lease = client.grant(3600).await.unwrap().id;
+    let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
+    let load = tokio::spawn(async move {
+        let mut acknowledged = Vec::new();
+        for key in (0..)
+            .map(|number| format!("/load/{number}"))
+            .take_while(|_| stopped.try_recv().is_err())
+        {
+            acknowledged.extend(client.put(&*key, "").lease(lease).await.map(|_| key));
+            sleep(Duration::from_millis(20)).await;
+        }
+        acknowledged
+    });
+
+    for member in &mut cluster.members {
+        member.terminate();
+        block_in_place(|| member.wait_for_exit());
+        member.set_program(&subject());
+        holds_version.then(|| member.add_flag(HOLD));
+        block_in_place(|| member.restart());
+    }
+    if holds_version {
+        // The leader checks the versions every four seconds.
+        sleep(Duration::from_secs(9)).await;
+    }
+    wait_for_version(&cluster, if holds_version { &release[..3] } else { "3.7" }).await;
+    for version in downgrades {
+        downgrade(&cluster.members[0], DowngradeAction::Enable, version).await;
+        wait_for_version(&cluster, version).await;
+    }
+    for index in 0..3 {
+        replace(&mut cluster, index, &etcd).await;
+        if index == 0 && !downgrades.is_empty() {
+            downgrade(&cluster.members[1], DowngradeAction::Cancel, "").await;
+        }
+        let revision = eventually(async || {
+            root(&cluster.members).get("key").await.map_err(|error| error.to_string())
+        })
+        .await
+        .header
+        .unwrap()
+        .revision;
+        let mut hashes = Vec::new();
+        for member in cluster.members.chunks(1) {
+            hashes.push(
+                eventually(async || {
+                    root(member).hash_kv(revision).await.map_err(|error| error.to_string())
+                })
+                .await
+                .hash,
+            );
+        }
+        assert_eq!(hashes, [hashes[0]; 3]);
+    }
+    stop.send(()).unwrap();
+    let (acknowledged, kept) =
+        (load.await.unwrap(), root(&cluster.members).time_to_live(lease, true).await.unwrap().keys);
+    assert!(
+        acknowledged.len() > 100
+            && acknowledged.iter().all(|key| kept.iter().any(|kept| kept == key.as_bytes()))
+    );
+    cluster.members.iter().for_each(Server::assert_no_panic);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_3_5_returns_after_two_downgrades() {
+    go_to_quorate_and_back("3.5.1", false, &["3.6", "3.5"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_3_6_returns_after_a_downgrade() {
+    go_to_quorate_and_back("3.6.17", false, &["3.6"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_3_5_returns_at_once_if_the_version_was_held() {
+    go_to_quorate_and_back("3.5.1", true, &[]).await;
+}
