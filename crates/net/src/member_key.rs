@@ -14,6 +14,7 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, SystemTime};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -25,6 +26,7 @@ pub struct MemberKey {
     path: PathBuf,
     hosts: Vec<String>,
     state: Mutex<State>,
+    _alive: Sender<()>,
 }
 
 struct State {
@@ -68,7 +70,8 @@ impl MemoryFile {
 impl MemberKey {
     /// Reads the key file, and signs certificates for `hosts`.
     pub fn open(path: &Path, hosts: Vec<String>) -> Result<Arc<Self>, Error> {
-        let own = Arc::new(Self::sign(path, hosts, SystemTime::now())?);
+        let (alive, dropped) = channel();
+        let own = Arc::new(Self::sign(path, hosts, SystemTime::now(), alive)?);
         let weak = Arc::downgrade(&own);
         let renew = move || {
             while let Some(result) = weak.upgrade().map(|own| own.refresh(SystemTime::now())) {
@@ -78,7 +81,8 @@ impl MemberKey {
                         "failed to renew the certificates"
                     )
                 });
-                std::thread::sleep(CHECK_PERIOD);
+                // Nothing is sent, so this ends early only if the value is dropped.
+                let _ = dropped.recv_timeout(CHECK_PERIOD);
             }
         };
         std::thread::Builder::new()
@@ -88,7 +92,12 @@ impl MemberKey {
         Ok(own)
     }
 
-    fn sign(path: &Path, hosts: Vec<String>, now: SystemTime) -> Result<Self, Error> {
+    fn sign(
+        path: &Path,
+        hosts: Vec<String>,
+        now: SystemTime,
+        alive: Sender<()>,
+    ) -> Result<Self, Error> {
         let file = || MemoryFile::new("").map_err(Error::of_file(path));
         let port = |kind| {
             Ok(Port {
@@ -101,7 +110,7 @@ impl MemberKey {
         let ports = [port(PortKind::Peer)?, port(PortKind::Client)?];
         let state =
             State { cluster_key: ClusterKey::read(path)?, error: None, signed_at: None, ports };
-        let own = Self { path: path.to_owned(), hosts, state: Mutex::new(state) };
+        let own = Self { path: path.to_owned(), hosts, state: Mutex::new(state), _alive: alive };
         own.refresh(now).map(|()| own)
     }
 
@@ -177,8 +186,10 @@ mod tests {
     fn certificates_follow_the_clock_and_outlive_their_file() {
         let (file, now) = (tempfile::NamedTempFile::new().unwrap(), SystemTime::now());
         std::fs::write(&file, ClusterKey::new().unwrap().to_pem()).unwrap();
-        let (own, mut options) =
-            (MemberKey::sign(file.path(), Vec::new(), UNIX_EPOCH).unwrap(), TlsOptions::default());
+        let (own, mut options) = (
+            MemberKey::sign(file.path(), Vec::new(), UNIX_EPOCH, channel().0).unwrap(),
+            TlsOptions::default(),
+        );
         own.complete(PortKind::Client, &mut options);
         let certificate = options.cert_file.unwrap();
         std::fs::write(&file, "").unwrap();

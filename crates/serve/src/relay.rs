@@ -12,7 +12,6 @@ use hyper::body::Incoming;
 use peer::{BoxFuture, FallbackHandler, ResponseBody, http_error, http_response};
 use prost::Message;
 
-pub(crate) const FACTS: &str = "facts";
 pub(crate) const SERIES: &str = "series";
 pub(crate) const STATUS: &str = "status";
 
@@ -46,7 +45,7 @@ impl FallbackHandler for RelayedCalls {
 
 async fn execute(resources: &Resources, name: &str, request: Bytes) -> Result<Vec<u8>, Status> {
     Ok(match name {
-        FACTS => doctor::own_facts(resources, decode(request)?).await?.encode_to_vec(),
+        doctor::FACTS_CALL => doctor::own_facts(resources, decode(request)?).await?.encode_to_vec(),
         SERIES => doctor::vitals(resources)?
             .series(decode::<SeriesRequest>(request)?.after)
             .encode_to_vec(),

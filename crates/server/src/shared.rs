@@ -59,7 +59,6 @@ pub(crate) struct Shared {
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
     pub compacted: watch::Sender<i64>,
-    pub options: crate::Options,
     pub snapshots: Snapshots,
     /// Requests that were rejected because the store is full. They get their response once the NOSPACE alarm is active.
     pub rejected_for_space: RejectedRequests,
@@ -87,6 +86,7 @@ pub(crate) struct Shared {
     /// The active alarms, as last applied.
     alarms: RwLock<Arc<Vec<AlarmMember>>>,
     rules_version: AtomicU64,
+    options: crate::Options,
     clock: Clock,
 }
 
@@ -352,6 +352,10 @@ impl Shared {
 
     pub(crate) fn set_learner(&self, is_learner: bool) {
         self.learner.store(is_learner, Ordering::Release);
+    }
+
+    pub(crate) fn options(&self) -> &crate::Options {
+        &self.options
     }
 
     pub(crate) fn with_options(self, options: crate::Options) -> Self {

@@ -89,7 +89,7 @@ fn client(call: &mut Call) -> Result<(), Exit> {
 fn member(call: &mut Call) -> Result<(), Exit> {
     let (key, hosts) =
         arguments(call, "specify the key file, and the host names and addresses of the member")?;
-    hosts.iter().try_for_each(|host| crate::prepare::check_host(host))?;
+    hosts.iter().try_for_each(|host| crate::names::check_host(host))?;
     let (mut files, mut flags) = (Vec::new(), Vec::new());
     for (port, prefix) in [(PortKind::Client, ""), (PortKind::Peer, "peer-")] {
         let (certificate, private_key) =

@@ -19,6 +19,7 @@ mod dump_logs;
 mod hashkv;
 mod log;
 mod migrate;
+mod names;
 mod new_files;
 mod prepare;
 mod restore;

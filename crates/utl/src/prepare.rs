@@ -1,11 +1,12 @@
 //! `prepare`: writes the files of a secure cluster, in a folder for each host (`docs/production.md`).
 
 use crate::cluster_key::{DAYS, client_files, end_of_validity, failed};
+use crate::names::{check_host, is_word};
 use crate::new_files;
 use cli::{Call, Command, Exit, Flag, path};
 use go::{quote_json as quoted, shell_word};
 use net::ClusterKey;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 pub(crate) static PREPARE: Command = Command::leaf(
@@ -39,26 +40,6 @@ struct Host {
     name: String,
     /// A host name or an IP address.
     address: String,
-}
-
-fn is_word(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-}
-
-pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
-    let is_valid = match host.parse::<IpAddr>() {
-        Ok(address) => !address.is_unspecified(),
-        Err(_) => {
-            is_word(host.trim_start_matches("*."))
-                && !host.chars().all(|c| c.is_ascii_digit() || c == '.')
-        }
-    };
-    is_valid.then_some(()).ok_or_else(|| {
-        Exit::bad_args(format!(
-            "{host:?} must be a host name or an IP address, without a scheme or a port"
-        ))
-    })
 }
 
 impl Host {
@@ -96,7 +77,7 @@ impl Host {
 }
 
 fn random_text() -> Result<String, Exit> {
-    let random = || getrandom::u64().map_err(|error| Exit::error(error.to_string()));
+    let random = || getrandom::u64().map_err(|error| Exit::error(go::error_text(&error)));
     Ok(format!("{:016x}{:016x}\n", random()?, random()?))
 }
 

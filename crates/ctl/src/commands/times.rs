@@ -139,7 +139,7 @@ fn parse_date_output(
     }
     let words = Vec::from_iter(text.split_whitespace());
     let formats =
-        ["%a %b %e %T %Y", "%a %b %e %r %Y", "%a %e %b %Y %T", "%a %e %b %Y %r", "%a %e %b %T %Y"];
+        ["%a %b %d %T %Y", "%a %b %d %r %Y", "%a %d %b %Y %T", "%a %d %b %Y %r", "%a %d %b %T %Y"];
     let (time, zone) = (words.len().checked_sub(2)?..words.len()).find_map(|index| {
         let without_zone = [&words[..index], &words[index + 1..]].concat().join(" ");
         let time = formats

@@ -3,7 +3,6 @@
 use super::{maintenance, rules, usage};
 use crate::call::gate::Call;
 use crate::call::resources::Resources;
-use crate::relay;
 use crate::vitals::{OBSERVATION, Vitals};
 use api::etcdserverpb::Member;
 use api::quoratepb::activity_request::Group;
@@ -13,6 +12,9 @@ use api::quoratepb::{
 use futures_util::future::join_all;
 use grpc::{Code, Status};
 use std::time::Duration;
+
+/// The name of the relayed call for [`own_facts`].
+pub(crate) const FACTS_CALL: &str = "facts";
 
 /// The doctor waits a little longer.
 const PEER_FACTS_TIMEOUT: Duration = Duration::from_millis(3200);
@@ -56,7 +58,7 @@ pub(crate) async fn collect(
         let result = if member.id == server.id() {
             facts(call, request).await.map(Some).map_err(|status| status.message.into_owned())
         } else {
-            server.relay(member.id, relay::FACTS, &request, PEER_FACTS_TIMEOUT).await
+            server.relay(member.id, FACTS_CALL, &request, PEER_FACTS_TIMEOUT).await
         };
         let info = Member {
             id: member.id,

@@ -44,9 +44,10 @@ impl Server {
         let (path, body) = (format!("{RELAY_PREFIX}{name}"), envelope.encode_to_vec().into());
         let request = PeerRequest::post_protobuf(&path, body, MESSAGE_BYTES_MAX);
         let response = tokio::time::timeout(limit, self.transport.request(id, &request)).await;
-        let response = response.map_err(|_| "no response")?.map_err(|error| error.to_string())?;
+        let response =
+            response.map_err(|_| "no response")?.map_err(|error| go::error_text(&error))?;
         match response.status {
-            200 => R::decode(response.body).map(Some).map_err(|error| error.to_string()),
+            200 => R::decode(response.body).map(Some).map_err(|error| go::error_text(&error)),
             404 => Ok(None),
             _ => Err(String::from_utf8_lossy(&response.body).trim_end().to_owned()),
         }

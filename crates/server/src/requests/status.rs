@@ -173,7 +173,7 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn options(&self) -> &crate::Options {
-        &self.shared.options
+        self.shared.options()
     }
 
     /// Returns the members without digests whose keys were found equal to those of this one, each with the revision.

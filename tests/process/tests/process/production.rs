@@ -59,7 +59,7 @@ impl Site {
     fn wait_for(&self, script: &str, text: &str) {
         let started = Instant::now();
         loop {
-            let (Ok(output) | Err(output)) = self.attempt(script);
+            let (Ok(output) | Err(output)) = self.attempt(&format!("sleep 0.2; {script}"));
             if output.contains(text) {
                 return;
             }
@@ -68,7 +68,6 @@ impl Site {
                 "expected {text:?}: {output}{:?}",
                 self.attempt("tail -n 5 */log")
             );
-            std::thread::sleep(Duration::from_millis(200));
         }
     }
 

@@ -79,6 +79,12 @@ async fn replace(cluster: &mut Cluster, index: usize, etcd: &Program) {
     member.set_program(etcd);
     member.set_flags(&["--initial-cluster-state=existing"]);
     block_in_place(|| member.restart());
+    if etcd.release() == Some("3.5") {
+        // After a snapshot, etcd 3.5.1 rejects all tokens until its next start (etcd#13134).
+        member.terminate();
+        block_in_place(|| member.wait_for_exit());
+        block_in_place(|| member.restart());
+    }
 }
 
 async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: &[&str]) {

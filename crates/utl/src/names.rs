@@ -1,0 +1,24 @@
+//! Checks the names of members and hosts, which become names of folders, and words of commands.
+
+use cli::Exit;
+use std::net::IpAddr;
+
+pub(crate) fn is_word(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
+pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
+    let is_valid = match host.parse::<IpAddr>() {
+        Ok(address) => !address.is_unspecified(),
+        Err(_) => {
+            is_word(host.trim_start_matches("*."))
+                && !host.chars().all(|c| c.is_ascii_digit() || c == '.')
+        }
+    };
+    is_valid.then_some(()).ok_or_else(|| {
+        Exit::bad_args(format!(
+            "{host:?} must be a host name or an IP address, without a scheme or a port"
+        ))
+    })
+}
