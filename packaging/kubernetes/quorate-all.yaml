@@ -605,9 +605,10 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.1.0"
   annotations:
-    checksum/pod: "4c4ed4db5114190cb1c6e7ff2db590b6cf10a059e7966335a18c11596068d01b"
+    checksum/pod: "ff478d34041d17f8624e7a70b6e06cc094f1f2e669ac651c7f359da3372dfba2"
 spec:
   replicas: 3
+  minReadySeconds: 35
   serviceName: quorate-peers
   # The members of a new cluster wait for each other, so they must start together.
   podManagementPolicy: Parallel
@@ -693,7 +694,7 @@ spec:
               value: "true"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS
-              value: https://127.0.0.1:2379
+              value: https://localhost:2379
             - name: ETCDCTL_CACERT
               value: /etc/quorate/tls/ca.crt
             - name: ETCDCTL_CERT
@@ -735,6 +736,9 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/etcd
+            # For commands that read a backup.
+            - name: temporary
+              mountPath: /tmp
             - name: tls
               mountPath: /etc/quorate/tls
               readOnly: true
@@ -742,6 +746,8 @@ spec:
               mountPath: /etc/quorate/auth
               readOnly: true
       volumes:
+        - name: temporary
+          emptyDir: {}
         - name: auth
           secret:
             secretName: root-password

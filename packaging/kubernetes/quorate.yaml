@@ -106,9 +106,10 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.1.0"
   annotations:
-    checksum/pod: "59d380ebd47313e30a01d28313303165cecacc9d8291c89b830627cac8c256ec"
+    checksum/pod: "879cc38d8a6da435f7466f1dd912fe256f41231cdfcfafd05944c5fff0884ae4"
 spec:
   replicas: 3
+  minReadySeconds: 35
   serviceName: quorate-peers
   # The members of a new cluster wait for each other, so they must start together.
   podManagementPolicy: Parallel
@@ -220,6 +221,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/etcd
+            # For commands that read a backup.
+            - name: temporary
+              mountPath: /tmp
+      volumes:
+        - name: temporary
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

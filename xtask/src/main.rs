@@ -18,8 +18,6 @@ mod codegen;
 mod comparison;
 mod coverage;
 mod examples;
-#[cfg(feature = "tools")]
-mod first_put;
 mod fix;
 mod fuzz;
 mod long;
@@ -123,8 +121,6 @@ enum Command {
         #[arg(long)]
         write: bool,
     },
-    /// Measure the time from a clone to the first put, compared with an earlier commit
-    FirstPut(Unparsed),
     /// Change the code in small ways, and list the changes that no test notices
     Mutants(Unparsed),
     /// Run the tests, and list the code that they rarely or never execute
@@ -191,11 +187,9 @@ fn run(command: Command) -> Result<()> {
         Command::Coverage(options) => coverage::run(&options),
         Command::Fuzz { target, distill: true, .. } => fuzz::distill(&target),
         Command::Fuzz { target, seconds, distill: false } => fuzz::run(&target, seconds),
-        Command::Bench(_)
-        | Command::FirstPut(_)
-        | Command::Mutants(_)
-        | Command::Package
-        | Command::Release(_) => run_tool(),
+        Command::Bench(_) | Command::Mutants(_) | Command::Package | Command::Release(_) => {
+            run_tool()
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The commands for benchmarks, mutants and packages. They are compiled only when one of them is used (feature `tools`).
 
-use crate::{bench, comparison, first_put, mutants, package, release};
+use crate::{bench, comparison, mutants, package, release};
 use anyhow::Result;
 use clap::Parser;
 
@@ -22,11 +22,6 @@ enum Command {
         #[arg(long)]
         dirty: bool,
     },
-    FirstPut {
-        /// The earlier commit; by default, that of the first release
-        #[arg(default_value = "218204b")]
-        earlier: String,
-    },
     Mutants(mutants::Options),
 }
 
@@ -35,7 +30,6 @@ pub fn run() -> Result<()> {
     match Command::parse() {
         Command::Package => package::run(),
         Command::Release { platforms, dirty } => release::run(platforms, dirty),
-        Command::FirstPut { earlier } => first_put::run(&earlier),
         Command::Mutants(options) => mutants::run(&options),
         Command::Bench { name, options } if options.beside.is_some() => {
             comparison::run(name.as_deref(), &options)

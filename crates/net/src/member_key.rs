@@ -14,7 +14,7 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, SystemTime};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ pub struct MemberKey {
     path: PathBuf,
     hosts: Vec<String>,
     state: Mutex<State>,
-    _alive: Sender<()>,
+    _alive: SyncSender<()>,
 }
 
 struct State {
@@ -70,7 +70,7 @@ impl MemoryFile {
 impl MemberKey {
     /// Reads the key file, and signs certificates for `hosts`.
     pub fn open(path: &Path, hosts: Vec<String>) -> Result<Arc<Self>, Error> {
-        let (alive, dropped) = channel();
+        let (alive, dropped) = sync_channel(0);
         let own = Arc::new(Self::sign(path, hosts, SystemTime::now(), alive)?);
         let weak = Arc::downgrade(&own);
         let renew = move || {
@@ -96,7 +96,7 @@ impl MemberKey {
         path: &Path,
         hosts: Vec<String>,
         now: SystemTime,
-        alive: Sender<()>,
+        alive: SyncSender<()>,
     ) -> Result<Self, Error> {
         let file = || MemoryFile::new("").map_err(Error::of_file(path));
         let port = |kind| {
@@ -187,7 +187,7 @@ mod tests {
         let (file, now) = (tempfile::NamedTempFile::new().unwrap(), SystemTime::now());
         std::fs::write(&file, ClusterKey::new().unwrap().to_pem()).unwrap();
         let (own, mut options) = (
-            MemberKey::sign(file.path(), Vec::new(), UNIX_EPOCH, channel().0).unwrap(),
+            MemberKey::sign(file.path(), Vec::new(), UNIX_EPOCH, sync_channel(0).0).unwrap(),
             TlsOptions::default(),
         );
         own.complete(PortKind::Client, &mut options);

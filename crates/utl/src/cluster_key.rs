@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 pub(crate) const DAYS: Flag = Flag::number("days", "validity of the certificate").default("3650");
-const CERTIFICATE_FLAGS: &[Flag] = &[DAYS, Flag::text("out", "folder for the files").default(".")];
+const CERTIFICATE_FLAGS: &[Flag] = &[
+    DAYS,
+    Flag::text("out", "folder for the files").default("."),
+    Flag::switch("replace", "overwrites the files of an earlier certificate"),
+];
 
 pub(crate) static CLUSTER_KEY: Command = Command::group(
     "cluster-key",
@@ -73,12 +77,20 @@ fn arguments(call: &Call, usage: &'static str) -> Result<(ClusterKey, Vec<String
     Ok((ClusterKey::read(&path(file)).map_err(failed)?, names))
 }
 
+fn save(call: &Call, files: &[(PathBuf, String)]) -> Result<(), Exit> {
+    let (old, new): (Vec<_>, Vec<_>) =
+        files.iter().cloned().partition(|(path, _)| call.switch("replace") && path.exists());
+    new_files::create(&new)
+        .map_err(|error| error.map_text(|text| format!("{text}; --replace overwrites it")))?;
+    old.iter().try_for_each(|(path, content)| new_files::replace(path, content))
+}
+
 fn client(call: &mut Call) -> Result<(), Exit> {
     const USAGE: &str = "specify the key file, and the name of one user";
     let (key, names) = arguments(call, USAGE)?;
     let [user] = &names[..] else { return Err(Exit::bad_args(USAGE)) };
     let files = client_files(&key, user, Path::new(call.text("out")), end_of_validity(call)?)?;
-    new_files::create(&files)?;
+    save(call, &files)?;
     let flags = ["cacert", "cert", "key"]
         .into_iter()
         .zip(files)
@@ -105,7 +117,7 @@ fn member(call: &mut Call) -> Result<(), Exit> {
         }
         flags.push(format!("--{prefix}client-cert-auth"));
     }
-    new_files::create(&files)?;
+    save(call, &files)?;
     call.io.print(flags.join(" ") + "\n")
 }
 
@@ -114,7 +126,7 @@ fn add(call: &mut Call) -> Result<(), Exit> {
         call,
         false,
         ClusterKey::add_generation,
-        "Then give all clients the new ca.crt of `cluster-key client`, and run `cluster-key switch`.",
+        "Then renew the files of all clients with `cluster-key client --replace`, and run `cluster-key switch`.",
     )
 }
 
@@ -127,7 +139,7 @@ fn switch(call: &mut Call) -> Result<(), Exit> {
         call,
         true,
         switch,
-        "Then give all clients new certificates, and run `cluster-key finish`.",
+        "Then renew the files of all clients again, and run `cluster-key finish`.",
     )
 }
 
@@ -140,7 +152,7 @@ fn finish(call: &mut Call) -> Result<(), Exit> {
         call,
         true,
         finish,
-        "Then restart the members in turn, which closes the connections with old certificates.",
+        "Then renew the files of all clients a last time, and restart the members in turn.",
     )
 }
 
@@ -167,7 +179,7 @@ fn rotate(
     }
     new_files::replace(&path, &key.to_pem())?;
     call.io.print(format!(
-        "Generations: {}. The first one signs.\nCopy the file to all members, and check that `quoratectl doctor` finds no difference.\n{next_step}\n",
+        "Generations: {}. The first one signs.\nCopy the file to all members, and check with `quoratectl doctor` that all have these generations. It lists them unless there is only one.\n{next_step}\n",
         key.generations().join(", ")
     ))
 }

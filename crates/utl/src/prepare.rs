@@ -204,6 +204,8 @@ cluster-key-file: {key}
 tls-extra-names: [{extra_names}]
 # Users and roles are enabled before the first client is served. The name in a client's certificate is its user.
 root-password-file: {password}
+# A watch ends when its user is deleted, or loses the permission.
+auth-recheck-watches: true
 
 # Earlier values are kept for a day, or for less if the store is nearly full. For Kubernetes, which compacts by itself,
 # remove the first line.
@@ -227,7 +229,7 @@ fn next_steps(call: &Call, folder: &Path, hosts: &[&Host], is_new: bool) -> Stri
         )
     });
     let backup = match call.text("backup-to") {
-        "" => "The cluster has no backup: see --backup-to.\n",
+        "" => "These members write no backup: see --backup-to.\n",
         target if target.starts_with("s3:") => {
             "The members need the variables AWS_* for the backup: see docs/production.md.\n"
         }
@@ -238,7 +240,7 @@ fn next_steps(call: &Call, folder: &Path, hosts: &[&Host], is_new: bool) -> Stri
     let endpoints = if is_new {
         ""
     } else {
-        "Update ETCDCTL_ENDPOINTS in the file env, and remove a replaced member with `quoratectl member remove`.\n"
+        "If an address has changed, correct it in the file env, and remove the old member with `quoratectl member remove`.\n"
     };
     format!(
         "With Quorate's package on each host, copy its files and start it:\n\n{}\nThen check the cluster:\n\n  . {}\n  quoratectl doctor\n\n\

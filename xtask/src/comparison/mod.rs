@@ -24,7 +24,6 @@ use anyhow::{Result, bail, ensure};
 use programs::Programs;
 use results::{Key, Results};
 use rows::{ROWS, Row};
-pub(crate) use server::Addresses;
 use std::path::PathBuf;
 
 /// The options of the comparison.

@@ -157,7 +157,7 @@ impl<S: Store> Observer<S> {
         if let Some(kv) = response.kvs.into_iter().next() {
             return Ok((response.header, kv));
         }
-        let (from, end) = (revision(response.header), queue::prefix_end(&self.prefix));
+        let (from, end) = (revision(response.header), crate::prefix_end(&self.prefix));
         let mut watch = self.store.watch(self.prefix.clone(), end, from).await?;
         while let Some(response) = watch.next().await? {
             let put = response.events.into_iter().find(|event| !is_delete(event));

@@ -8,6 +8,7 @@
 //! complete the future in the argument `canceled`.
 
 use super::{Error, Events, Result, Store};
+use crate::prefix_end;
 use api::Code;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
@@ -43,13 +44,6 @@ pub struct QueueEntry {
 #[must_use]
 pub fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
-}
-
-/// Returns the end of the range of all keys with this prefix, which must end with a slash.
-pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let (_, name) = prefix.split_last().expect("a prefix ends with a slash");
-    // `0` follows `/` in ASCII.
-    [name, b"0"].concat().into()
 }
 
 /// Returns the key of a queue entry: the prefix, followed by the lease id in hexadecimal. Compat: as in Go, a negative

@@ -168,7 +168,7 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                     .evidence(reason)
                     .remedy(
                         "Start it again on its data. If that is lost, see \"Replace a member \
-                     whose disk is lost\" in docs/backups.md.",
+                     whose disk is lost\" in docs/backups.md, or \"Replace a host\" in docs/production.md.",
                     );
             }
             Ok(found) if found.complete_facts().is_none() => {

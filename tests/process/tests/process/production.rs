@@ -174,7 +174,7 @@ async fn a_rotation_of_the_key_fails_no_call_on_a_new_connection() {
     // A link replaces the three files of the client at once.
     let renew_client = |step| {
         site.run(&format!(
-            "quorateutl cluster-key client cluster/admin/cluster.pem root --out {step}; cp {step}/* cluster/admin; ln -s {step} new; mv -T new current"
+            "quorateutl cluster-key client cluster/admin/cluster.pem root --out cluster/admin --replace; cp -r cluster/admin {step}; ln -s {step} new; mv -T new current"
         ))
     };
     renew_client("first");
@@ -198,8 +198,8 @@ async fn a_rotation_of_the_key_fails_no_call_on_a_new_connection() {
                 .cycle()
                 .take_while(|_| !is_done.load(Relaxed) && started.elapsed() < TIMEOUT * 3);
             hosts
-                .map(|host| runtime.block_on(put(&current.canonicalize().unwrap(), host)).unwrap())
-                .count()
+                .map(|host| runtime.block_on(put(&current.canonicalize().unwrap(), host)))
+                .collect::<Result<Vec<_>, _>>()
         });
         for (step, finding) in
             [("add", "in progress"), ("switch", "in progress"), ("finish", "is well")]
@@ -214,7 +214,7 @@ async fn a_rotation_of_the_key_fails_no_call_on_a_new_connection() {
             renew_client(step);
         }
         is_done.store(true, Relaxed);
-        assert!(load.join().unwrap() > 10);
+        assert!(load.join().unwrap().unwrap().len() > 10);
     });
     assert!(
         site.attempt(

@@ -95,7 +95,7 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
     wait_for_version(&cluster, &release[..3]).await;
     users::enable(&cluster.members[0]).await;
     let client = root(&cluster.members);
-    let lease = client.grant(3600).await.unwrap().id;
+    let lease = client.grant(3600).await.expect("the cluster works").id;
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let load = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
@@ -135,7 +135,7 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
         })
         .await
         .header
-        .unwrap()
+        .unwrap_or_default()
         .revision;
         let mut hashes = Vec::new();
         for member in cluster.members.chunks(1) {
@@ -149,9 +149,11 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
         }
         assert_eq!(hashes, [hashes[0]; 3]);
     }
-    stop.send(()).unwrap();
-    let (acknowledged, kept) =
-        (load.await.unwrap(), root(&cluster.members).time_to_live(lease, true).await.unwrap().keys);
+    stop.send(()).expect("the load runs");
+    let (acknowledged, kept) = (
+        load.await.expect("the load has ended"),
+        root(&cluster.members).time_to_live(lease, true).await.expect("the cluster works").keys,
+    );
     assert!(
         acknowledged.len() > 100
             && acknowledged.iter().all(|key| kept.iter().any(|kept| kept == key.as_bytes()))
