@@ -24,6 +24,8 @@ use anyhow::{Result, bail, ensure};
 use programs::Programs;
 use results::{Key, Results};
 use rows::{ROWS, Row};
+#[cfg(test)]
+pub(crate) use server::Addresses;
 use std::path::PathBuf;
 
 /// The options of the comparison.
