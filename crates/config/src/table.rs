@@ -237,7 +237,7 @@ flags! {
 }
 "Security" {
     ClusterKeyFile: Path, "cluster-key-file" = "",
-        "Key file from which the member signs its certificates (not in etcd)";
+        "Key with which the member signs its certificates (not in etcd)";
     TlsExtraNames: List, "tls-extra-names" = "",
         "Further host names and addresses for those certificates";
     CertFile: Path, "cert-file" = "", "Certificate file of the client port (PEM)",

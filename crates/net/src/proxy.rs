@@ -114,7 +114,8 @@ mod tests {
             Address::parse("http://far.test:2379").unwrap(),
         );
         let respond = async |response: &str| {
-            let ((mut stream, _), mut request) = (listener.accept().await.unwrap(), Vec::new());
+            let ((mut stream, _), mut request) =
+                (listener.accept().await.unwrap(), Vec::with_capacity(1024));
             stream.read_buf(&mut request).await.unwrap();
             let request = String::from_utf8(request).unwrap();
             assert!(

@@ -26,11 +26,13 @@ impl Finding {
             .observation
             .as_ref()
             .is_ok_and(|found| found.status.leader == slow.info.id && !found.url.is_empty());
+        // The slow leader also makes the calls of the others slow, so these prove nothing here.
         if let Some(other) = others.find(|other| {
             is_leader
                 && other.info.id != slow.info.id
                 && !other.info.is_learner
-                && other.obstacle().is_none()
+                && other.observation.is_ok()
+                && other.damage().is_none()
         }) {
             self.remedy +=
                 &format!(" Until then, let {} lead. Writes wait for a moment:", other.name());

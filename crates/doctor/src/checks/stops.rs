@@ -8,7 +8,7 @@ const SYNC_SECONDS_MAX: f64 = 1.0;
 
 impl Member {
     /// Returns the reason why the quorum cannot rely on this member.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    fn obstacle(&self) -> Option<String> {
         let reason = match self.observation.as_ref().map(|found| (found.is_serving, &found.facts)) {
             _ if self.damage().is_some() => "its data is damaged",
             Err(_) => "it does not respond",

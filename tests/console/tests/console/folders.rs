@@ -115,7 +115,8 @@ fn an_import_restores_an_export_except_for_locks_and_busy_keys() {
 
 #[test]
 fn an_import_reads_the_output_of_etcdctl_and_erases_no_value() {
-    let (console, browser) = Story::start();
+    let (mut console, browser) = Story::start();
+    console.kill(Role::Follower);
     let lease = i64::MAX - 1;
     console.call(0, "lease/grant", &json!({"ID": lease.to_string(), "TTL": 600}));
     console.put("/app/a", "old");
