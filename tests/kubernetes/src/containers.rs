@@ -125,7 +125,8 @@ impl Containers {
         }
         if let Some(own) = member_number(pod).map(|number| self.address(number)) {
             replacements.extend(
-                ["//0.0.0.0:", "//127.0.0.1:"].map(|host| (host.to_owned(), format!("//{own}:"))),
+                ["//0.0.0.0:", "//127.0.0.1:", "//localhost:"]
+                    .map(|host| (host.to_owned(), format!("//{own}:"))),
             );
         }
         let hosts = (0..PODS_MAX).map(|number| (format!("quorate-{number}.quorate-peers"), number));

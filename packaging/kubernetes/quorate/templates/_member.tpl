@@ -181,7 +181,7 @@ spec:
           containerPort: 2380
         - name: metrics
           containerPort: 2381
-      {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+      {{- if and (not (include "quorate.isOffline" .)) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
       # The service sends new connections to this pod for a moment after its deletion.
       lifecycle:
         preStop:
