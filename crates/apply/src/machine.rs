@@ -123,7 +123,7 @@ pub struct StateMachine {
     pub(crate) store: Store,
     pub(crate) mvcc: Mvcc,
     pub(crate) lessor: Lessor,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) auth: Arc<AuthStore>,
     pub(crate) alarms: Alarms,
     pub(crate) reader: Reader,
@@ -148,7 +148,7 @@ impl StateMachine {
         let mvcc::RestoredMvcc { mvcc, views, leases: attached_keys } =
             mvcc::restore(restored, reader.clone(), store.buckets())?;
         let lessor = load_leases(store.buckets(), settings, attached_keys)?;
-        let cluster = Cluster::load(store.buckets())?;
+        let cluster = Arc::new(Cluster::load(store.buckets())?);
         let auth = Arc::new(AuthStore::load(store.buckets())?);
         let alarms = Alarms::load(store.buckets());
         let mut machine = Self {
@@ -197,7 +197,7 @@ impl StateMachine {
         publish(&self.auth);
         let attached_keys = self.mvcc.replace(restored, reader.clone(), store.buckets())?;
         self.lessor = load_leases(store.buckets(), self.settings, attached_keys)?;
-        self.cluster = Cluster::load(store.buckets())?;
+        self.cluster = Arc::new(Cluster::load(store.buckets())?);
         self.alarms = Alarms::load(store.buckets());
         (self.store, self.reader) = (store, reader.clone());
         self.changes.clear();
@@ -259,7 +259,8 @@ impl StateMachine {
         let request = match entry::decode(&data) {
             Ok(request) => request,
             Err(error) => {
-                let is_v2_request = apply_v2_request(&mut self.cluster, &mut self.store, &data);
+                let is_v2_request =
+                    apply_v2_request(Arc::make_mut(&mut self.cluster), &mut self.store, &data);
                 return if is_v2_request { Ok(None) } else { Err(invalid(error.to_string())) };
             }
         };
@@ -389,6 +390,12 @@ impl StateMachine {
     /// Returns the members.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// Like [`Self::cluster`]. While a clone of the `Arc` exists, a change creates a new one.
+    #[must_use]
+    pub fn shared_cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
 

@@ -8,6 +8,7 @@ use backend::{Bucket, Store};
 use member::{Cluster, Downgrade, Version};
 use prost::Message as _;
 use raftpb::{ConfChange, Entry};
+use std::sync::Arc;
 
 /// Key of the raft configuration in the bucket `meta`. Quorate never reads this key. It writes the key so that an
 /// exported database has the same contents as one of etcd.
@@ -34,7 +35,7 @@ impl StateMachine {
         }
         match self.cluster.validate(&change, self.settings.max_learners) {
             Ok(valid_change) => {
-                self.cluster.apply(&mut self.store, valid_change);
+                Arc::make_mut(&mut self.cluster).apply(&mut self.store, valid_change);
                 let conf_state = member::conf_state_json(&self.cluster.conf_state());
                 self.store.set(Bucket::Meta, CONF_STATE_KEY, conf_state.as_bytes());
                 Ok(ConfChangeResult { id, rejected: None, change: Some(change) })
@@ -52,9 +53,9 @@ impl StateMachine {
     /// # Errors
     /// [`member::Error::ClusterTooNew`].
     pub fn set_cluster_version(&mut self, version: Version) -> Result<(), member::Error> {
-        self.cluster.set_version(&mut self.store, version)?;
+        Arc::make_mut(&mut self.cluster).set_version(&mut self.store, version)?;
         if self.cluster.downgrade().target.is_some() {
-            self.cluster.set_downgrade(&mut self.store, Downgrade::default());
+            Arc::make_mut(&mut self.cluster).set_downgrade(&mut self.store, Downgrade::default());
         }
         Ok(())
     }
@@ -92,7 +93,7 @@ impl StateMachine {
         &mut self,
         request: &ClusterMemberAttrSetRequest,
     ) -> Result<(), member::Error> {
-        apply_attributes(&mut self.cluster, &mut self.store, request)
+        apply_attributes(Arc::make_mut(&mut self.cluster), &mut self.store, request)
     }
 
     /// Applies a log entry that sets the cluster version. Unlike `set_cluster_version`, it does not cancel a downgrade.
@@ -101,7 +102,7 @@ impl StateMachine {
         request: &ClusterVersionSetRequest,
     ) -> Result<(), member::Error> {
         let version = Version::parse(&request.ver)?;
-        self.cluster.set_version(&mut self.store, version)
+        Arc::make_mut(&mut self.cluster).set_version(&mut self.store, version)
     }
 
     pub(crate) fn set_downgrade(
@@ -109,7 +110,7 @@ impl StateMachine {
         request: &DowngradeInfoSetRequest,
     ) -> Result<(), member::Error> {
         let target = request.enabled.then(|| Version::parse(&request.ver)).transpose()?;
-        self.cluster.set_downgrade(&mut self.store, Downgrade { target });
+        Arc::make_mut(&mut self.cluster).set_downgrade(&mut self.store, Downgrade { target });
         Ok(())
     }
 }

@@ -263,7 +263,7 @@ impl Shared {
             learner: AtomicBool::new(
                 machine.cluster().member(id).is_some_and(|own| own.is_learner),
             ),
-            cluster: RwLock::new(Arc::new(machine.cluster().clone())),
+            cluster: RwLock::new(Arc::clone(machine.shared_cluster())),
             alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
             rejected_for_space: RejectedRequests::default(),
             times: Times::default(),
@@ -387,14 +387,14 @@ impl Shared {
             let mut published = self.alarms.write();
             *published = Arc::<Vec<AlarmMember>>::new(alarms);
         }
-        if *self.cluster() != *machine.cluster() {
+        if !Arc::ptr_eq(&self.cluster(), machine.shared_cluster()) {
             let mut published = self.cluster.write();
             let own = machine.cluster().member(self.id);
             self.record_repair
                 .has_peers
                 .store(machine.cluster().members().len() > 1, Ordering::Relaxed);
             self.set_learner(own.is_some_and(|own| own.is_learner));
-            *published = Arc::new(machine.cluster().clone());
+            *published = Arc::clone(machine.shared_cluster());
         }
     }
 
