@@ -16,7 +16,7 @@ use backend::{
     Bucket, Buckets, Flusher, Liveness as _, Opened, Pin, PinScan, Revision, RevisionKey, Store,
     Tail,
 };
-use bolt::{ItemCallback, ReadAt, Reader, Source};
+use bolt::{ItemCallback, Layout, PageBytes, ReadAt, Reader, Source};
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::thread::ScopedJoinHandle;
@@ -362,13 +362,36 @@ impl Image {
             }
             Ok(())
         });
-        visited.map(drop).map_err(|error| match error {
-            VisitError::ItemCallback(error) => error,
-            VisitError::Store(error) => bolt::Error::source(error),
-            VisitError::Record(revision) => {
-                bolt::Error::source(format!("revision {revision} has an invalid record"))
-            }
-        })
+        visited.map(drop).map_err(VisitError::into_bolt)
+    }
+
+    /// Computes the layout of the database, without reading most values.
+    ///
+    /// # Errors
+    /// The same as [`bolt::measure`].
+    pub fn measure(&mut self) -> bolt::Result<Layout> {
+        bolt::measure(&mut Outline(self), PageBytes::default()).map(Layout::for_any_content)
+    }
+}
+
+/// An image with zeros in place of the values of its revisions.
+struct Outline<'a>(&'a mut Image);
+
+impl Source for Outline<'_> {
+    fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
+        self.0.buckets()
+    }
+
+    fn visit(&mut self, bucket: &[u8], emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
+        if bucket != KEY_BUCKET {
+            return self.0.visit(bucket, emit);
+        }
+        let mut zeros = Vec::new();
+        let visited = self.0.pin.for_each_length(&self.0.live_revisions, |key, length| {
+            zeros.resize(zeros.len().max(length), 0);
+            emit(key, &zeros[..length]).map_err(VisitError::ItemCallback)
+        });
+        visited.map_err(VisitError::into_bolt)
     }
 }
 
@@ -377,6 +400,18 @@ enum VisitError {
     Store(backend::Error),
     Record(Revision),
     ItemCallback(bolt::Error),
+}
+
+impl VisitError {
+    fn into_bolt(self) -> bolt::Error {
+        match self {
+            Self::ItemCallback(error) => error,
+            Self::Store(error) => bolt::Error::source(error),
+            Self::Record(revision) => {
+                bolt::Error::source(format!("revision {revision} has an invalid record"))
+            }
+        }
+    }
 }
 
 impl From<backend::Error> for VisitError {

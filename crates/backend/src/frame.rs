@@ -319,12 +319,19 @@ pub(crate) struct FrameScan<'a> {
     /// Bytes that were read in advance, starting at the offset `window_at`.
     window: Vec<u8>,
     window_at: u64,
+    /// The offset from which on nothing is read in advance.
+    pause_at: u64,
 }
 
 impl<'a> FrameScan<'a> {
     /// Creates a scan of the bytes from `from` to `end`. `segment` is the first segment in the file.
     pub(crate) fn new(file: &'a dyn File, segment: u32, from: u64, end: u64) -> Self {
-        Self { file, segment, at: from, end, window: Vec::new(), window_at: 0 }
+        Self { file, segment, at: from, end, window: Vec::new(), window_at: 0, pause_at: end }
+    }
+
+    /// Announces that the caller drops the scan after about `bytes`, so that later ones are not read in advance.
+    pub(crate) fn for_step_of(self, bytes: u64) -> Self {
+        Self { pause_at: self.end.min(self.at.saturating_add(bytes)), ..self }
     }
 
     /// Returns the offset of the next frame.
@@ -420,7 +427,7 @@ impl<'a> FrameScan<'a> {
         }
         let window_end = self.window_at + self.window.len() as u64;
         if at + len as u64 > window_end {
-            let remaining = usize::try_from(self.end - at).unwrap_or(usize::MAX);
+            let remaining = usize::try_from(self.pause_at.saturating_sub(at)).unwrap_or(usize::MAX);
             self.window.resize(len.max(SCAN_READ_BYTES.get().min(remaining)), 0);
             self.window_at = at;
             let read = read_sectors(self.file, &mut self.window, at)?;

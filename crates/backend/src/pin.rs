@@ -5,10 +5,11 @@
 //! keeps the frames that were only in memory (the overlay). The compactor continues to rewrite files: those that it
 //! replaces are removed from the directory, but stay readable until the pin is dropped.
 
+use crate::footer::Footer;
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::shared::{Shared, Slot, UnwrittenFrame};
-use crate::{Liveness, record};
+use crate::{KeyValue, Liveness, RevisionKey, record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -83,7 +84,8 @@ impl Pin {
             // A record's `Location` includes a segment number. A rewritten file can contain several segments. A scan
             // uses the number of the file's first segment for all its records.
             let (first_segment, from) = (segment.name.first, scan.offset.max(HEAD_BYTES as u64));
-            let mut frames = FrameScan::new(&*segment.file, first_segment, from, *end);
+            let mut frames =
+                FrameScan::new(&*segment.file, first_segment, from, *end).for_step_of(remaining);
             loop {
                 let offset = frames.offset();
                 if remaining == 0 {
@@ -126,6 +128,52 @@ impl Pin {
         Ok(false)
     }
 
+    /// Passes the key and the length of the value of each live revision to `visit`, in ascending order. Reads only the
+    /// footer of a file, if it has an intact one.
+    ///
+    /// # Errors
+    /// The same as [`Pin::scan_with_index`].
+    #[doc(hidden)]
+    pub fn for_each_length<E: From<crate::Error>>(
+        &self,
+        liveness: &dyn Liveness,
+        mut visit: impl FnMut(&[u8], usize) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for file in &self.files {
+            let lengths = match lengths_in_footer(file, liveness)? {
+                Some(lengths) => lengths,
+                None => self.lengths_in_frames(vec![file.clone()], Vec::new(), liveness)?,
+            };
+            lengths.iter().try_for_each(|(key, length)| visit(key.as_bytes(), *length))?;
+        }
+        let lengths = self.lengths_in_frames(Vec::new(), self.overlay.clone(), liveness)?;
+        lengths.iter().try_for_each(|(key, length)| visit(key.as_bytes(), *length))
+    }
+
+    fn lengths_in_frames(
+        &self,
+        files: Vec<(Arc<StoreFile>, u64)>,
+        overlay: Vec<Arc<UnwrittenFrame>>,
+        liveness: &dyn Liveness,
+    ) -> crate::Result<Lengths> {
+        let part = Self {
+            shared: Arc::clone(&self.shared),
+            slots: Arc::clone(&self.slots),
+            files,
+            overlay,
+        };
+        let mut lengths = Lengths::new();
+        part.scan_with_index(&mut PinScan::default(), u64::MAX, Some(liveness), |key, value| {
+            let (revision, tombstone) = RevisionKey::parse(key).expect("the store checks its keys");
+            // The reader of the values reports an invalid one.
+            if KeyValue::parse(value).is_none_or(|record| liveness.is_live(record.key, revision)) {
+                lengths.push((RevisionKey::new(revision, tombstone), value.len()));
+            }
+            crate::Result::Ok(())
+        })?;
+        Ok(lengths)
+    }
+
     /// Reports the error of the frame at the start of `range`, and visits the live records in that range of the file.
     #[cold]
     fn visit_after_damage<E: From<crate::Error>>(
@@ -149,6 +197,31 @@ impl Pin {
         }
         Ok(())
     }
+}
+
+/// Revisions in ascending order, each with the length of its value.
+type Lengths = Vec<(RevisionKey, usize)>;
+
+/// Returns `None` if the file has no footer for exactly the frames up to `end`.
+fn lengths_in_footer(
+    (file, end): &(Arc<StoreFile>, u64),
+    liveness: &dyn Liveness,
+) -> crate::Result<Option<Lengths>> {
+    let footer = Footer::read(&*file.file, file.name.first, file.file.len()?)?;
+    let Some(footer) = footer.filter(|footer| footer.frames_end == *end) else { return Ok(None) };
+    let (mut cursor, mut lengths) = (footer.cursor(file.name.first), Lengths::new());
+    while cursor.advance(&file.path)? {
+        if liveness.is_live(&cursor.key, cursor.revision) {
+            let key = RevisionKey::new(cursor.revision, cursor.tombstone);
+            lengths.push((
+                key,
+                (cursor.location.len as usize)
+                    .saturating_sub(record::HEAD_BYTES + key.as_bytes().len()),
+            ));
+        }
+    }
+    lengths.sort_unstable_by(|(a, _), (b, _)| a.as_bytes().cmp(b.as_bytes()));
+    Ok(Some(lengths))
 }
 
 /// Position of a scan in a pin. The default is the start.

@@ -80,7 +80,7 @@ pub struct Layout {
     page_count: u64,
     items: u64,
     /// CRC-32C of all bucket names, keys and values. It detects that the source has changed, and is not written.
-    digest: u32,
+    digest: Option<u32>,
 }
 
 impl Layout {
@@ -88,6 +88,13 @@ impl Layout {
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.page_count * u64::from(self.page_bytes.0)
+    }
+
+    /// Returns the layout for any content that fills the pages alike. The first pass then only needs values with the
+    /// right lengths.
+    #[must_use]
+    pub fn for_any_content(self) -> Self {
+        Self { digest: None, ..self }
     }
 
     /// Returns the number of items in all buckets.
@@ -130,7 +137,7 @@ pub fn write_measured(
     let remaining_bytes = (layout.page_count - FIRST_ID) * u64::from(layout.page_bytes.0);
     let written =
         pack(source, layout.page_bytes, Some(&mut BoundedSink { out: &mut out, remaining_bytes }))?;
-    if written != *layout {
+    if (Layout { digest: layout.digest.and(written.digest), ..written }) != *layout {
         return Err(Error::SourceChanged);
     }
     out.flush().map_err(Error::Write)
@@ -207,7 +214,7 @@ fn pack(
         bucket_list.push(&mut pages, &name, ValueKind::Bucket, &value)?;
     }
     let root = bucket_list.finish_root(&mut pages)?;
-    Ok(Layout { page_bytes, root, page_count: pages.mark(), items, digest })
+    Ok(Layout { page_bytes, root, page_count: pages.mark(), items, digest: Some(digest) })
 }
 
 /// Checks the length of `key`, and that it is greater than `last`, the previous key in its bucket. `bucket` is only for

@@ -19,8 +19,8 @@
 //! Invariant: the pinned store has a record for each revision in the copy of the index. So the caller must pin the
 //! store before a compaction removes any of them.
 
+use crate::Result;
 use crate::index::{Index, KeyRange};
-use crate::{Error, Result};
 use backend::{Liveness, Pin, PinScan, Revision, RevisionKey};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -72,6 +72,19 @@ enum Stage {
     /// Hashes the records of the pinned store. A record up to the compact revision is included only if `Merge` contains
     /// its revision.
     Scan(PinScan, Merge),
+}
+
+/// The reason why a scan ends before the last record.
+enum ScanEnd {
+    /// The remaining records are newer than the hash. In a store with a long history, these are most.
+    LaterRevision,
+    Store(backend::Error),
+}
+
+impl From<backend::Error> for ScanEnd {
+    fn from(error: backend::Error) -> Self {
+        Self::Store(error)
+    }
 }
 
 /// Two lists of revisions, both limited to the compact revision. [`KeptRevisions::select`] chooses the list that the
@@ -141,13 +154,22 @@ impl HashJob {
             Stage::Scan(scan, kept) => {
                 let Parameters { compact_revision, revision, .. } = self.parameters;
                 let hash = &mut self.hash;
-                let more = self.pin.scan_with_index(scan, bytes, liveness, |key, value| {
-                    if is_included(key, compact_revision, revision, kept) {
+                let scanned = self.pin.scan_with_index(scan, bytes, liveness, |key, value| {
+                    let record = RevisionKey::parse(key).expect("the store checks its keys");
+                    if record.0.main > revision {
+                        return Err(ScanEnd::LaterRevision);
+                    }
+                    if is_included(record, compact_revision, kept) {
                         *hash = crc32c::crc32c_append(*hash, key);
                         *hash = crc32c::crc32c_append(*hash, value);
                     }
-                    Ok::<_, Error>(())
-                })?;
+                    Ok(())
+                });
+                let more = match scanned {
+                    Ok(more) => more,
+                    Err(ScanEnd::LaterRevision) => false,
+                    Err(ScanEnd::Store(error)) => return Err(error.into()),
+                };
                 let hash = KeyHash { hash: *hash, compact_revision, hash_revision: revision };
                 Ok((!more).then_some(hash))
             }
@@ -221,12 +243,15 @@ impl Merge {
     }
 }
 
-/// Returns true if the record of `key` is included in the hash. Must be called in the order of revisions.
-fn is_included(key: &[u8], compact_revision: i64, hash_revision: i64, kept: &mut Merge) -> bool {
-    let (revision, tombstone) = RevisionKey::parse(key).expect("the store checks its keys");
+/// Returns true if a record up to the revision of the hash is included. Must be called in the order of revisions.
+fn is_included(
+    (revision, tombstone): (Revision, bool),
+    compact_revision: i64,
+    kept: &mut Merge,
+) -> bool {
     // Compat: up to etcd 3.4.33 and 3.5.15, a compaction removes a tombstone at the compact revision.
     // Later versions keep it. The hash excludes it, so that all versions compute the same hash.
-    if revision.main > hash_revision || (revision.main == compact_revision && tombstone) {
+    if revision.main == compact_revision && tombstone {
         return false;
     }
     revision.main > compact_revision || kept.has(revision)

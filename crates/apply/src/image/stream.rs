@@ -6,17 +6,20 @@
 //! item   lengths u8, u16, u32 | name of the bucket | key | value
 //! end    three lengths of 0 | CRC-32C of all bytes before it
 //! ```
-//! One checksum is enough, because nobody uses the new store before the end.
+//! One checksum is enough, because nobody uses the new store before the end. A *compressed* stream is one LZ4 frame with
+//! this content.
 
 use super::{IMPORT_REPORT_BYTES, Image, commit_import, import_item, seal, write_and_sync};
 use backend::Opened;
 use bolt::Source as _;
 use bytes::{Buf as _, BufMut as _};
 use crc32c::{Crc32cReader, Crc32cWriter};
+use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 use std::io::{self, Read, Write};
 
 /// The first bytes of a stream. A database of etcd starts with eight zeros.
-pub const MAGIC: [u8; 8] = *b"QSTORE01";
+const MAGIC: [u8; 8] = *b"QSTORE01";
+const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
 const HEAD_BYTES: usize = 32;
 const LENGTHS_BYTES: usize = 7;
@@ -42,6 +45,37 @@ pub fn write(image: &mut Image, estimated_bytes: u64, out: impl Write) -> io::Re
     }
     out.write_all(&[0; LENGTHS_BYTES])?;
     out.write_all(&out.crc32c().to_le_bytes())
+}
+
+/// Like [`write()`], but compressed.
+///
+/// # Errors
+/// The same as [`write()`].
+pub fn write_compressed(
+    image: &mut Image,
+    estimated_bytes: u64,
+    out: impl Write,
+) -> io::Result<()> {
+    let mut out =
+        FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max256KB), out);
+    write(image, estimated_bytes, &mut out)?;
+    Ok(out.try_finish()?)
+}
+
+/// Returns whether `from` has a store stream, and all of its bytes, which are decompressed if necessary.
+///
+/// # Errors
+/// If `from` fails.
+pub fn recognize<'a>(from: &'a mut dyn Read) -> io::Result<(bool, Box<dyn Read + 'a>)> {
+    let mut start = Vec::new();
+    from.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    let (is_plain, is_compressed) = (start == MAGIC, start.starts_with(&LZ4_MAGIC));
+    let all = Read::chain(io::Cursor::new(start), from);
+    Ok(if is_compressed {
+        (true, Box::new(FrameDecoder::new(all)))
+    } else {
+        (is_plain, Box::new(all))
+    })
 }
 
 fn write_item(out: &mut impl Write, bucket: &[u8], key: &[u8], value: &[u8]) -> io::Result<()> {
@@ -174,7 +208,28 @@ mod tests {
     }
 
     fn import(mut stream: &[u8], disk: &Arc<MemFs>) -> io::Result<()> {
-        Head::read(&mut stream)?.import(&mut stream, open(disk))
+        let (_, mut plain) = recognize(&mut stream)?;
+        Head::read(&mut plain)?.import(&mut plain, open(disk))
+    }
+
+    #[test]
+    fn a_compressed_stream_gives_the_same_store_or_an_error() {
+        let (mut original, plain) = example(&[5, 0, 300_000]);
+        let (mut stream, hash) = (Vec::new(), original.hash().unwrap());
+        write_compressed(&mut original, 0, &mut stream).unwrap();
+        assert!(stream.len() < plain.len() / 10);
+        let imported = |stream: &[u8]| {
+            let disk = Arc::new(MemFs::new());
+            import(stream, &disk).ok()?;
+            StateMachine::restore(open(&disk), SETTINGS).unwrap().machine.image().hash().ok()
+        };
+        assert_eq!(imported(&stream), Some(hash));
+        for at in (0..stream.len()).step_by(13) {
+            let mut changed = stream.clone();
+            changed[at] ^= 1 << (at % 8);
+            let results = [imported(&changed), imported(&stream[..at])];
+            assert!(results.into_iter().flatten().all(|found| found == hash), "byte {at}");
+        }
     }
 
     #[test]

@@ -4,8 +4,8 @@
 use super::*;
 use crate::testing::{SETTINGS, machine, open};
 use api::etcdserverpb::{
-    AuthUserAddRequest, InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest,
-    LeaseGrantRequest, PutRequest,
+    AuthUserAddRequest, CompactionRequest, DeleteRangeRequest, InternalRaftRequest,
+    LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, PutRequest,
 };
 use api::membershippb::ClusterVersionSetRequest;
 use std::sync::Arc;
@@ -23,8 +23,7 @@ fn database(lengths: &[usize]) -> (Vec<u8>, u32) {
     }
     let mut file = Vec::new();
     let mut image = machine.image();
-    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut file)
-        .expect("memory is writable");
+    bolt::write_image(&mut image, PageBytes::default(), &mut file).expect("memory is writable");
     (file, image.hash().expect("the store is readable"))
 }
 
@@ -129,7 +128,7 @@ fn the_index_of_a_database_is_the_stored_one_or_zero() {
         (OneItem(b"meta", CONSISTENT_INDEX, b"value"), None),
     ] {
         let mut file = Vec::new();
-        bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
+        bolt::write_image(&mut source, PageBytes::default(), &mut file)
             .expect("memory is writable");
         let index = database_index(&Reader::open(&file[..]).expect("the file is a valid database"));
         assert_eq!(index.ok(), expected);
@@ -142,8 +141,7 @@ fn the_index_of_a_database_is_the_stored_one_or_zero() {
 fn an_undecodable_record_fails_both_import_and_export() {
     let mut file = Vec::new();
     let mut source = OneItem(KEY_BUCKET, REVISION_2_KEY, b"value");
-    bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
-        .expect("memory is writable");
+    bolt::write_image(&mut source, PageBytes::default(), &mut file).expect("memory is writable");
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     let error = import(&database, &mut open(&Arc::new(MemFs::new())), (1, 1));
     let expected = "bucket key: revision 2/0 has an invalid or duplicate record";
@@ -196,7 +194,7 @@ fn users_and_the_auth_revision_survive_export_and_import() {
         machine.apply_request(&InternalRaftRequest { auth_user_add, ..<_>::default() });
     }
     let mut file = Vec::new();
-    bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut file)
+    bolt::write_image(&mut machine.image(), PageBytes::default(), &mut file)
         .expect("memory is writable");
     let disk = Arc::new(MemFs::new());
     import_at_start(
@@ -248,7 +246,7 @@ fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     machine
         .apply_request(&InternalRaftRequest { lease_checkpoint, ..InternalRaftRequest::default() });
     let mut file = Vec::new();
-    bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut file)
+    bolt::write_image(&mut machine.image(), PageBytes::default(), &mut file)
         .expect("memory is writable");
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     let disk = Arc::new(MemFs::new());
@@ -275,4 +273,45 @@ fn an_import_removes_the_lease_checkpoints_of_another_cluster() {
         [0, 0, by_term_3, by_term_3]
     );
     assert_eq!([1, 2].map(|term| imported_checkpoint(30, term)), [0, 30], "etcd's checkpoints");
+}
+
+#[test]
+fn a_database_is_measured_without_reading_most_values() {
+    let disk = Arc::new(MemFs::new());
+    let options = backend::Options { segment_bytes: 100_000, ..backend::Options::default() };
+    let opened = backend::open(Arc::clone(&disk) as _, "/store".as_ref(), options).unwrap();
+    let restored = crate::StateMachine::restore(opened, SETTINGS).unwrap();
+    let (mut machine, mut flusher) = (restored.machine, restored.flusher);
+    let mut rng = testkit::Rng::new(1);
+    for step in 0..500 {
+        let (key, mut request) =
+            (format!("{}", rng.below(80)).into(), InternalRaftRequest::default());
+        match step {
+            300 => request.compaction = Some(CompactionRequest { revision: 200, physical: false }),
+            _ if rng.one_in(5) => {
+                request.delete_range = Some(DeleteRangeRequest { key, ..<_>::default() })
+            }
+            _ => {
+                request.put = Some(PutRequest {
+                    key,
+                    value: vec![1; rng.below(9000)].into(),
+                    ..<_>::default()
+                })
+            }
+        }
+        machine.apply_request(&request);
+        let (mvcc, store) = machine.mvcc_and_store();
+        mvcc.compaction_step(store, mvcc::Budget::default()).unwrap();
+        // The last records stay in memory.
+        if step < 490 {
+            write_and_sync(&mut flusher).unwrap();
+        }
+    }
+    let (mut image, mut file, mut expected) = (machine.image(), Vec::new(), Vec::new());
+    disk.record();
+    let layout = image.measure().unwrap();
+    let read: usize = disk.recorded().iter().map(|access| access.bytes).sum();
+    bolt::write_measured(&mut image, &layout, &mut file).unwrap();
+    bolt::write_image(&mut image, PageBytes::default(), &mut expected).unwrap();
+    assert!(file == expected && read < file.len() / 5, "{read} bytes read for {}", file.len());
 }

@@ -29,7 +29,8 @@ impl Rewrite {
                 continue;
             }
             let (first, end) = (input.name.first, input.frames_end());
-            let mut scan = FrameScan::new(&*input.file, first, self.read_to, end);
+            let mut scan =
+                FrameScan::new(&*input.file, first, self.read_to, end).for_step_of(remaining);
             while remaining > 0 {
                 let frame = match scan.next_written(&input) {
                     Ok(Some(frame)) => frame,

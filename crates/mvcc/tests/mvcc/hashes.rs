@@ -50,3 +50,20 @@ fn a_hash_depends_on_whether_any_key_is_left() {
         }
     }
 }
+
+#[test]
+fn a_compaction_reads_its_records_once_and_no_later_ones() {
+    let disk = MemFs::new();
+    let mut member = Member::open_with(&disk, backend::Options::default());
+    for key in 0..400 {
+        member.put(&key.to_string(), &"v".repeat(10_000));
+    }
+    member.shrink();
+    member.compact(201).unwrap();
+    disk.record();
+    member.finish_compaction();
+    let reads =
+        disk.recorded().into_iter().filter(|access| access.operation == vfs::Operation::Read);
+    let read: usize = reads.map(|access| access.bytes).sum();
+    assert!((2_000_000..2_500_000).contains(&read), "{read} bytes");
+}

@@ -11,7 +11,6 @@ use crate::stages::driver::Input;
 use crate::stages::inputs::{ApplyRequest, SnapshotState};
 use crate::{Error, Server, background};
 use apply::Image;
-use bolt::PageBytes;
 use bytes::{Bytes, BytesMut};
 use futures_util::Stream;
 use peer::Transport;
@@ -41,6 +40,7 @@ limits::limit! {
 pub(crate) enum Format {
     Database,
     StoreStream,
+    CompressedStream,
 }
 
 /// An image of the store that a thread writes while its receiver reads the parts.
@@ -98,8 +98,7 @@ impl ImageStream {
         let part_bytes = IMAGE_PART_BYTES.get();
         let write = move || {
             let open_image = OpenImage::new(&metrics);
-            let measured = bolt::measure(&mut image, PageBytes::default());
-            let layout = match measured {
+            let layout = match image.measure() {
                 Ok(layout) => layout,
                 // The receiver may be dropped.
                 Err(error) => return drop(size_sender.send(Err(io::Error::other(error)))),
@@ -120,13 +119,15 @@ impl ImageStream {
     }
 
     /// Starts the thread that writes the image as a store stream. Its size is an estimate.
-    fn store_stream(mut image: Image, shared: &Shared) -> Self {
+    fn store_stream(mut image: Image, shared: &Shared, compresses: bool) -> Self {
         let (bytes, metrics) = (shared.usage().in_use_bytes(), Arc::clone(&shared.metrics));
         let (sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
         let mut out = PartWriter::new(STREAM_PART_BYTES.get(), sender);
         background::start("image", move || {
             let open_image = OpenImage::new(&metrics);
-            let written = apply::stream::write(&mut image, bytes, &mut out);
+            let write =
+                if compresses { apply::stream::write_compressed } else { apply::stream::write };
+            let written = write(&mut image, bytes, &mut out);
             out.finish(written);
             metrics.images.record(open_image.since.elapsed());
         });
@@ -257,8 +258,11 @@ pub(crate) async fn send(
 }
 
 /// Returns the current state for a member that repairs its store.
-pub(crate) async fn image_for_repair(shared: &Shared) -> Result<ImageStream, String> {
-    let (_, image) = request_image(shared, Format::StoreStream).await?;
+pub(crate) async fn image_for_repair(
+    shared: &Shared,
+    format: Format,
+) -> Result<ImageStream, String> {
+    let (_, image) = request_image(shared, format).await?;
     Ok(image.with_stall_timeout(BACKUP_STALL_TIMEOUT.get()))
 }
 
@@ -283,7 +287,8 @@ async fn request_image(
     let (image, state) = image.await.map_err(|_| "the member is stopping".to_owned())?;
     let stream = match format {
         Format::Database => ImageStream::of(image, Arc::clone(&shared.metrics)).await,
-        Format::StoreStream => Ok(ImageStream::store_stream(image, shared)),
+        Format::StoreStream => Ok(ImageStream::store_stream(image, shared, false)),
+        Format::CompressedStream => Ok(ImageStream::store_stream(image, shared, true)),
     };
     let image = stream.map_err(|error| go::error_text(&error))?;
     Ok((state, image))
@@ -376,7 +381,7 @@ mod tests {
         single.put("key", &"value".repeat(2000));
         let image = || single.member.with_machine(|machine| machine.image());
         let mut expected = Vec::new();
-        bolt::write_image(&mut image(), PageBytes::default(), &mut expected)
+        bolt::write_image(&mut image(), bolt::PageBytes::default(), &mut expected)
             .expect("the image is written to memory");
         let mut stream = ImageStream::of(image(), Arc::default()).await.expect("a readable store");
         assert_eq!((stream.bytes, stream.parts.max_capacity()), (expected.len() as u64, 2));
@@ -415,7 +420,7 @@ mod tests {
         let _limit = STREAM_PART_BYTES.set(10);
         let single = SingleMember::start_with_unreadable_store();
         let image = single.member.with_machine(|machine| machine.image());
-        let body = ImageStream::store_stream(image, single.member.shared()).into_body();
+        let body = ImageStream::store_stream(image, single.member.shared(), false).into_body();
         let parts: Vec<_> = futures_util::StreamExt::collect(body).await;
         assert!(matches!(parts[..], [Ok(_), .., Err(_)]), "{parts:?}");
     }

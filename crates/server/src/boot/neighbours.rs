@@ -97,6 +97,9 @@ pub struct ImageRequest {
     /// The end of the sender's log.
     #[prost(message, required, tag = "4")]
     pub progress: Progress,
+    /// Whether the sender accepts a compressed stream.
+    #[prost(bool, tag = "5")]
+    pub accepts_lz4: bool,
 }
 
 /// The reason why a member does not send its store.

@@ -25,10 +25,9 @@ use crate::data_dir::received_stores;
 use crate::data_dir::remove_dir;
 use crate::data_dir::store::{self, OldStore};
 use crate::metrics::Metrics;
-use apply::stream::MAGIC;
 use backend::Opened;
 use bolt::ReadAt;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use vfs::{File, Fs, OpenMode};
@@ -46,11 +45,10 @@ pub(crate) fn receive_database(
 ) -> Result<(), Fatal> {
     let snapshotter = dirs.snapshotter();
     let started_at = Instant::now();
-    let mut start = Vec::new();
-    let read = from.take(MAGIC.len() as u64).read_to_end(&mut start);
-    read.map_err(|error| wal::snap::Error::Receive { index, reason: go::error_text(&error) })?;
-    let from = &mut start.chain(from);
-    if start == MAGIC {
+    let failure = |error| wal::snap::Error::Receive { index, reason: go::error_text(&error) };
+    let (is_stream, mut from) = apply::stream::recognize(from).map_err(failure)?;
+    let from = &mut *from;
+    if is_stream {
         let saved = received_stores::save(dirs, from, index);
         return saved.inspect(|()| metrics.database_saves.record(started_at.elapsed()));
     }

@@ -60,6 +60,7 @@ pub(crate) fn receive(
     stream: &mut dyn Read,
     check: impl FnOnce(&Head) -> Result<(), String>,
 ) -> io::Result<()> {
+    let stream = &mut *apply::stream::recognize(stream)?.1;
     let head = Head::read(stream)?;
     remove_dir(&*dirs.fs, into).map_err(io::Error::other)?;
     check(&head).map_err(io::Error::other)?;

@@ -2,7 +2,7 @@
 
 use super::request_body;
 use crate::Server;
-use crate::backup::image::image_for_repair;
+use crate::backup::image::{Format, image_for_repair};
 use crate::boot::neighbours::{ImageRefusal, ImageRequest};
 use crate::repair::whole_store;
 use futures_util::StreamExt as _;
@@ -31,8 +31,9 @@ pub(super) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
             "the sender has not confirmed the request at its peer URL",
         );
     }
+    let format = if request.accepts_lz4 { Format::CompressedStream } else { Format::StoreStream };
     let image = match whole_store::check_image_request(&server.shared, &request) {
-        Ok(()) => image_for_repair(&server.shared).await,
+        Ok(()) => image_for_repair(&server.shared, format).await,
         Err(ImageRefusal::Other(reason)) => Err(reason),
         Err(_) => return http_error(StatusCode::CONFLICT, ImageRefusal::HAS_FORGOTTEN),
     };

@@ -71,6 +71,8 @@ pub(crate) enum Path {
     MemberId,
     /// The same, from a member that accepts a store stream as a snapshot.
     AcceptsStream,
+    /// The same, from a member that also accepts a compressed stream.
+    AcceptsLz4,
     /// Whether the member reaches the one with this id at a stored URL. Only Quorate supports this request.
     Reaches(u64),
     /// Whether the member has sent a request for data with this ticket. Only Quorate supports this request.
@@ -102,7 +104,7 @@ pub(crate) enum Path {
 
 impl Path {
     /// The paths without parameters.
-    const FIXED: [(&str, Path); 17] = [
+    const FIXED: [(&str, Path); 18] = [
         ("/version", Path::Version),
         ("/members", Path::Members),
         ("/members/hashkv", Path::HashKv),
@@ -112,6 +114,7 @@ impl Path {
         ("/quorate/digest", Path::Digest),
         ("/quorate/member-id", Path::MemberId),
         ("/quorate/accepts-stream", Path::AcceptsStream),
+        ("/quorate/accepts-lz4", Path::AcceptsLz4),
         (RENEWALS_PATH, Path::RenewMany),
         (JOIN_PATH, Path::Join),
         (NEW_CLUSTER_PATH, Path::NewCluster),

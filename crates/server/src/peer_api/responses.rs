@@ -76,7 +76,7 @@ async fn respond(
         Path::Ticket(ticket) => {
             get_only(&request, || json((ticket == server.repairs().ticket).to_string()))
         }
-        Path::MemberId | Path::AcceptsStream => get_only(&request, || {
+        Path::MemberId | Path::AcceptsStream | Path::AcceptsLz4 => get_only(&request, || {
             http_response(StatusCode::OK, "text/plain", member::format_id(server.id()))
         }),
         Path::Reaches(_) if request.method() != Method::GET => method_not_allowed("GET"),

@@ -1,6 +1,7 @@
 //! Finds out whether a URL leads to a certain member of this cluster.
 
 use crate::Server;
+use crate::backup::image::Format;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
 use crate::shared::Shared;
@@ -14,12 +15,19 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The maximum length of a hexadecimal member id.
 const ID_DIGITS: usize = 16;
 
-/// Returns true if the member `id` confirms that it accepts a store stream as a snapshot. The reply must not be kept:
-/// the member can return to etcd, which would take a stream for a database.
-pub(crate) async fn accepts_store_stream(shared: &Shared, dialer: &Dialer, id: u64) -> bool {
+/// Returns the best form of a snapshot that the member `id` confirms to accept. The reply must not be kept: the member
+/// can return to etcd, which would take a stream for a database.
+pub(crate) async fn snapshot_format(shared: &Shared, dialer: &Dialer, id: u64) -> Format {
     let cluster = shared.cluster();
-    let Some(member) = cluster.member(id) else { return false };
-    !urls_replying(shared, dialer, &Path::AcceptsStream, id, &member.peer_urls).await.is_empty()
+    let urls = cluster.member(id).map_or(&[][..], |member| &member.peer_urls);
+    for (path, format) in
+        [(Path::AcceptsLz4, Format::CompressedStream), (Path::AcceptsStream, Format::StoreStream)]
+    {
+        if !urls_replying(shared, dialer, &path, id, urls).await.is_empty() {
+            return format;
+        }
+    }
+    Format::Database
 }
 
 /// Returns those of `urls` at which the reply to `path` has the member id `id` and this cluster's id.

@@ -8,7 +8,7 @@
 //! Long work must run on the program's main tokio runtime, not on this thread.
 
 use crate::background::thread;
-use crate::backup::image::{self, Format};
+use crate::backup::image;
 use crate::peers::Peers;
 use crate::peers::identity_probe;
 use crate::peers::transport_handler::RaftHandler;
@@ -106,10 +106,8 @@ impl Peers for NetworkPeers {
     fn send_snapshot(&self, message: raftpb::Message) {
         let (shared, transport) = (Arc::clone(&self.shared), self.transport.clone());
         self.runtime.spawn(boxed(async move {
-            let is_accepted =
-                identity_probe::accepts_store_stream(&shared, transport.dialer(), message.to())
-                    .await;
-            let format = if is_accepted { Format::StoreStream } else { Format::Database };
+            let format =
+                identity_probe::snapshot_format(&shared, transport.dialer(), message.to()).await;
             image::send(shared, transport, message, format).await;
         }));
     }

@@ -50,6 +50,7 @@ impl FromPeers<'_> {
             ticket: repairs.ticket,
             index_min: files.log.data_start(),
             progress: files.progress(),
+            accepts_lz4: true,
         };
         let (majority, mut failures) = (repairs.status().majority, Vec::new());
         for report in reports.iter().filter(|report| report.has_member(files.id)) {
