@@ -73,7 +73,7 @@ pub(crate) fn assemble<P: Peers>(
     }
     let peers = connect(&shared);
     add_members(&peers, &shared, &booted.remotes);
-    let Booted { raw, wal, snapshotter, restored, .. } = booted;
+    let Booted { mut raw, wal, snapshotter, restored, .. } = booted;
     let mvcc = restored.machine.mvcc();
     let (watches, changes, hub) = watches::stage(&shared, mvcc.revision(), mvcc.compact_revision());
     let mut log = LogStage {
@@ -99,6 +99,8 @@ pub(crate) fn assemble<P: Peers>(
     let durable = Arc::new(AtomicU64::new(booted.durable));
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.open(restored.flusher, restored.compactor);
+    raw.storage_mut()
+        .allow_spilling(Arc::clone(&shared.dirs.history_fs), shared.dirs.spilled_log());
     let driver =
         Driver::new(shared.id, raw, booted.applied, &shared.config).with_options(shared.options());
     let output_handler =

@@ -23,6 +23,7 @@ pub mod describe;
 mod error;
 mod guard;
 mod leases;
+mod log_storage;
 pub mod metrics;
 pub mod offline;
 mod old_names;

@@ -8,6 +8,7 @@ mod removal;
 use crate::boot::bootstrap::Booted;
 use crate::data_dir::Dirs;
 use crate::leases::audit::LeaseAudit;
+use crate::log_storage::LogStorage;
 use crate::metrics::Metrics;
 use crate::repair::records::RecordRepair;
 use crate::requests::apply_lag::ApplyLag;
@@ -31,7 +32,7 @@ use lease::Expiry;
 use lineage::Guard;
 use member::Cluster;
 use parking_lot::RwLock;
-use raft::{MemoryStorage, RawNode};
+use raft::RawNode;
 use removal::Removal;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -196,7 +197,7 @@ pub(crate) struct PublishedRaftState {
 
 impl PublishedRaftState {
     /// Returns the initial state: the commit index from the log, and defaults in all other fields.
-    pub(crate) fn of(raw: &RawNode<MemoryStorage>) -> Self {
+    pub(crate) fn of(raw: &RawNode<LogStorage>) -> Self {
         let committed = AtomicU64::new(raw.basic_status().hard_state.commit());
         Self { committed, ..Self::default() }
     }

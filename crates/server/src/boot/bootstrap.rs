@@ -20,12 +20,13 @@ use crate::data_dir::Dirs;
 use crate::data_dir::install;
 use crate::data_dir::log::{self, log_behind_store_error, only_member};
 use crate::data_dir::store::{self, restore};
+use crate::log_storage::LogStorage;
 use crate::{Config, Fatal};
 use apply::{RestoredMachine, StateMachine};
 use bytes::Bytes;
 use member::Member;
 use prost::Message as _;
-use raft::{MemoryStorage, RawNode};
+use raft::RawNode;
 use raftpb::wal::Metadata;
 use raftpb::{Entry, HardState};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ use wal::stage::WalStage;
 pub(crate) struct Booted {
     pub id: u64,
     pub cluster_id: u64,
-    pub raw: RawNode<MemoryStorage>,
+    pub raw: RawNode<LogStorage>,
     pub wal: WalStage,
     pub snapshotter: Snapshotter,
     pub dirs: Dirs,
@@ -86,7 +87,7 @@ fn create(config: &Config, dirs: &Dirs, metadata: Metadata) -> Result<Booted, Fa
     Ok(Booted {
         id,
         cluster_id: metadata.cluster_id(),
-        raw: RawNode::new(raft_config(config, id, 0), MemoryStorage::new())?,
+        raw: RawNode::new(raft_config(config, id, 0), LogStorage::new())?,
         wal: WalStage::new(wal),
         snapshotter,
         dirs: dirs.clone(),
@@ -271,7 +272,7 @@ struct LogStart {
     /// The snapshot's data, which lists the members in the JSON format of etcd's v2 store.
     members: Option<Bytes>,
     /// Raft's log, which starts with the snapshot.
-    storage: MemoryStorage,
+    storage: LogStorage,
     /// The index of the snapshot that a restore has written. The entries before it do not contain the backup's data.
     restored_at: u64,
 }
@@ -310,7 +311,7 @@ fn load_snapshot(dirs: &Dirs, index_max: u64) -> Result<LogStart, Fatal> {
     let position = (snapshot.index(), snapshot.term());
     let record = records.iter().find(|record| (record.index(), record.term()) == position);
     let (record, members) = (record.cloned().unwrap_or_default(), snapshot.data.clone());
-    let mut storage = MemoryStorage::new();
+    let mut storage = LogStorage::new();
     let result = storage.apply_snapshot(snapshot);
     result.map_err(Fatal::lost(wal_dir))?;
     Ok(LogStart { record, members, storage, restored_at })
@@ -364,7 +365,7 @@ fn open_log_and_store(config: &Config, dirs: &Dirs, index_max: u64) -> Result<Fi
 /// Adds the content of the log to raft's storage, which has the snapshot at index `start`. Raft passes the entries
 /// after `applied` to the apply stage, and does not need the earlier ones.
 fn fill_storage(
-    storage: &mut MemoryStorage,
+    storage: &mut LogStorage,
     contents: &wal::Contents,
     machine: &StateMachine,
     start: u64,
@@ -395,7 +396,7 @@ fn fill_storage(
         let data = member::v2_store_json(cluster).into();
         let conf_state = Some(cluster.conf_state());
         storage.create_snapshot(applied, conf_state, data).expect("`applied` is after `start`");
-        storage.compact(applied).expect("the log contains the entry `applied`");
+        storage.compact(applied);
         hard_state.commit = Some(hard_state.commit().max(applied));
     }
     storage.set_hard_state(hard_state);
@@ -441,7 +442,7 @@ fn open_with_incomplete_store(
 ///
 /// Computes the member id and the cluster id from the flags. If they differ from those in the log's `metadata`, assumes
 /// that the member joins an existing cluster, and only logs a warning. The member then waits for the leader's entries.
-fn repeat_first_start(config: &Config, metadata: &Metadata, raw: &mut RawNode<MemoryStorage>) {
+fn repeat_first_start(config: &Config, metadata: &Metadata, raw: &mut RawNode<LogStorage>) {
     match InitialMembers::of_config(config) {
         Ok(initial) if initial.log_metadata() == *metadata => {
             info!("the first start was interrupted; starting the new cluster again");

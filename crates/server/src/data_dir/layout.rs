@@ -85,6 +85,11 @@ impl Layout {
         self.member.join("store.damaged")
     }
 
+    /// Returns the name that the file with spilled entries has for a moment.
+    pub(crate) fn spilled_log(&self) -> PathBuf {
+        self.member.join("log.spilled")
+    }
+
     /// Returns the file with the findings of damage.
     pub(crate) fn journal(&self) -> PathBuf {
         self.member.join("repair")

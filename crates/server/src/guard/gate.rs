@@ -1,13 +1,14 @@
 //! Passes the driver's inputs and outputs through the member's [`Guard`].
 
 use crate::Config;
+use crate::log_storage::LogStorage;
 use crate::shared::Shared;
 use crate::stages::driver::{Input, Outbox};
 use lineage::{Guard, LogState, Position, Progress, Record};
-use raft::{MemoryStorage, RawNode};
+use raft::RawNode;
 use raftpb::{Entry, Message, MessageType};
 
-type Node = RawNode<MemoryStorage>;
+type Node = RawNode<LogStorage>;
 
 /// The part of the guard's work that runs in each step of the driver.
 #[derive(Debug)]
@@ -151,7 +152,7 @@ mod tests {
     fn a_leader_may_replace_only_uncommitted_entries() {
         let entry =
             |index, term| Entry { index: Some(index), term: Some(term), ..Entry::default() };
-        let mut storage = MemoryStorage::new();
+        let mut storage = LogStorage::new();
         storage.append(&[entry(1, 2), entry(2, 4), entry(3, 4)]);
         storage.set_hard_state(HardState { term: Some(4), vote: None, commit: Some(2) });
         let raw = RawNode::new(raft::Config { id: 1, ..raft::Config::default() }, storage).unwrap();

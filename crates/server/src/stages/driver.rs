@@ -61,11 +61,12 @@ use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
 use self::service::Service;
 use self::waiting_request::{Transfer, WaitingRequest};
+use crate::log_storage::LogStorage;
 use crate::stages::log_retention::LogRetention;
 use crate::{Config, Error};
 use apply::Reply;
 use bytes::Bytes;
-use raft::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, MemoryStorage, RawNode, StateType};
+use raft::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, RawNode, StateType};
 use raftpb::{ConfChange, MembershipChange, Message, MessageType};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -83,7 +84,7 @@ limits::limit! {
 #[derive(Debug)]
 pub(crate) struct Driver {
     id: u64,
-    pub(super) raw: RawNode<MemoryStorage>,
+    pub(super) raw: RawNode<LogStorage>,
     /// Proposals not yet passed to raft, with their request ids. A leader can delay them (`proposal_groups.rs`).
     proposals: Vec<(u64, Bytes)>,
     /// Membership changes that wait for a leader.
@@ -147,7 +148,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn new(id: u64, raw: RawNode<MemoryStorage>, applied: u64, config: &Config) -> Self {
+    pub(crate) fn new(id: u64, raw: RawNode<LogStorage>, applied: u64, config: &Config) -> Self {
         let tick = config.heartbeat_interval.as_millis().max(1);
         let ticks = |time: Duration| u32::try_from(time.as_millis() / tick).unwrap_or(u32::MAX);
         let request_ticks = ticks(config.request_timeout());

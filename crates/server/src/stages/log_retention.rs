@@ -5,33 +5,26 @@
 //! the first one. This could repeat for as long as clients write. (For the same reason, etcd does not compact the log
 //! while it sends a snapshot, and for half a minute afterwards: `releaseDelayAfterSnapshot`.)
 //!
-//! Invariant: the size of the retained entries is limited, because they are in memory. Retention for a follower ends
-//! when it has caught up, when its entries exceed that limit, or when it is silent for a while after the transfer.
-//! During the transfer, retention has no time limit.
+//! Invariant: the retained entries in memory are limited. They reach the limit only if the disk does not take the older
+//! ones (`log_storage.rs`). Retention for a follower ends when it has caught up, when its entries exceed that limit, or
+//! when it is silent for a while after the transfer. During the transfer, retention has no time limit.
 
 use rustc_hash::FxHashMap;
-use std::collections::VecDeque;
 
 limits::limit! {
-    /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. The entries are in
-    /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.
-    const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, random_min 1;
+    /// Maximum number of bytes of entries that the log keeps in memory for followers that receive a snapshot. With a
+    /// lower limit and a full disk, a slow network may never complete the transfer of a large store.
+    pub(crate) const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, random_min 1;
     /// Number of election timeouts without a message from a follower after which the log keeps no entries for it: 5 s
     /// by default. Silence counts only after the transfer of the snapshot. A follower that is interrupted for a shorter
     /// time needs no second snapshot.
     const SILENT_TIMEOUTS_MAX: u64 = 5, random_min 1;
 }
 
-/// The followers that receive a snapshot, and the size of the log that is retained for them.
+/// The followers that receive a snapshot.
 #[derive(Debug)]
 pub(crate) struct LogRetention {
     followers: FxHashMap<u64, Follower>,
-    /// The entries that only these followers need, as consecutive ranges, oldest first. Each pair is the last index of
-    /// a range and the size of the range in bytes. Each compaction that retains entries adds one range.
-    ///
-    /// A range is removed only when no follower needs any of its entries. So the sum of the sizes can exceed the size
-    /// of the entries that are still in the log.
-    retained: VecDeque<(u64, u64)>,
     /// Ticks of silence after which no entries are retained for a follower.
     silence_ticks_max: u64,
 }
@@ -49,7 +42,7 @@ struct Follower {
 impl LogRetention {
     pub(crate) fn new(election_ticks: u32) -> Self {
         let silence_ticks_max = SILENT_TIMEOUTS_MAX.get() * u64::from(election_ticks);
-        Self { followers: FxHashMap::default(), retained: VecDeque::new(), silence_ticks_max }
+        Self { followers: FxHashMap::default(), silence_ticks_max }
     }
 
     /// Records that the transfer of the snapshot at `index` to the follower `to` starts at tick `now`.
@@ -77,7 +70,7 @@ impl LogRetention {
     /// that have caught up, are silent, or need too many entries.
     ///
     /// `matched_of(id)` returns raft's match index of a follower, or `None` if this member does not lead or the
-    /// follower was removed. `bytes(after, last)` returns the size of the entries in `after + 1..=last`.
+    /// follower was removed. `bytes(after, last)` returns the memory of the entries in `after + 1..=last`.
     pub(crate) fn compactable_index(
         &mut self,
         index: u64,
@@ -95,20 +88,9 @@ impl LogRetention {
             is_active && matched < index
         });
         let mut compactable = self.min_covered_index(index);
-        if compactable == index {
-            self.retained.clear();
-            return index;
-        }
-        // Add the size of the entries since the previous compaction, or since the first entry that a follower needs.
-        let from = self.retained.back().map_or(compactable, |(last, _)| *last);
-        self.retained.push_back((index, bytes(from, index)));
         // While the retained entries exceed the limit, give up the followers that need the oldest ones.
-        loop {
-            self.retained.retain(|(last, _)| *last > compactable);
-            let retained: u64 = self.retained.iter().map(|(_, bytes)| bytes).sum();
-            if compactable == index {
-                return index;
-            }
+        while compactable < index {
+            let retained = bytes(compactable, index);
             if retained <= RETAINED_LOG_BYTES_MAX.get() {
                 tracing::info!(
                     after = compactable,
@@ -129,6 +111,7 @@ impl LogRetention {
             }
             compactable = self.min_covered_index(index);
         }
+        index
     }
 
     /// Returns the index up to which no follower needs entries, at most `index`.
@@ -200,9 +183,6 @@ mod tests {
     }
 
     /// Followers 2 and 3 receive snapshots at the indexes 10 and 60. The limit is 100 entries of one byte.
-    ///
-    /// Follower 3 needs only the entries from 61 on. But the compactions at 50 and 110 record the entries 51 to 110 as
-    /// one range, which counts as a whole. So its 100 bytes are the entries 51 to 150, and entry 151 exceeds the limit.
     #[test]
     fn retained_bytes_are_limited() {
         let _limit = RETAINED_LOG_BYTES_MAX.set(100);
@@ -217,9 +197,9 @@ mod tests {
         assert_eq!([compactable(50), compactable(110)], [10, 10], "100 bytes are kept");
         assert_eq!(compactable(111), 60, "follower 2 needs another snapshot");
         assert_eq!(
-            [compactable(150), compactable(151)],
-            [60, 151],
-            "follower 3 exceeds the limit at index 151"
+            [compactable(160), compactable(161)],
+            [60, 161],
+            "follower 3 exceeds the limit at index 161"
         );
     }
 }

@@ -25,7 +25,8 @@
 //! - a follower acknowledges only durable entries, because the responses wait together with the entries;
 //! - votes and snapshots do not wait, and all earlier entries are written with them.
 
-use raft::{MemoryStorage, RawNode, StateType};
+use crate::log_storage::LogStorage;
+use raft::{RawNode, StateType};
 use raftpb::{Message, MessageType};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -89,7 +90,7 @@ impl LateSync {
     pub(super) fn must_wait(
         &mut self,
         appends: &VecDeque<Message>,
-        raw: &RawNode<MemoryStorage>,
+        raw: &RawNode<LogStorage>,
         now: Duration,
     ) -> bool {
         let must_wait = !appends.is_empty()
@@ -180,7 +181,7 @@ fn has_only_entries(append: &Message) -> bool {
 }
 
 /// Returns true if this member is a follower, and the leader has a majority without it.
-fn is_spare(raw: &RawNode<MemoryStorage>) -> bool {
+fn is_spare(raw: &RawNode<LogStorage>) -> bool {
     let basic = raw.basic_status();
     let (id, lead) = (basic.id, basic.soft_state.lead);
     if basic.soft_state.state != StateType::Follower || lead == raft::NONE {
@@ -210,9 +211,9 @@ mod tests {
     const LEADER: u64 = 7;
 
     /// A follower with this id, in a cluster with these voters and the learner 8.
-    fn follower(id: u64, voters: &[u64]) -> RawNode<MemoryStorage> {
+    fn follower(id: u64, voters: &[u64]) -> RawNode<LogStorage> {
         let (voters, learners) = (voters.to_vec(), vec![8]);
-        let mut storage = MemoryStorage::new();
+        let mut storage = LogStorage::new();
         storage.set_conf_state(ConfState { voters, learners, ..ConfState::default() });
         let mut raw = RawNode::new(Config { id, ..Config::default() }, storage).unwrap();
         let (kind, from, to) = (Some(MessageType::MsgHeartbeat.into()), Some(LEADER), Some(id));
@@ -303,7 +304,7 @@ mod tests {
     fn the_prompt_sync_period_is_reset_after_a_commit_without_this_member() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(10)));
         let (mut raw, mut late_sync) = (follower(5, &[3, 5, LEADER]), LateSync::default());
-        let mut waits = |raw: &RawNode<MemoryStorage>, index, millis| {
+        let mut waits = |raw: &RawNode<LogStorage>, index, millis| {
             late_sync.must_wait(&VecDeque::from([append(index)]), raw, at(millis))
         };
         assert_eq!([1000, 1004].map(|now| waits(&raw, 1, now)), [true, false]);

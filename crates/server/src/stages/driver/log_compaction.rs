@@ -4,6 +4,8 @@ use super::Driver;
 use raftpb::Snapshot;
 
 limits::limit! {
+    /// Bytes of entries for a follower that receives a snapshot above which the oldest ones move to a temporary file.
+    pub(super) const UNSPILLED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
     /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
     /// Followers that need older entries receive a snapshot. A quarter of the memory budget is a second maximum.
     pub(super) const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
@@ -42,10 +44,17 @@ impl Driver {
             let matched = |id| progress.get(&id).map(|progress| progress.matched);
             let storage = self.raw.storage_mut();
             let bytes = |from, to| storage.entries_bytes(from, to);
-            let compact_to =
+            let needless_to =
                 self.log_retention.compactable_index(compact_to, self.ticks, matched, bytes);
-            // Fails if the entries were already removed.
-            let _ = self.raw.storage_mut().compact(compact_to);
+            storage.compact(needless_to);
+            let spill_to =
+                storage.compact_index_for_bytes(compact_to, UNSPILLED_LOG_BYTES_MAX.get());
+            if let Err(error) = storage.spill(spill_to) {
+                tracing::warn!(
+                    error = go::error_text(&error),
+                    "cannot keep the log for a slow follower on disk"
+                );
+            }
         }
     }
 }

@@ -1,13 +1,18 @@
 //! Access to the state of a driver, for simulations.
 
 use super::Driver;
+use raft::{MemoryStorage, Storage as _};
 use raftpb::{ConfState, Entry};
 
 impl Driver {
     /// Returns the committed entries after index `after`, as far as they are in memory.
     pub(crate) fn committed_entries(&self, after: u64) -> Vec<Entry> {
         let committed = self.raw.basic_status().hard_state.commit();
-        let mut entries = self.raw.all_entries();
+        let in_memory = MemoryStorage::first_index(self.raw.storage()).unwrap_or_default();
+        let mut entries = match self.raw.has_unstable_snapshot() {
+            true => self.raw.all_entries(),
+            false => self.raw.entries_from(in_memory, u64::MAX),
+        };
         entries.retain(|entry| after < entry.index() && entry.index() <= committed);
         entries
     }

@@ -10,9 +10,10 @@
 
 use super::commit_coalescing::CommitCoalescing;
 use super::io::Outbox;
+use crate::log_storage::LogStorage;
 use bytes::Bytes;
 use prost::Message as _;
-use raft::{MemoryStorage, RawNode};
+use raft::RawNode;
 use raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +61,7 @@ impl RemovalSync {
     /// no pending `Ready`, so that this append follows those with the committed entries.
     pub(super) fn step(
         &mut self,
-        raw: &RawNode<MemoryStorage>,
+        raw: &RawNode<LogStorage>,
         log: &mut CommitCoalescing,
         out: &mut Outbox,
     ) -> Option<Message> {

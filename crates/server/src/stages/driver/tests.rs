@@ -13,6 +13,7 @@ mod limits;
 mod placement;
 mod reads;
 mod removals;
+mod retention;
 mod service;
 mod slow_disks;
 mod terms;
@@ -34,7 +35,7 @@ fn config() -> raft::Config {
 
 /// Returns member 1 with an empty log. It follows member 2 once it receives a message from [`from_leader`].
 fn driver() -> Driver {
-    let raw = RawNode::new(config(), MemoryStorage::new()).unwrap();
+    let raw = RawNode::new(config(), LogStorage::new()).unwrap();
     Driver::new(1, raw, 0, &Config::default())
 }
 
@@ -129,7 +130,7 @@ fn log_start(index: u64, voters: Vec<u64>, learners: Vec<u64>) -> Snapshot {
 /// Starts member 1 in term 1, with a log that has only the snapshot `log_start`.
 fn member_from(log_start: Snapshot) -> Driver {
     let index = log_start.index();
-    let mut storage = MemoryStorage::new();
+    let mut storage = LogStorage::new();
     storage.apply_snapshot(log_start).unwrap();
     storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(index) });
     let config = raft::Config { applied: index, pre_vote: false, ..config() };
@@ -398,53 +399,6 @@ fn a_single_voter_with_learners_confirms_reads() {
 }
 
 #[test]
-fn the_log_is_retained_for_the_recipient_of_a_snapshot_until_it_has_caught_up() {
-    let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
-    let log_start = log_start(10, vec![1, 2, 3], vec![]);
-    let mut driver = member_from(log_start.clone());
-    driver.raw.campaign().unwrap();
-    settle(&mut driver, Input::Tick);
-    let term = Some(driver.raft_state().term);
-    let response = |from, kind: MessageType, index| {
-        let (r#type, from, index) = (Some(kind.into()), Some(from), Some(index));
-        Message { r#type, from, to: Some(1), term, index, ..Message::default() }
-    };
-    let deliver = |driver: &mut Driver, message| settle(driver, Input::Step(Box::new(message)));
-    deliver(&mut driver, response(3, MessageType::MsgVoteResp, 0));
-    // Writes 20 entries, which the `followers` acknowledge, and requests a compaction of the log that keeps 5 entries.
-    // Returns the last and the first index of the log.
-    let write_and_compact = |driver: &mut Driver, followers: &[u64]| {
-        for id in 0..20 {
-            settle(driver, Input::Propose { id, data: "entry".into() });
-        }
-        let last = driver.raft_state().last_index;
-        for from in followers {
-            deliver(driver, response(*from, MessageType::MsgAppResp, last));
-        }
-        let mut snapshot = log_start.clone();
-        snapshot.metadata.as_mut().unwrap().index = Some(last);
-        settle(driver, Input::Compact { snapshot: Box::new(snapshot), keep: 5 });
-        (last, raft::Storage::first_index(driver.raw.storage_mut()).unwrap())
-    };
-
-    // Member 2 has an empty log, so it rejects the first append, and the leader sends a snapshot.
-    let rejection = Message { reject: Some(true), ..response(2, MessageType::MsgAppResp, 10) };
-    let sent = deliver(&mut driver, rejection);
-    let mut snapshots = sent.iter().filter_map(|message| message.snapshot.as_ref());
-    assert!(snapshots.any(|snapshot| snapshot.index() == 10));
-    assert_eq!(write_and_compact(&mut driver, &[3]), (31, 11));
-    // The retention ends for good at the first compaction that removes no entry that member 2 still needs.
-    deliver(&mut driver, response(2, MessageType::MsgAppResp, 31));
-    assert_eq!(
-        write_and_compact(&mut driver, &[3]),
-        (51, 32),
-        "member 2 still needs the entries from 32 on"
-    );
-    assert_eq!(write_and_compact(&mut driver, &[2, 3]), (71, 67), "member 2 has caught up");
-    assert_eq!(write_and_compact(&mut driver, &[3]), (91, 87), "the retention has ended");
-}
-
-#[test]
 fn a_commit_index_is_written_with_the_next_entries_or_tick() {
     let (mut driver, append) = leader();
     step(&mut driver, Input::Appended(Box::new(append)));
@@ -532,7 +486,7 @@ fn requests_pre_votes(out: &Outbox) -> bool {
 
 /// Member 1 of three, which follows member 3 in term 2 and uses pre-votes and check quorum.
 fn follower_of_third() -> Driver {
-    let mut storage = MemoryStorage::new();
+    let mut storage = LogStorage::new();
     storage.apply_snapshot(log_start(1, vec![1, 2, 3], vec![])).unwrap();
     storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(1) });
     let config = raft::Config { applied: 1, pre_vote: true, check_quorum: true, ..config() };

@@ -3,12 +3,13 @@
 use super::*;
 use crate::Config;
 use crate::assemble::Parts;
+use crate::log_storage::LogStorage;
 use crate::simulated::Stage as SimulatedStage;
 use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
 use crate::stages::channels;
 use crate::stages::inline_task::InlineTask;
 use futures_util::FutureExt as _;
-use raft::{MemoryStorage, RawNode};
+use raft::RawNode;
 use raftpb::{ConfState, Message, MessageType};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
@@ -47,7 +48,7 @@ impl Stage for Stalled {
 
 /// Returns the driver of member 3. The cluster also has the members 1 and 2.
 fn third_member() -> Driver {
-    let mut storage = MemoryStorage::new();
+    let mut storage = LogStorage::new();
     storage.set_conf_state(ConfState { voters: vec![1, 2, 3], ..ConfState::default() });
     let config = raft::Config { id: 3, async_storage_writes: true, ..raft::Config::default() };
     Driver::new(3, RawNode::new(config, storage).unwrap(), 0, &Config::default())

@@ -276,7 +276,7 @@ fn the_read_index_retry_interval_is_rounded_down_to_whole_ticks_but_not_to_zero(
     for (heartbeat, ticks) in [(1, 30), (10, 3), (20, 1), (2000, 1)] {
         let heartbeat_interval = Duration::from_millis(heartbeat);
         let settings = Config { heartbeat_interval, ..Config::default() };
-        let raw = RawNode::new(config(), MemoryStorage::new()).unwrap();
+        let raw = RawNode::new(config(), LogStorage::new()).unwrap();
         let mut driver = Driver::new(1, raw, 0, &settings);
         step(&mut driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat))));
         step(&mut driver, Input::Read(7));

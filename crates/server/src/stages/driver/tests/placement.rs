@@ -25,7 +25,7 @@ impl Three {
     /// Member 1 leads first.
     fn start(priorities: [u16; 3]) -> Self {
         let drivers = [1, 2, 3].map(|id| {
-            let mut storage = MemoryStorage::new();
+            let mut storage = LogStorage::new();
             storage.apply_snapshot(log_start(1, vec![1, 2, 3], vec![])).unwrap();
             storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(1) });
             let raft = raft::Config {

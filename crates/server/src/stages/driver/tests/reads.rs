@@ -86,7 +86,7 @@ fn a_duplicate_response_does_not_complete_the_next_read() {
 fn a_request_for_the_read_index_is_repeated_until_there_is_a_response() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
     let settings = Config { heartbeat_interval: Duration::from_millis(10), ..Config::default() };
-    let raw = RawNode::new(config(), MemoryStorage::new()).unwrap();
+    let raw = RawNode::new(config(), LogStorage::new()).unwrap();
     let mut driver = Driver::new(1, raw, 0, &settings);
     step(&mut driver, heartbeat());
     assert_eq!(requested(&step(&mut driver, Input::Read(7))), [7]);

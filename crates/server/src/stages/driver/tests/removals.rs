@@ -104,7 +104,7 @@ fn the_last_voter_leads_after_a_power_failure_that_follows_a_removal() {
 
 #[test]
 fn a_restarted_member_syncs_the_commit_of_a_removal_before_it_applies_it() {
-    let mut storage = MemoryStorage::new();
+    let mut storage = LogStorage::new();
     storage.apply_snapshot(log_start(1, vec![1, 2], vec![])).unwrap();
     storage.append(&[Entry { index: Some(2), term: Some(1), ..removal_entry(2) }]);
     storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(2) });

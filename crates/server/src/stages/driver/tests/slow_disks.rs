@@ -14,7 +14,7 @@ struct Member {
 /// Returns the first members of a cluster of three, one for each duration of a sync.
 fn start(sync_ticks: &[u32], seed: u64) -> Vec<Member> {
     let member = |(id, sync_ticks): (u64, &u32)| {
-        let mut storage = MemoryStorage::new();
+        let mut storage = LogStorage::new();
         storage.apply_snapshot(log_start(1, vec![1, 2, 3], vec![])).unwrap();
         storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(1) });
         let (seed, pre_vote, check_quorum) = (seed * 3 + id, true, true);

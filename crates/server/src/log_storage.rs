@@ -1,0 +1,292 @@
+//! The entries that raft reads. They are in memory, except for old ones that a leader keeps for a follower during a
+//! long transfer of its store. Those are *spilled* to a temporary file.
+//!
+//! Invariants:
+//! - The spilled entries directly precede those in memory. They are applied, so they never change.
+//! - Nothing depends on the file. If it cannot be read, the follower gets another snapshot.
+
+use bytes::Bytes;
+use prost::Message as _;
+use raft::{MemoryStorage, Storage, StorageError};
+use raftpb::{ConfState, Entry, HardState, Snapshot};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::sync::Arc;
+use vfs::{File, Fs, OpenMode};
+
+limits::limit! {
+    /// Bytes of spilled entries that are written and read at once. Raft waits for each read.
+    const SPILLED_CHUNK_BYTES: u64 = 256 << 10, random_min 1;
+    /// Free bytes that a disk keeps, in addition to the size of the file with the spilled entries.
+    const SPILL_FREE_BYTES_MIN: u64 = 1 << 30, random_min 1;
+}
+
+/// Raft's storage. It dereferences to the entries in memory.
+#[derive(Debug, Default)]
+pub(crate) struct LogStorage {
+    memory: MemoryStorage,
+    /// The disk and the path for the file. Without them, nothing is spilled.
+    place: Option<(Arc<dyn Fs>, PathBuf)>,
+    spilled: Option<Spilled>,
+}
+
+#[derive(Debug)]
+struct Spilled {
+    /// The file has no name, so the end of the process frees its space.
+    file: Box<dyn File>,
+    file_bytes: u64,
+    /// The index and the term of the entry before the first chunk.
+    start: (u64, u64),
+    chunks: VecDeque<Chunk>,
+}
+
+/// Consecutive entries of one term.
+#[derive(Debug)]
+struct Chunk {
+    last_index: u64,
+    term: u64,
+    offset: u64,
+    bytes: usize,
+    crc: u32,
+}
+
+impl LogStorage {
+    pub(crate) fn new() -> Self {
+        Self::default()
+    }
+
+    pub(crate) fn allow_spilling(&mut self, fs: Arc<dyn Fs>, path: PathBuf) {
+        self.place = Some((fs, path));
+    }
+
+    /// Replaces the whole log with a snapshot, unless the existing one is as new.
+    pub(crate) fn apply_snapshot(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
+        self.memory.apply_snapshot(snapshot).inspect(|()| self.spilled = None)
+    }
+
+    /// Removes the entries up to `index`, except for those in a chunk with later ones.
+    pub(crate) fn compact(&mut self, index: u64) {
+        if let Some(spilled) = &mut self.spilled {
+            while let Some(chunk) = spilled.chunks.pop_front_if(|chunk| chunk.last_index <= index) {
+                spilled.start = (chunk.last_index, chunk.term);
+            }
+        }
+        self.spilled.take_if(|spilled| spilled.chunks.is_empty());
+        // Fails if the entries have already left the memory.
+        let _ = self.memory.compact(index);
+    }
+
+    /// Moves the entries up to `index`, which must be applied, to the file. After an error, the others stay in memory.
+    pub(crate) fn spill(&mut self, index: u64) -> io::Result<()> {
+        let Some((fs, path)) = &self.place else { return Ok(()) };
+        while let Ok(first) = self.memory.first_index()
+            && first <= index
+        {
+            let file_bytes = self.spilled.as_ref().map_or(0, |spilled| spilled.file_bytes);
+            let free_bytes = path.parent().and_then(|folder| fs.free_bytes(folder));
+            if free_bytes.is_some_and(|free| free < file_bytes + SPILL_FREE_BYTES_MIN.get()) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            let spilled = match &mut self.spilled {
+                Some(spilled) => spilled,
+                None => {
+                    let start = (first - 1, self.memory.term(first - 1).map_err(io::Error::other)?);
+                    let file = fs.open(path, OpenMode::Truncate).map_err(io::Error::other)?;
+                    fs.remove(path).map_err(io::Error::other)?;
+                    self.spilled.insert(Spilled {
+                        file,
+                        file_bytes,
+                        start,
+                        chunks: VecDeque::new(),
+                    })
+                }
+            };
+            let entries = self.memory.entries(first, index + 1, SPILLED_CHUNK_BYTES.get());
+            let last_index = spilled.push(&entries.map_err(io::Error::other)?)?;
+            self.memory.compact(last_index).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn spilled_chunk(&self, index: u64) -> Option<(&Spilled, &Chunk)> {
+        let spilled = self.spilled.as_ref().filter(|spilled| index > spilled.start.0)?;
+        let position = spilled.chunks.partition_point(|chunk| chunk.last_index < index);
+        Some((spilled, spilled.chunks.get(position)?))
+    }
+}
+
+impl Spilled {
+    /// Writes the entries with the term of the first one as a chunk. Returns its last index.
+    fn push(&mut self, entries: &[Entry]) -> io::Result<u64> {
+        let (term, mut bytes, mut last_index) = (entries[0].term(), Vec::new(), 0);
+        for entry in entries.iter().take_while(|entry| entry.term() == term) {
+            entry.encode_length_delimited(&mut bytes)?;
+            last_index = entry.index();
+        }
+        self.file.write_at(&bytes, self.file_bytes).map_err(io::Error::other)?;
+        let (offset, crc) = (self.file_bytes, crc32c::crc32c(&bytes));
+        self.chunks.push_back(Chunk { last_index, term, offset, bytes: bytes.len(), crc });
+        self.file_bytes += bytes.len() as u64;
+        Ok(last_index)
+    }
+
+    fn read(&self, chunk: &Chunk) -> io::Result<Vec<Entry>> {
+        let mut bytes = vec![0; chunk.bytes];
+        self.file.read_at(&mut bytes, chunk.offset).map_err(io::Error::other)?;
+        if crc32c::crc32c(&bytes) != chunk.crc {
+            return Err(io::Error::other("wrong checksum"));
+        }
+        let (mut rest, mut entries) = (Bytes::from(bytes), Vec::new());
+        while !rest.is_empty() {
+            entries.push(Entry::decode_length_delimited(&mut rest)?);
+        }
+        Ok(entries)
+    }
+}
+
+impl Drop for Spilled {
+    fn drop(&mut self) {
+        self.file.free();
+    }
+}
+
+impl Deref for LogStorage {
+    type Target = MemoryStorage;
+
+    fn deref(&self) -> &MemoryStorage {
+        &self.memory
+    }
+}
+
+impl DerefMut for LogStorage {
+    fn deref_mut(&mut self) -> &mut MemoryStorage {
+        &mut self.memory
+    }
+}
+
+impl Storage for LogStorage {
+    fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
+        self.memory.initial_state()
+    }
+
+    /// Spilled entries are returned only up to the end of their chunk.
+    fn entries(&self, low: u64, high: u64, size_max: u64) -> Result<Vec<Entry>, StorageError> {
+        let Some((spilled, chunk)) = self.spilled_chunk(low) else {
+            return self.memory.entries(low, high, size_max);
+        };
+        let mut entries = spilled.read(chunk).map_err(|error| {
+            tracing::warn!(
+                error = go::error_text(&error),
+                "cannot keep the log for a slow follower on disk"
+            );
+            StorageError::Compacted
+        })?;
+        let mut size = 0;
+        entries.retain(|entry| {
+            let is_requested = (low..high).contains(&entry.index());
+            size += if is_requested { entry.encoded_len() as u64 } else { 0 };
+            is_requested && (size <= size_max || entry.index() == low)
+        });
+        Ok(entries)
+    }
+
+    fn term(&self, index: u64) -> Result<u64, StorageError> {
+        match &self.spilled {
+            None => self.memory.term(index),
+            Some(Spilled { start: (start, term), .. }) if *start == index => Ok(*term),
+            Some(_) => self
+                .spilled_chunk(index)
+                .map_or_else(|| self.memory.term(index), |(_, chunk)| Ok(chunk.term)),
+        }
+    }
+
+    fn last_index(&self) -> Result<u64, StorageError> {
+        self.memory.last_index()
+    }
+
+    fn first_index(&self) -> Result<u64, StorageError> {
+        self.spilled
+            .as_ref()
+            .map_or_else(|| self.memory.first_index(), |spilled| Ok(spilled.start.0 + 1))
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, StorageError> {
+        self.memory.snapshot()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftpb::SnapshotMetadata;
+    use testkit::Rng;
+    use vfs::MemFs;
+
+    const LAST: u64 = 60;
+
+    /// Returns a log of several terms, and the same entries in memory.
+    fn example(disk: &MemFs, rng: &mut Rng) -> (LogStorage, MemoryStorage) {
+        let entry = |index: u64| Entry {
+            index: Some(index),
+            term: Some(1 + index / 7),
+            r#type: None,
+            data: Some(vec![rng.below(u8::MAX); rng.below(300)].into()),
+        };
+        let mut log = LogStorage::new();
+        log.append(&(1..=LAST).map(entry).collect::<Vec<_>>());
+        log.allow_spilling(Arc::new(disk.clone()), "/spilled".into());
+        let model = log.memory.clone();
+        (log, model)
+    }
+
+    #[test]
+    fn spilled_entries_leave_the_memory_and_stay_readable() {
+        for seed in 0..100 {
+            let (disk, mut rng) = (MemFs::new(), Rng::new(seed));
+            let (mut log, model) = example(&disk, &mut rng);
+            let _limit = SPILLED_CHUNK_BYTES.set(1 + rng.below(1000));
+            let mut compacted = 0;
+            for end in (5..LAST).step_by(9) {
+                log.spill(end).unwrap();
+                assert_eq!(log.entries_bytes(0, end), 0);
+                compacted += rng.below(end - compacted + 1);
+                log.compact(compacted);
+                let first = log.first_index().unwrap();
+                assert!(first <= compacted + 1, "seed {seed}");
+                assert!(matches!(log.entries(first - 1, first, 0), Err(StorageError::Compacted)));
+                for index in first..=LAST {
+                    assert_eq!(
+                        log.term(index - 1).unwrap(),
+                        model.term(index - 1).unwrap(),
+                        "seed {seed}"
+                    );
+                    let (high, size_max) =
+                        (index + 1 + rng.below(LAST + 1 - index), rng.below(900));
+                    let found = log.entries(index, high, size_max).unwrap();
+                    let expected = model.entries(index, high, size_max).unwrap();
+                    assert!(!found.is_empty() && expected.starts_with(&found), "seed {seed}");
+                }
+            }
+            assert_eq!(disk.read_dir("/".as_ref()).unwrap(), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_replaces_the_spilled_entries() {
+        let (mut log, _) = example(&MemFs::new(), &mut Rng::new(1));
+        log.spill(30).unwrap();
+        let metadata = Some(SnapshotMetadata { index: Some(90), term: Some(20), conf_state: None });
+        log.apply_snapshot(Snapshot { data: None, metadata }).unwrap();
+        assert_eq!((log.first_index().unwrap(), log.term(20).is_err()), (91, true));
+    }
+
+    #[test]
+    fn damaged_entries_count_as_compacted() {
+        let (mut log, _) = example(&MemFs::new(), &mut Rng::new(1));
+        log.spill(30).unwrap();
+        log.spilled.as_ref().unwrap().file.write_at(b"damage", 20).unwrap();
+        assert!(matches!(log.entries(1, 5, u64::MAX), Err(StorageError::Compacted)));
+    }
+}
