@@ -12,12 +12,10 @@ mod member;
 pub mod release;
 pub mod store;
 mod storeless_member;
-mod wait;
 
 pub use cluster::Cluster;
 pub use gateway::{Gateway, MemberStatus, Pairs, RequestError};
 pub use logs::{Log, read_log};
-pub use member::{Member, StartOptions, VERSIONS, etcd_home, etcd_home_of, versions};
+pub use member::{Member, VERSIONS, etcd_home, etcd_home_of, versions};
 pub use process::proxy::{Fault, Proxy, RequestKind, Rule};
 pub use storeless_member::{Config, Status, StorelessMember, digest_of};
-pub use wait::{TIMEOUT, pause, until};

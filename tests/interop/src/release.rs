@@ -4,6 +4,8 @@
 
 use crate::Member;
 use crate::hash::KvHash;
+use crate::member::{options, program};
+use process::{Options, Server};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,10 +48,19 @@ impl Release {
         format!("{minor}.0")
     }
 
-    /// Starts a member, like [`Member::start`].
+    /// Returns a server of this release that has not started yet.
+    #[must_use]
+    pub fn server(&self, name: &str, flags: &[&str]) -> Server {
+        Server::prepare(
+            &program(&self.version),
+            Options { name: name.to_owned(), ..options(flags) },
+        )
+    }
+
+    /// Starts a cluster with a single member.
     #[must_use]
     pub fn start(&self, data: &Path, flags: &[&str]) -> Member {
-        Member::start_release(&self.home, data, flags)
+        Member::start(self.server("m", flags), data)
     }
 
     /// Runs `etcdctl` with a member, and returns its output as JSON.

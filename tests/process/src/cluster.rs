@@ -32,7 +32,7 @@ pub struct Cluster {
     pub members: Vec<Server>,
     /// The proxies in front of the peer ports, or empty.
     proxies: Vec<Proxy>,
-    /// The members' ids. Only known if there are proxies.
+    /// The members' ids. Without proxies, they are only known after a replacement.
     ids: Vec<u64>,
     /// The current fault of each member's connections.
     faults: Vec<Option<MemberFault>>,
@@ -84,11 +84,15 @@ impl Cluster {
             proxies.push(proxy);
         }
         let mut cluster = tokio::task::block_in_place(|| Self::start_members(members, proxies));
-        for member in &cluster.members {
-            let response = wait_for_status(member).await;
-            cluster.ids.push(response.header.expect("the status has a header").member_id);
-        }
+        cluster.learn_ids().await;
         cluster
+    }
+
+    async fn learn_ids(&mut self) {
+        for member in &self.members[self.ids.len()..] {
+            let response = wait_for_status(member).await;
+            self.ids.push(response.header.expect("the status has a header").member_id);
+        }
     }
 
     fn prepare(programs: &[Program], options: &Options) -> Vec<Server> {
@@ -234,8 +238,18 @@ impl Cluster {
     /// Replaces a member with a new one without data at the same address, like after the loss of a disk.
     ///
     /// # Panics
-    /// If the cluster does not accept the new member, or has no proxies.
+    /// If the cluster does not accept the new member.
     pub async fn replace_member(&mut self, index: usize) {
+        self.prepare_replacement(index).await;
+        tokio::task::block_in_place(|| self.members[index].restart());
+    }
+
+    /// Like [`Cluster::replace_member`], but does not start the new member.
+    ///
+    /// # Panics
+    /// As [`Cluster::replace_member`].
+    pub async fn prepare_replacement(&mut self, index: usize) {
+        self.learn_ids().await;
         if self.members[index].runs() {
             self.members[index].kill();
         }
@@ -284,9 +298,7 @@ impl Cluster {
                 format!("{}={}", self.members[*other].name(), self.members[*other].peer_url())
             })
             .collect();
-        let member = &mut self.members[index];
-        member.join(&others.join(","));
-        tokio::task::block_in_place(|| member.restart());
+        self.members[index].join(&others.join(","));
     }
 
     /// Waits until all members have the same keys at the same revision. Returns the revision.

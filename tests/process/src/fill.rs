@@ -1,6 +1,6 @@
 //! Fills a server with many keys quickly.
 
-use crate::{Server, TIMEOUT};
+use crate::{Rng, Server, TIMEOUT};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use bytes::Bytes;
@@ -21,13 +21,25 @@ const RETRY_PERIOD: Duration = Duration::from_millis(20);
 /// # Panics
 /// If a transaction fails for another reason, or for longer than [`TIMEOUT`].
 pub async fn fill(server: &Server, keys: usize, value_bytes: usize) {
+    fill_in_turns(server, keys, &[vec![b'v'; value_bytes].into()]).await;
+}
+
+/// Like [`fill`], with values that a transfer cannot compress.
+pub async fn fill_at_random(server: &Server, keys: usize, value_bytes: usize) {
+    let mut rng = Rng::new(1);
+    let value = |_| (0..value_bytes).map(|_| rng.below(u8::MAX)).collect();
+    fill_in_turns(server, keys, &(0..PUTS).map(value).collect::<Vec<_>>()).await;
+}
+
+async fn fill_in_turns(server: &Server, keys: usize, values: &[Bytes]) {
     let writers = (0..CONNECTIONS).map(|writer| {
         let mut client = KvClient::new(server.channel());
-        let value = Bytes::from(vec![b'v'; value_bytes]);
+        let values = values.to_vec();
         tokio::spawn(async move {
             for first in (writer * PUTS..keys).step_by(CONNECTIONS * PUTS) {
                 let success = (first..keys.min(first + PUTS)).map(|key| {
-                    let (key, value) = (format!("fill/{key:08}").into(), value.clone());
+                    let (key, value) =
+                        (format!("fill/{key:08}").into(), values[key % values.len()].clone());
                     let put = PutRequest { key, value, ..PutRequest::default() };
                     RequestOp { request: Some(Request::RequestPut(put)) }
                 });

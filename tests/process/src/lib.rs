@@ -19,9 +19,11 @@ mod migration;
 mod program;
 pub mod proxy;
 pub mod raw_client;
+mod relay;
 mod run;
 mod server;
 mod unreliable;
+mod usage;
 pub mod users;
 mod watchers;
 mod whitespace;
@@ -29,18 +31,15 @@ mod whitespace;
 pub use cluster::{Cluster, MemberFault, equal_hashes, equal_hashes_at, status, wait_for_status};
 pub use consistency_load::ConsistencyLoad;
 pub use files::raise_open_files;
-pub use fill::fill;
+pub use fill::{fill, fill_at_random};
 pub use latency_probe::{Latencies, LatencyProbe};
 pub use log::is_panic_line;
 pub use program::{Program, coverage_variable, subject};
+pub use relay::Relay;
 pub use run::Run;
 pub use server::{Options, Server};
-pub use testkit::{Rng, ports::free_address};
+pub use testkit::{Rng, TIMEOUT, ports::free_address};
 pub use unreliable::UnreliableProxy;
+pub use usage::Usage;
 pub use watchers::Watchers;
 pub use whitespace::fold;
-
-use std::time::Duration;
-
-/// The time limit for events that normally happen within seconds. It is long, because machines may be busy.
-pub const TIMEOUT: Duration = Duration::from_secs(60);

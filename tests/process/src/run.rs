@@ -1,7 +1,7 @@
 //! A program with an arbitrary command line, whose output and exit status are checked. [`crate::Server`] is for servers
 //! with standard flags.
 
-use crate::server::cpu_in;
+use crate::Usage;
 use crate::{Program, TIMEOUT, coverage_variable, fold};
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::Path;
@@ -111,8 +111,7 @@ impl Run {
     /// If the program has exited.
     #[must_use]
     pub fn cpu(&self) -> Duration {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.id()));
-        cpu_in(&stat.expect("a running process has status files"))
+        Usage::of(rustix::process::Pid::from_child(&self.child)).expect("the program runs").cpu
     }
 }
 

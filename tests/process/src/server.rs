@@ -1,7 +1,7 @@
 //! A server as a child process. It keeps its directory and its ports when it restarts, so that clients can reconnect.
 
 use crate::log::Log;
-use crate::{Program, TIMEOUT};
+use crate::{Program, TIMEOUT, Usage};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -83,6 +83,7 @@ pub struct Server {
     /// The advertised peer URL, if it differs from the listen URL.
     advertised: Option<String>,
     failpoints: Option<SocketAddr>,
+    data_dir: PathBuf,
     folder: TempDir,
 }
 
@@ -114,6 +115,11 @@ impl Server {
         self.peer = address;
     }
 
+    /// Sets a data directory outside of the server's own directory, which outlives the server.
+    pub fn set_data_dir(&mut self, path: &Path) {
+        path.clone_into(&mut self.data_dir);
+    }
+
     /// Sets the scheme of the peer URL for the next start.
     pub fn set_peer_scheme(&mut self, scheme: &'static str) {
         self.options.peer_scheme = scheme;
@@ -142,6 +148,7 @@ impl Server {
             initial_cluster,
             advertised,
             failpoints,
+            data_dir: folder.path().join("data"),
             folder,
         }
     }
@@ -251,6 +258,16 @@ impl Server {
     /// If it does not run.
     pub fn terminate(&self) {
         self.send(Signal::TERM);
+    }
+
+    /// Sends SIGTERM, and waits until the process exits.
+    ///
+    /// # Panics
+    /// If it does not exit, or has reported a panic.
+    pub fn stop(&mut self) {
+        self.terminate();
+        self.wait_for_exit();
+        self.assert_no_panic();
     }
 
     /// Suspends the process, as if its machine hung: its connections stay open.
@@ -422,7 +439,7 @@ impl Server {
     /// Returns the data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.data_dir.clone()
     }
 
     /// Returns the program.
@@ -437,7 +454,7 @@ impl Server {
     /// If the server does not run.
     #[must_use]
     pub fn memory_peak_mib(&self) -> u64 {
-        self.memory_mib("VmHWM:")
+        self.usage().peak_mib
     }
 
     /// Returns the current resident memory in MiB.
@@ -446,14 +463,7 @@ impl Server {
     /// If the server does not run.
     #[must_use]
     pub fn memory_now_mib(&self) -> u64 {
-        self.memory_mib("VmRSS:")
-    }
-
-    fn memory_mib(&self, field: &str) -> u64 {
-        let status = self.proc("status");
-        let line = status.lines().find_map(|line| line.strip_prefix(field));
-        let kib = line.and_then(|line| line.trim().strip_suffix(" kB"));
-        kib.and_then(|kib| kib.parse::<u64>().ok()).expect("the field is a number of kB") / 1024
+        self.usage().resident_mib
     }
 
     /// Returns the CPU time in user and kernel mode, with a resolution of 10 ms.
@@ -462,13 +472,11 @@ impl Server {
     /// If the server does not run.
     #[must_use]
     pub fn cpu(&self) -> Duration {
-        cpu_in(&self.proc("stat"))
+        self.usage().cpu
     }
 
-    fn proc(&self, file: &str) -> String {
-        let pid = self.child.as_ref().expect("the server runs").id();
-        let read = std::fs::read_to_string(format!("/proc/{pid}/{file}"));
-        read.expect("a running process has status files")
+    fn usage(&self) -> Usage {
+        Usage::of(self.pid()).expect("the server runs")
     }
 
     /// Returns the last lines of the log.
@@ -476,16 +484,6 @@ impl Server {
     pub fn log(&self) -> String {
         self.log.state().last_lines.iter().map(String::as_str).collect::<Vec<_>>().join("\n")
     }
-}
-
-/// Parses the CPU time in the file `stat` of a process.
-pub(crate) fn cpu_in(stat: &str) -> Duration {
-    // The second field is the name in parentheses, which may contain any character. The 12th and 13th field after it
-    // are the times in user and kernel mode, in units of 10 ms.
-    let (_, fields) = stat.rsplit_once(')').expect("the name is in parentheses");
-    let ticks = fields.split_whitespace().skip(11).take(2);
-    let ticks = ticks.map(|ticks| ticks.parse::<u64>().expect("CPU times are numbers"));
-    Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
 /// The number of lines that a failed test prints from the log of each server.

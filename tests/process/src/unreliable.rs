@@ -4,11 +4,10 @@
 //! the middle of a message, or stay open without any response. The faults of a connection depend on the seed, the
 //! number of earlier connections, and the number of forwarded bytes, not on the speed of the machine.
 
+use crate::Relay;
 use std::net::SocketAddr;
 use std::time::Duration;
 use testkit::Rng;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -140,15 +139,10 @@ async fn forward(
     faults: Faults,
     mut repaired: watch::Receiver<bool>,
 ) {
-    let Ok(server) = TcpStream::connect(server).await else { return };
-    if client.set_nodelay(true).is_err() || server.set_nodelay(true).is_err() {
-        return;
-    }
-    let (mut from_client, mut to_client) = client.into_split();
-    let (mut from_server, mut to_server) = server.into_split();
+    let Ok([mut sent, mut received]) = Relay::connect(client, server).await else { return };
     let has_failed = tokio::select! {
-        failed = copy(Direction::ToServer, &mut from_client, &mut to_server, faults, &repaired) => failed,
-        failed = copy(Direction::ToClient, &mut from_server, &mut to_client, faults, &repaired) => failed,
+        failed = copy(Direction::ToServer, &mut sent, faults, &repaired) => failed,
+        failed = copy(Direction::ToClient, &mut received, faults, &repaired) => failed,
     };
     if has_failed {
         // The connection to the server stays open, too: the server may execute the request, and the response is lost.
@@ -162,19 +156,13 @@ async fn forward(
 /// Forwards bytes in one direction. Returns true if a fault ended the connection.
 async fn copy(
     direction: Direction,
-    from: &mut OwnedReadHalf,
-    to: &mut OwnedWriteHalf,
+    relay: &mut Relay,
     faults: Faults,
     repaired: &watch::Receiver<bool>,
 ) -> bool {
     let mut rng = Rng::new(faults.seed ^ direction as u64);
-    let mut buffer = vec![0; BUFFER_BYTES];
     let mut forwarded = 0;
-    loop {
-        let read = match from.read(&mut buffer).await {
-            Ok(0) | Err(_) => return false,
-            Ok(read) => read,
-        };
+    while let Some(bytes) = relay.receive(BUFFER_BYTES).await {
         let delay = rng.below(faults.delay_max[direction as usize] + 1);
         if delay > 0 && !*repaired.borrow() {
             sleep(Duration::from_millis(delay)).await;
@@ -185,17 +173,15 @@ async fn copy(
             }
             _ => usize::MAX,
         };
-        let is_end = read >= remaining;
-        let read = if is_end && !faults.ends_after_read { remaining } else { read };
-        for piece in buffer[..read].chunks(faults.piece_max) {
-            if to.write_all(piece).await.is_err() {
-                return false;
-            }
-            tokio::task::yield_now().await;
+        let is_end = bytes.len() >= remaining;
+        let read = if is_end && !faults.ends_after_read { remaining } else { bytes.len() };
+        if !relay.send(&bytes[..read], faults.piece_max).await {
+            return false;
         }
         if is_end {
             return true;
         }
         forwarded += read;
     }
+    false
 }

@@ -3,13 +3,11 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser};
+use process::Relay;
 use std::net::SocketAddr;
 use std::time::Duration;
 use testkit::Rng;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::yield_now;
+use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 /// Forwards connections, and breaks some of them
@@ -203,19 +201,14 @@ pub async fn forward(mut listener: TcpListener, target: &str, faults: &Faults) -
         let target = target.to_owned();
         // An unreachable target must not delay the next client.
         tokio::spawn(async move {
-            match (TcpStream::connect(&target).await, fault) {
-                (Err(error), _) => {
-                    println!(
-                        "connection {number} from {from}: connecting to {target} failed: {error}"
-                    );
-                }
-                (Ok(server), Some(fault)) => {
-                    println!("connection {number} from {from}: {}", fault.description());
-                    connection.forward(client, server).await;
-                }
-                (Ok(server), None) => {
-                    println!("connection {number} from {from}: forwarded without a fault");
-                    connection.forward(client, server).await;
+            match Relay::connect(client, &target).await {
+                Err(error) => println!(
+                    "connection {number} from {from}: connecting to {target} failed: {error}"
+                ),
+                Ok(relays) => {
+                    let fault = fault.map_or("forwarded without a fault", Fault::description);
+                    println!("connection {number} from {from}: {fault}");
+                    connection.forward(relays).await;
                 }
             }
         });
@@ -245,11 +238,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn forward(mut self, client: TcpStream, server: TcpStream) {
-        // All delays should be intentional. Without this option, the connection still works.
-        let _ = (client.set_nodelay(true), server.set_nodelay(true));
-        let ((from_client, to_client), (from_server, to_server)) =
-            (client.into_split(), server.into_split());
+    async fn forward(mut self, [mut to_server, to_client]: [Relay; 2]) {
         let fault = self.fault;
         let direction = |index: usize, rng: Rng, corrupts: Fault| Direction {
             delay: if fault == Some(Fault::Delay) { self.delays[index] } else { Duration::ZERO },
@@ -262,9 +251,9 @@ impl Connection {
         let received = direction(1, Rng::new(self.rng.next_u64()), Fault::CorruptReceived);
         match fault {
             Some(Fault::Close) => {}
-            Some(Fault::Discard) => discard(from_client).await,
-            Some(Fault::OnlySend) => sent.forward(from_client, to_server).await,
-            Some(Fault::OnlyReceive) => received.forward(from_server, to_client).await,
+            Some(Fault::Discard) => while to_server.receive(BUFFER_BYTES).await.is_some() {},
+            Some(Fault::OnlySend) => sent.forward(to_server).await,
+            Some(Fault::OnlyReceive) => received.forward(to_client).await,
             _ => {
                 let close_timer = async {
                     match fault {
@@ -274,12 +263,8 @@ impl Connection {
                         _ => std::future::pending().await,
                     }
                 };
-                let both_directions = async {
-                    tokio::join!(
-                        sent.forward(from_client, to_server),
-                        received.forward(from_server, to_client)
-                    )
-                };
+                let both_directions =
+                    async { tokio::join!(sent.forward(to_server), received.forward(to_client)) };
                 tokio::select! {
                     _ = both_directions => {}
                     () = close_timer => println!("connection {} is closed", self.number),
@@ -287,11 +272,6 @@ impl Connection {
             }
         }
     }
-}
-
-async fn discard(mut from: OwnedReadHalf) {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    while from.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
 }
 
 /// One direction of a connection.
@@ -305,23 +285,14 @@ struct Direction {
 }
 
 impl Direction {
-    /// Forwards data until the sender closes this direction. Dropping `to` then closes it for the receiver as well,
-    /// while the other direction can remain open.
-    async fn forward(mut self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
-        let mut buffer = vec![0; BUFFER_BYTES];
-        loop {
-            if self.closes && self.rng.one_in(10) {
-                return;
-            }
-            let Ok(read @ 1..) = from.read(&mut buffer).await else { return };
-            let mut bytes = buffer[..read].to_vec();
+    /// Forwards data until the sender closes this direction.
+    async fn forward(mut self, mut relay: Relay) {
+        while !(self.closes && self.rng.one_in(10))
+            && let Some(mut bytes) = relay.receive(BUFFER_BYTES).await
+        {
             if self.reorders {
                 sleep(Duration::from_millis(self.rng.below(COLLECT_MILLIS_MAX))).await;
-                while bytes.len() < COLLECT_BYTES_MAX
-                    && let Ok(read @ 1..) = from.try_read(&mut buffer)
-                {
-                    bytes.extend_from_slice(&buffer[..read]);
-                }
+                relay.receive_more(&mut bytes, COLLECT_BYTES_MAX);
             }
             if self.corrupts {
                 let is_selected = |_: &&mut u8| self.rng.below(CORRUPTION_INTERVAL) == 0;
@@ -330,15 +301,8 @@ impl Direction {
             if !self.delay.is_zero() {
                 sleep(self.delay).await;
             }
-            let piece_bytes = if self.reorders { PIECE_BYTES } else { bytes.len() };
-            for piece in bytes.chunks(piece_bytes) {
-                if self.reorders && self.rng.one_in(2) {
-                    // Another connection sends its next piece.
-                    yield_now().await;
-                }
-                if to.write_all(piece).await.is_err() {
-                    return;
-                }
+            if !relay.send(&bytes, if self.reorders { PIECE_BYTES } else { BUFFER_BYTES }).await {
+                return;
             }
         }
     }

@@ -10,7 +10,9 @@ pub mod quick;
 mod rng;
 pub mod script;
 mod seeds;
+mod wait;
 
 pub use logs::Logs;
 pub use rng::Rng;
 pub use seeds::{seeds, seeds_from_environment};
+pub use wait::{Outcome, TIMEOUT, eventually, until};

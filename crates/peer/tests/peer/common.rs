@@ -10,13 +10,11 @@ use raftpb::{Entry, Message, MessageType};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 pub const CLUSTER: u64 = 0x1000;
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 /// The messages and reports that a member has received.
 #[derive(Default)]
 pub struct Recorder {
@@ -176,16 +174,6 @@ impl Member {
 
 pub fn url(address: &str) -> PeerUrl {
     PeerUrl::parse(&format!("http://{address}")).expect("a URL")
-}
-
-/// Repeats the check until it returns true.
-pub async fn until(what: &str, mut check: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut again = tokio::time::interval(Duration::from_millis(5));
-    while !check() {
-        assert!(Instant::now() < deadline, "waited in vain for this: {what}");
-        again.tick().await;
-    }
 }
 
 pub fn message(kind: MessageType, from: u64, to: u64, index: u64) -> Message {

@@ -4,6 +4,7 @@ use crate::common::{self, Member, append, message};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use prost::Message as _;
 use raftpb::{Message, MessageType};
+use testkit::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -139,7 +140,8 @@ async fn an_unknown_sender_with_several_urls_receives_replies() {
     check(&request(&two, "POST /raft", &headers, &vote).await, 204, "");
     let reply = message(MessageType::MsgVoteResp, 2, 9, 5);
     two.transport.send(vec![reply.clone()]);
-    common::until("the first URL receives the reply", || first.messages() == [reply.clone()]).await;
+    eventually("the first URL receives the reply", async || first.messages() == [reply.clone()])
+        .await;
     for member in [two, first, second] {
         member.stop().await;
     }

@@ -1,11 +1,12 @@
 //! Tests members that communicate over the loopback interface, also if a connection, a member or a snapshot fails.
 
-use crate::common::{CLUSTER, Member, append, message, until, url};
+use crate::common::{CLUSTER, Member, append, message, url};
 use bytes::Bytes;
 use futures_util::stream;
 use quorate_peer::SnapshotOutcome;
 use raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use std::io;
+use testkit::eventually;
 
 /// Returns members 1 and 2 with open streams.
 async fn pair() -> (Member, Member) {
@@ -17,7 +18,7 @@ async fn pair() -> (Member, Member) {
 }
 
 async fn attached(one: &Member, two: &Member) {
-    until("all streams stand", || {
+    eventually("all streams stand", async || {
         one.transport.streams_attached(2) && two.transport.streams_attached(1)
     })
     .await;
@@ -39,11 +40,11 @@ async fn messages_arrive_whole_and_in_order() {
     }
     let heartbeats = (0..10).map(|i| message(MessageType::MsgHeartbeat, 2, 1, i)).collect();
     two.transport.send(heartbeats);
-    until("all appends arrive", || two.messages().len() as u64 == COUNT).await;
+    eventually("all appends arrive", async || two.messages().len() as u64 == COUNT).await;
     for (index, received) in two.messages().into_iter().enumerate() {
         assert_eq!(received, append(1, 2, index as u64));
     }
-    until("all heartbeats arrive", || one.messages().len() == 10).await;
+    eventually("all heartbeats arrive", async || one.messages().len() == 10).await;
     assert_eq!(one.transport.active_peers(), 1);
     assert!(one.transport.active_since(2).is_some());
     one.stop().await;
@@ -56,9 +57,9 @@ async fn messages_are_posted_without_streams() {
     // Member 2 has no peers, so it opens no streams. Member 1 becomes a remote with its first request.
     one.add_peer(2, &two);
     one.transport.send(vec![message(MessageType::MsgVote, 1, 2, 5)]);
-    until("the vote request arrives", || two.messages().len() == 1).await;
+    eventually("the vote request arrives", async || two.messages().len() == 1).await;
     two.transport.send(vec![message(MessageType::MsgVoteResp, 2, 1, 5)]);
-    until("the answer arrives", || one.messages().len() == 1).await;
+    eventually("the answer arrives", async || one.messages().len() == 1).await;
     one.stop().await;
     two.stop().await;
 }
@@ -67,8 +68,8 @@ async fn messages_are_posted_without_streams() {
 async fn a_snapshot_inside_its_message_is_posted_and_reported() {
     let (one, two) = pair().await;
     one.transport.send(vec![snapshot_message(7)]);
-    until("the snapshot arrives", || two.messages() == [snapshot_message(7)]).await;
-    until("that is reported", || {
+    eventually("the snapshot arrives", async || two.messages() == [snapshot_message(7)]).await;
+    eventually("that is reported", async || {
         *one.recorder.snapshots.lock().unwrap() == [(2, SnapshotOutcome::Finished)]
     })
     .await;
@@ -83,9 +84,9 @@ async fn a_snapshot_with_a_body_streams_through() {
     let part = Bytes::from(vec![7; 64 << 10]);
     let body = stream::iter(std::iter::repeat_n(part, PARTS).map(io::Result::Ok));
     one.transport.send_snapshot(snapshot_message(9), Box::pin(body));
-    until("the snapshot is processed", || two.messages() == [snapshot_message(9)]).await;
+    eventually("the snapshot is processed", async || two.messages() == [snapshot_message(9)]).await;
     assert_eq!(*two.recorder.saved.lock().unwrap(), [(9, PARTS * (64 << 10))]);
-    until("that is reported", || {
+    eventually("that is reported", async || {
         *one.recorder.snapshots.lock().unwrap() == [(2, SnapshotOutcome::Finished)]
     })
     .await;
@@ -104,7 +105,7 @@ async fn an_incomplete_snapshot_is_not_saved() {
     let parts = std::iter::repeat_n(part, 20).map(Ok);
     let body = stream::iter(parts.chain([Err(io::Error::other("the disk failed"))]));
     one.transport.send_snapshot(snapshot_message(9), Box::pin(body));
-    until("the failure is reported", || {
+    eventually("the failure is reported", async || {
         *one.recorder.snapshots.lock().unwrap() == [(2, SnapshotOutcome::Failed)]
     })
     .await;
@@ -113,7 +114,7 @@ async fn an_incomplete_snapshot_is_not_saved() {
     assert!(two.messages().is_empty());
     assert_eq!(one.recorder.transfers(), (0, vec![false]));
     // This is reported however the handler ends: a broken connection can abort it.
-    until("that is counted", || two.recorder.transfers() == (0, vec![false])).await;
+    eventually("that is counted", async || two.recorder.transfers() == (0, vec![false])).await;
     one.stop().await;
     two.stop().await;
 }
@@ -123,7 +124,10 @@ async fn a_removed_member_is_notified() {
     let (one, two) = (Member::start(1).await, Member::start(2).await);
     two.recorder.removed_ids.lock().unwrap().insert(1);
     one.add_peer(2, &two);
-    until("member 1 hears that it was removed", || *one.recorder.removed.lock().unwrap()).await;
+    eventually("member 1 hears that it was removed", async || {
+        *one.recorder.removed.lock().unwrap()
+    })
+    .await;
     one.stop().await;
     two.stop().await;
 }
@@ -135,7 +139,10 @@ async fn members_of_other_clusters_are_rejected() {
     one.add_peer(2, &two);
     two.add_peer(1, &one);
     one.transport.send(vec![message(MessageType::MsgVote, 1, 2, 5)]);
-    until("the refusal is reported", || !one.recorder.unreachable.lock().unwrap().is_empty()).await;
+    eventually("the refusal is reported", async || {
+        !one.recorder.unreachable.lock().unwrap().is_empty()
+    })
+    .await;
     assert!(two.messages().is_empty());
     assert!(!one.transport.streams_attached(2) && one.transport.active_since(2).is_none());
     one.stop().await;
@@ -146,26 +153,29 @@ async fn members_of_other_clusters_are_rejected() {
 async fn streams_are_restored_after_restarts_and_moves() {
     let (one, two) = pair().await;
     let address = two.address.clone();
-    until("it answers", || one.transport.peers() == [(2, true)]).await;
+    eventually("it answers", async || one.transport.peers() == [(2, true)]).await;
     assert_eq!(one.transport.active_peers(), 1);
     assert!(one.transport.is_continuously_connected(2));
     two.stop().await;
-    until("the loss is noticed", || one.transport.active_since(2).is_none()).await;
+    eventually("the loss is noticed", async || one.transport.active_since(2).is_none()).await;
     assert_eq!((one.transport.peers(), one.transport.active_peers()), (vec![(2, false)], 0));
-    until("the loss is reported", || one.recorder.unreachable.lock().unwrap().contains(&2)).await;
+    eventually("the loss is reported", async || {
+        one.recorder.unreachable.lock().unwrap().contains(&2)
+    })
+    .await;
     let two = Member::start_at(2, CLUSTER, &address).await;
     two.add_peer(1, &one);
     attached(&one, &two).await;
-    until("it answers again", || one.transport.active_since(2).is_some()).await;
+    eventually("it answers again", async || one.transport.active_since(2).is_some()).await;
     assert!(!one.transport.is_continuously_connected(2), "its connection was interrupted");
     one.transport.send(vec![append(1, 2, 0)]);
-    until("an append arrives", || two.messages().len() == 1).await;
+    eventually("an append arrives", async || two.messages().len() == 1).await;
     two.stop().await;
     let two = Member::start(2).await;
     two.add_peer(1, &one);
     one.transport.add_peer(2, vec![url(&two.address)]);
     attached(&one, &two).await;
-    until("an append arrives at the new place", || {
+    eventually("an append arrives at the new place", async || {
         one.transport.send(vec![append(1, 2, 0)]);
         !two.messages().is_empty()
     })

@@ -1,7 +1,8 @@
 //! Tests with three real nodes: a value that is put on one node can be read on all, even after nodes were killed.
 
-use crate::common::{Cluster, until};
+use crate::common::Cluster;
 use std::collections::BTreeMap;
+use testkit::until;
 
 #[test]
 fn a_put_on_one_node_is_read_on_all() {

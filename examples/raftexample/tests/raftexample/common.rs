@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
+use testkit::until;
 
 /// Timeout of all operations. Elections take seconds on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -180,15 +181,6 @@ impl Drop for Cluster {
                 tail.iter().rev().for_each(|line| eprintln!("{line}"));
             }
         }
-    }
-}
-
-/// Calls `condition` until it returns true.
-pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "waited in vain for this: {what}");
-        std::thread::park_timeout(Duration::from_millis(10));
     }
 }
 

@@ -1,7 +1,8 @@
 //! Tests with real nodes that join and leave a cluster.
 
-use crate::common::{Cluster, until};
+use crate::common::Cluster;
 use std::sync::atomic::{AtomicU64, Ordering};
+use testkit::until;
 
 #[test]
 fn a_fourth_node_joins_and_the_third_leaves() {

@@ -158,13 +158,13 @@ fn etcd_starts_on_a_directory_of_quorate() {
         // Quorate fills pages completely. etcd must be able to insert items into them and to delete items.
         for n in 0..300 {
             let (key, value) = (format!("key/{n:04}/more"), format!("more {n}"));
-            member.put(key.as_bytes(), value.as_bytes());
+            member.gateway().put(key.as_bytes(), value.as_bytes()).unwrap();
             history.put(key.as_bytes(), value.as_bytes(), 0);
         }
         release.ctl(&member, &["del", "leased"]);
         history.delete(b"leased");
         assert_eq!(release.hash(&member, 0), computed(&history, history.revision(), -1));
-        let index = member.raft_index();
+        let index = member.gateway().status().unwrap().raft_index;
         assert!(index > INDEX + 300, "{index}");
         member.stop();
 
@@ -172,7 +172,7 @@ fn etcd_starts_on_a_directory_of_quorate() {
         assert!(database.bucket("key") == history.records(), "the records differ from the history");
         let member = release.start(&data, &["--unsafe-no-fsync"]);
         assert_eq!(release.hash(&member, 0), computed(&history, history.revision(), -1));
-        assert_eq!(member.key_count(), database.live().len() as u64);
+        assert_eq!(member.gateway().key_count().unwrap(), database.live().len() as u64);
         // A compaction deletes items from the full pages, so that bbolt merges pages.
         let compact = 700;
         release.ctl(&member, &["compact", &compact.to_string(), "--physical"]);
@@ -201,7 +201,7 @@ fn check_state(release: &Release, member: &Member, history: &History) {
     history.records().iter().for_each(|(key, value)| {
         database.insert("key", key.as_slice(), value.as_slice());
     });
-    assert_eq!(member.key_count(), database.live().len() as u64);
+    assert_eq!(member.gateway().key_count().unwrap(), database.live().len() as u64);
     let lease = release.ctl(member, &["lease", "timetolive", &format!("{LEASE:x}"), "--keys"]);
     assert_eq!(lease["granted-ttl"].as_i64(), Some(LEASE_TTL), "{lease}");
     assert_eq!(lease["keys"].as_array().map(Vec::len), Some(1), "{lease}");
@@ -222,11 +222,14 @@ fn databases_of_etcd_are_read_completely() {
         let member = release.start(&data, &["--unsafe-no-fsync"]);
         let key = |n: u64| format!("key/{n:05}").into_bytes();
         for n in 0..3000 {
-            member.put(&key(n), format!("value {n}").repeat(1 + (n % 40) as usize).as_bytes());
+            member
+                .gateway()
+                .put(&key(n), format!("value {n}").repeat(1 + (n % 40) as usize).as_bytes())
+                .unwrap();
         }
-        member.put(b"large", &vec![b'l'; 1_200_000]);
+        member.gateway().put(b"large", &vec![b'l'; 1_200_000]).unwrap();
         for n in (0..3000).step_by(4) {
-            member.put(&key(n), b"again");
+            member.gateway().put(&key(n), b"again").unwrap();
         }
         // The deletion of a thousand keys is one revision with a thousand changes.
         release.ctl(&member, &["del", "key/01", "key/02"]);
@@ -235,7 +238,7 @@ fn databases_of_etcd_are_read_completely() {
         release.ctl(&member, &["put", "leased", "value", &format!("--lease={lease}")]);
         let path = data.join("member/snap/db");
         let before = (release.hash(&member, 0), release.hash(&member, 3500));
-        let count = member.key_count();
+        let count = member.gateway().key_count().unwrap();
         member.stop();
         let database = Database::read(&path).unwrap();
         check_database(&database, count, &before.0);
@@ -249,9 +252,9 @@ fn databases_of_etcd_are_read_completely() {
         let compact = database.revision() - 1;
         release.ctl(&member, &["compact", &compact.to_string(), "--physical"]);
         release.ctl(&member, &["del", "key/00", "key/01"]);
-        (3000..3200).for_each(|n| member.put(&key(n), b"after the compaction"));
+        (3000..3200).for_each(|n| member.gateway().put(&key(n), b"after the compaction").unwrap());
         let after = release.hash(&member, 0);
-        let count = member.key_count();
+        let count = member.gateway().key_count().unwrap();
         member.stop();
         let compacted = Database::read(&path).unwrap();
         assert_eq!(compacted.compact_revision(), compact);

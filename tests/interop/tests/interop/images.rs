@@ -98,7 +98,7 @@ fn etcd_changes_an_image_at_all_levels() {
             release.ctl(&member, &["del", &name(from), &name(to)]);
         }
         let remaining = CHANGED_KEYS - 26_500;
-        assert_eq!(member.key_count(), remaining);
+        assert_eq!(member.gateway().key_count().unwrap(), remaining);
         let compact = response.revision + 2;
         release.ctl(&member, &["compact", &compact.to_string(), "--physical"]);
         let response = release.hash(&member, 0);

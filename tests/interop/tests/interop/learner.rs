@@ -10,10 +10,11 @@ use differential::Load;
 use differential::generator::generate;
 use process::{Options, Server, subject};
 use quorate_interop::store::Database;
-use quorate_interop::{Cluster, VERSIONS, until, versions};
+use quorate_interop::{Cluster, VERSIONS, versions};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use testkit::figures;
+use testkit::until;
 use tonic::transport::Channel;
 
 /// The number of steps in a program.
@@ -83,11 +84,11 @@ impl Fixture {
     /// Kills the leader, and restarts it as a follower.
     async fn change_leader(&mut self) {
         let old = self.cluster.leader();
-        self.cluster.kill(old);
+        self.cluster.member(old).kill();
         let (requests, rejected) = (self.load.requests, self.load.rejected);
         self.load = Load::connect(self.leader()).await.unwrap();
         (self.load.requests, self.load.rejected) = (requests, rejected);
-        self.cluster.restart(old);
+        self.cluster.member(old).spawn();
     }
 
     async fn applied_index(&self) -> u64 {
@@ -95,14 +96,14 @@ impl Fixture {
     }
 
     fn leader(&self) -> Channel {
-        let url = self.cluster.start_options(self.cluster.leader()).client_url.clone();
+        let url = self.cluster.client_url(self.cluster.leader());
         Channel::from_shared(url).unwrap().connect_lazy()
     }
 
     /// Waits until the learner has applied all entries of the leader.
     async fn wait_until_caught_up(&self) {
         let expected = self.applied_index().await;
-        let deadline = tokio::time::Instant::now() + quorate_interop::TIMEOUT;
+        let deadline = tokio::time::Instant::now() + testkit::TIMEOUT;
         loop {
             let now = status(self.learner.channel()).await;
             if now.as_ref().is_some_and(|now| now.raft_applied_index >= expected) {
@@ -122,9 +123,9 @@ impl Fixture {
     async fn compare_hashes(&mut self) {
         self.wait_until_caught_up().await;
         let revision = self.load.revision();
-        let real = self.cluster.peer_address(self.cluster.leader()).to_owned();
+        let real = self.cluster.members()[self.cluster.leader()].peer_address().to_string();
         let learner = self.learner.peer_address().to_string();
-        let deadline = tokio::time::Instant::now() + quorate_interop::TIMEOUT;
+        let deadline = tokio::time::Instant::now() + testkit::TIMEOUT;
         loop {
             let hashes = (hash_kv(&real, revision), hash_kv(&learner, revision));
             if hashes.0.is_some() && hashes.0 == hashes.1 {
@@ -172,7 +173,7 @@ fn a_learner_has_the_data_of_etcd_members() {
     let runtime = runtime();
     // The cluster has its own runtime, which must not be dropped within an async context.
     let fixture = runtime.block_on(async {
-        let url = cluster.start_options(cluster.leader()).client_url.clone();
+        let url = cluster.client_url(cluster.leader());
         let channel = Channel::from_shared(url).unwrap().connect_lazy();
         let mut load = Load::connect(channel).await.unwrap();
         // Fill the log until the members have compacted its start, so that the learner needs a snapshot.
@@ -181,10 +182,10 @@ fn a_learner_has_the_data_of_etcd_members() {
             load.run(&generate(first, PROGRAM_STEPS)).await.unwrap();
             first += 1;
         }
-        let existing_members = (0..SIZE).map(|i| {
-            let options = cluster.start_options(i);
-            format!("{}={}", options.name, options.advertise_peer_url)
-        });
+        let existing_members = cluster
+            .members()
+            .iter()
+            .map(|member| format!("{}={}", member.name(), member.peer_url()));
         let existing_cluster = existing_members.collect::<Vec<_>>().join(",");
         let options = Options { existing_cluster, ..Options::without_sync() };
         let options = options.flag("--snapshot-count=300").flag("--snapshot-catchup-entries=50");
@@ -237,7 +238,7 @@ fn a_learner_has_the_data_of_etcd_members() {
 }
 
 async fn applied_index(cluster: &Cluster) -> u64 {
-    let url = cluster.start_options(cluster.leader()).client_url.clone();
+    let url = cluster.client_url(cluster.leader());
     let channel = Channel::from_shared(url).unwrap().connect_lazy();
     status(channel).await.unwrap().raft_applied_index
 }

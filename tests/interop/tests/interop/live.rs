@@ -3,13 +3,14 @@
 //! member runs on its data directory, the Quorate member returns, and is removed.
 
 use quorate_interop::{
-    Cluster, Fault, Member, Proxy, RequestKind, Rule, StartOptions, StorelessMember, digest_of,
-    read_log, until, versions,
+    Cluster, Fault, Member, Proxy, RequestKind, Rule, StorelessMember, digest_of, read_log,
+    versions,
 };
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::until;
 
 /// Returns the key of a put. The value contains the same number.
 fn key(n: u64) -> Vec<u8> {
@@ -81,7 +82,7 @@ impl Fixture {
 
     /// Waits until the Quorate member has applied all entries of the leader.
     fn wait_until_applied(&self, member: &StorelessMember) {
-        let index = self.cluster.member(self.cluster.leader()).raft_index();
+        let index = self.cluster.status(self.cluster.leader()).raft_index;
         until("the Quorate member has applied all entries", || {
             assert!(member.runs(), "the Quorate member has failed: {:?}", member.status());
             (member.status().applied >= index).then_some(())
@@ -160,7 +161,7 @@ fn join_with_snapshot(fixture: &mut Fixture) -> StorelessMember {
     assert!(status.learners.contains(&fixture.id), "{status:?}");
     // etcd's tool reads the received database and checks all pages.
     let db = fixture.cluster.folder("ours").join("member/snap/db");
-    let etcdutl = fixture.cluster.start_options(leader).home.join("etcdutl");
+    let etcdutl = fixture.cluster.members()[leader].program().path.with_file_name("etcdutl");
     let output = Command::new(etcdutl).args(["snapshot", "status", "-w", "json"]).arg(&db).output();
     let output = output.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -190,15 +191,15 @@ fn promote(fixture: &mut Fixture, member: &StorelessMember) {
 /// A quorum needs two of three voters. One is frozen, so the acknowledgements of the Quorate member are necessary.
 fn write_while_the_follower_is_frozen(fixture: &mut Fixture, member: &StorelessMember) {
     let leader = fixture.cluster.leader();
-    fixture.cluster.freeze(1 - leader);
+    fixture.cluster.pause(1 - leader);
     fixture.check_writes(100);
     fixture.wait_until_applied(member);
     assert_eq!(
-        fixture.cluster.leader_known_by(leader),
+        fixture.cluster.status(leader).leader,
         fixture.cluster.id(leader),
         "the leader has changed"
     );
-    fixture.cluster.thaw(1 - leader);
+    fixture.cluster.resume(1 - leader);
 }
 
 /// Without streams, members send messages in separate POST requests (pipeline).
@@ -210,10 +211,10 @@ fn write_without_streams(fixture: &mut Fixture, member: &StorelessMember) {
     for proxy in [&fixture.proxy, fixture.cluster.proxy(0), fixture.cluster.proxy(1)] {
         proxy.set_rules(&rules);
     }
-    fixture.cluster.freeze(1 - leader);
+    fixture.cluster.pause(1 - leader);
     fixture.check_writes(20);
     fixture.wait_until_applied(member);
-    fixture.cluster.thaw(1 - leader);
+    fixture.cluster.resume(1 - leader);
     let after = fixture.between(leader, RequestKind::Pipeline, 204);
     assert!(
         after.0 > before.0 && after.1 > before.1,
@@ -234,15 +235,15 @@ fn elect_with_its_vote(fixture: &mut Fixture, member: &StorelessMember) {
     let term = member.status().term;
     // The other member can only win if it has all entries that the Quorate member has.
     until("the other etcd member has caught up", || {
-        let index = fixture.cluster.member(leader).raft_index();
-        (fixture.cluster.member(1 - leader).raft_index() >= index).then_some(())
+        let index = fixture.cluster.status(leader).raft_index;
+        (fixture.cluster.status(1 - leader).raft_index >= index).then_some(())
     });
-    fixture.cluster.kill(leader);
+    fixture.cluster.member(leader).kill();
     assert_eq!(fixture.cluster.leader(), 1 - leader);
     fixture.check_writes(20);
     fixture.wait_until_applied(member);
     assert!(member.status().term > term, "there was no election");
-    fixture.cluster.restart(leader);
+    fixture.cluster.member(leader).spawn();
     fixture.cluster.member(leader).wait_ready();
     fixture.check_writes(20);
 }
@@ -267,21 +268,13 @@ fn restart_on_its_data(fixture: &mut Fixture, member: StorelessMember) -> Storel
 fn replace_with_etcd_and_back(fixture: &mut Fixture, member: StorelessMember) -> StorelessMember {
     fixture.wait_until_applied(&member);
     member.stop().unwrap();
-    let options = StartOptions {
-        name: "ours".to_owned(),
-        data_dir: fixture.cluster.folder("ours"),
-        client_url: fixture.cluster.free_url(),
-        listen_peer_url: fixture.cluster.free_url(),
-        advertise_peer_url: fixture.proxy.url(),
-        initial_cluster: format!("ours={}", fixture.proxy.url()),
-        ..fixture.cluster.start_options(0).clone()
-    };
-    fixture.proxy.set_target(options.listen_peer_url.trim_start_matches("http://"));
-    let replacement = Member::spawn(&options);
-    replacement.wait_ready();
-    assert_eq!(replacement.status().id, fixture.id);
+    let mut server = fixture.cluster.similar_server("ours");
+    server.set_advertised_peer_url(fixture.proxy.url());
+    fixture.proxy.set_target(&server.peer_address().to_string());
+    let replacement = Member::start(server, &fixture.cluster.folder("ours"));
+    assert_eq!(replacement.gateway().status().unwrap().id, fixture.id);
     fixture.check_writes(60);
-    assert_eq!(replacement.key_count(), fixture.puts, "keys are missing");
+    assert_eq!(replacement.gateway().key_count().unwrap(), fixture.puts, "keys are missing");
     replacement.stop();
     let member = fixture.start_member();
     fixture.check_writes(20);
@@ -305,8 +298,10 @@ fn remove(fixture: &mut Fixture, member: StorelessMember) -> (u64, u64) {
     member.stop().unwrap();
     fixture.check_writes(20);
 
-    let (tested, reference) =
-        (read_log(&fixture.cluster.folder("ours")), read_log(fixture.cluster.data_dir(leader)));
+    let (tested, reference) = (
+        read_log(&fixture.cluster.folder("ours")),
+        read_log(&fixture.cluster.members()[leader].data_dir()),
+    );
     let compared = tested.assert_agrees(&reference);
     assert!(compared > 0);
     assert_eq!(reference.start, 0, "the leader's log does not start at its first entry");
@@ -324,20 +319,20 @@ fn remove(fixture: &mut Fixture, member: StorelessMember) -> (u64, u64) {
 fn restart_etcd_members(fixture: &mut Fixture) {
     fixture.cluster.assert_no_panic();
     for i in 0..2 {
-        fixture.cluster.stop(i);
+        fixture.cluster.member(i).stop();
     }
     for i in 0..2 {
-        fixture.cluster.restart(i);
+        fixture.cluster.member(i).spawn();
     }
     for i in 0..2 {
         fixture.cluster.member(i).wait_ready();
-        assert_eq!(fixture.cluster.member(i).key_count(), fixture.puts);
+        assert_eq!(fixture.cluster.gateway(i).key_count().unwrap(), fixture.puts);
     }
     fixture.check_writes(5);
     for i in 0..2 {
-        fixture.cluster.stop(i);
+        fixture.cluster.member(i).stop();
     }
-    let logs = [0, 1].map(|i| read_log(fixture.cluster.data_dir(i)));
+    let logs = [0, 1].map(|i| read_log(&fixture.cluster.members()[i].data_dir()));
     assert!(logs[0].assert_agrees(&logs[1]) > fixture.puts, "{}", fixture.version);
 }
 
@@ -382,7 +377,7 @@ const REJECTED_REQUESTS: [RejectedRequest; 10] = [
 /// Sends the same invalid requests to an etcd member and to the Quorate member, and compares the responses. Also checks
 /// that the Quorate member handles the status 412 of an etcd member.
 fn compare_invalid_requests(fixture: &Fixture, member: &StorelessMember) {
-    let etcd = (fixture.cluster.peer_address(0).to_owned(), fixture.id);
+    let etcd = (fixture.cluster.members()[0].peer_address().to_string(), fixture.id);
     let quorate = (member.address().to_string(), fixture.cluster.id(0));
     for (request, headers, status, text) in REJECTED_REQUESTS {
         for (address, from) in [&etcd, &quorate] {
@@ -397,7 +392,7 @@ fn compare_invalid_requests(fixture: &Fixture, member: &StorelessMember) {
     }
     // Connect to an etcd member under another id.
     let wrong = 0x123;
-    let url = peer::PeerUrl::parse(&fixture.cluster.start_options(0).advertise_peer_url).unwrap();
+    let url = peer::PeerUrl::parse(&fixture.cluster.members()[0].peer_url()).unwrap();
     member.transport().add_peer(wrong, vec![url]);
     until("the etcd member rejects the stream", || {
         (fixture.between(0, RequestKind::MessageStream, 412).0 > 0).then_some(())

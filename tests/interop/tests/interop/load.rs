@@ -6,14 +6,15 @@
 //! `QUORATE_LOAD_SECONDS` sets the duration, and `QUORATE_SEED` the seed of the schedule.
 
 use quorate_interop::{
-    Cluster, Fault, Gateway, Proxy, RequestKind, Rule, StorelessMember, pause, read_log, until,
-    versions,
+    Cluster, Fault, Gateway, Proxy, RequestKind, Rule, StorelessMember, read_log, versions,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 use testkit::Rng;
+use testkit::until;
 
 const WRITERS: u64 = 4;
 const DEFAULT_SECONDS: u64 = 20;
@@ -68,7 +69,7 @@ fn run(version: &'static str) {
     until("the learner is promoted", || cluster.gateway(cluster.leader()).promote(id).ok());
 
     let written = Written::default();
-    let clients = [0, 1].map(|i| Gateway::new(&cluster.start_options(i).client_url, PUT_TIMEOUT));
+    let clients = [0, 1].map(|i| Gateway::new(&cluster.client_url(i), PUT_TIMEOUT));
     let counts = std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let (written, clients) = (&written, &clients);
@@ -125,7 +126,7 @@ fn write(writer: u64, clients: &[Gateway], written: &Written) {
             // The put is not repeated, because it may have been applied.
             written.unknown.fetch_add(1, Ordering::Relaxed);
             client_index = (client_index + 1) % clients.len();
-            pause(Duration::from_millis(20));
+            park_timeout(Duration::from_millis(20));
         }
         n += WRITERS;
     }
@@ -152,11 +153,11 @@ fn inject_faults(
         *counts.faults.entry(name).or_default() += 1;
         let proxies = [cluster.proxy(0), cluster.proxy(1), proxy];
         proxies.into_iter().zip(&rules).for_each(|(proxy, rules)| proxy.set_rules(rules));
-        pause(remaining.min(Duration::from_millis(200 + random.below(1800))));
+        park_timeout(remaining.min(Duration::from_millis(200 + random.below(1800))));
         if step % KILL_EVERY == 0 {
             let i = random.below(2);
-            cluster.kill(i);
-            cluster.restart(i);
+            cluster.member(i).kill();
+            cluster.member(i).spawn();
             counts.kills += 1;
         }
         if step % RESTART_EVERY == 0 {
@@ -165,7 +166,7 @@ fn inject_faults(
             counts.restarts += 1;
         }
         [cluster.proxy(0), cluster.proxy(1), proxy].into_iter().for_each(Proxy::clear_faults);
-        pause(Duration::from_millis(200 + random.below(800)));
+        park_timeout(Duration::from_millis(200 + random.below(800)));
         cluster.assert_no_panic();
         assert!(
             member.as_ref().is_some_and(StorelessMember::runs),
@@ -190,10 +191,10 @@ fn check(
         cluster.gateway(cluster.leader()).put(b"last", b"one").ok()
     });
     let leader = cluster.leader();
-    let index = cluster.member(leader).raft_index();
+    let index = cluster.status(leader).raft_index;
     until("all members have caught up", || {
         assert!(member.runs(), "the Quorate member has failed");
-        let other = cluster.member(1 - leader).status();
+        let other = cluster.status(1 - leader);
         (member.status().applied >= index && other.applied >= index).then_some(())
     });
     assert!(member.status().voters.contains(&id));
@@ -201,8 +202,8 @@ fn check(
     cluster.assert_no_panic();
     for restarted in [false, true] {
         if restarted {
-            (0..2).for_each(|i| cluster.stop(i));
-            (0..2).for_each(|i| cluster.restart(i));
+            (0..2).for_each(|i| cluster.member(i).stop());
+            (0..2).for_each(|i| cluster.member(i).spawn());
             (0..2).for_each(|i| cluster.member(i).wait_ready());
         }
         for i in 0..2 {
@@ -213,8 +214,8 @@ fn check(
             }
         }
     }
-    (0..2).for_each(|i| cluster.stop(i));
-    let logs = [0, 1].map(|i| read_log(cluster.data_dir(i)));
+    (0..2).for_each(|i| cluster.member(i).stop());
+    let logs = [0, 1].map(|i| read_log(&cluster.members()[i].data_dir()));
     let quorate_log = read_log(&cluster.folder("ours"));
     logs[0].assert_agrees(&logs[1]);
     let compared = quorate_log.assert_agrees(&logs[0]).min(quorate_log.assert_agrees(&logs[1]));

@@ -57,18 +57,9 @@ fn members_and_leases_of_etcd_are_read_and_its_log_is_applied() {
 
 /// Runs a member and changes its cluster and leases.
 fn run_member(release: &Release, data: &Path) {
-    let free_url = || format!("http://{}", testkit::ports::free_address());
-    let member = Member::spawn(&interop::StartOptions {
-        home: release.home.clone(),
-        name: NAME.to_owned(),
-        data_dir: data.to_owned(),
-        client_url: free_url(),
-        listen_peer_url: free_url(),
-        advertise_peer_url: PEER_URL.to_owned(),
-        initial_cluster: format!("{NAME}={PEER_URL}"),
-        flags: ["--snapshot-count=1", "--unsafe-no-fsync"].map(str::to_owned).into(),
-    });
-    member.wait_ready();
+    let mut server = release.server(NAME, &["--snapshot-count=1", "--unsafe-no-fsync"]);
+    server.set_advertised_peer_url(PEER_URL.to_owned());
+    let member = Member::start(server, data);
     let ctl = |words: &[&str]| release.ctl(&member, words);
     let hex = |response: &Value, path: &str| {
         let id = response.pointer(path).unwrap_or_else(|| panic!("{path} in {response}"));

@@ -3,6 +3,7 @@
 
 use interop::Member;
 use quorate_interop as interop;
+use quorate_interop::release::releases;
 use raftpb::wal::{Metadata, Snapshot};
 use raftpb::{ConfState, Entry, EntryType};
 use std::path::{Path, PathBuf};
@@ -52,17 +53,17 @@ fn a_wal_of_etcd_is_read_and_continued() {
     // Do not use `--unsafe-no-fsync`: etcd would keep the last records in memory, and lose them when it is killed.
     let flags = ["--snapshot-count=500"];
     let put_range = |member: &Member, range: std::ops::Range<u64>| {
-        range.for_each(|n| member.put(&key(n), &value(n)));
+        range.for_each(|n| member.gateway().put(&key(n), &value(n)).unwrap());
     };
-    let member = Member::start(&data, &flags);
+    let member = releases()[0].start(&data, &flags);
     put_range(&member, 0..puts / 3);
     member.stop();
-    let member = Member::start(&data, &flags);
+    let member = releases()[0].start(&data, &flags);
     put_range(&member, puts / 3..puts * 2 / 3);
     member.kill();
-    let member = Member::start(&data, &flags);
+    let member = releases()[0].start(&data, &flags);
     put_range(&member, puts * 2 / 3..puts);
-    let raft_index = member.raft_index();
+    let raft_index = member.gateway().status().unwrap().raft_index;
     member.kill();
 
     let wal_dir = data.join("member/wal");
@@ -157,10 +158,10 @@ fn append_and_start_etcd(data: &Path, contents: &Contents, puts: u64) {
     wal.save(&rest.hard_state, &[]).unwrap();
     wal.close().unwrap();
 
-    let member = Member::start(data, &["--unsafe-no-fsync"]);
-    assert_eq!(member.key_count(), puts);
-    member.put(&key(puts), b"after");
-    let raft_index = member.raft_index();
+    let member = releases()[0].start(data, &["--unsafe-no-fsync"]);
+    assert_eq!(member.gateway().key_count().unwrap(), puts);
+    member.gateway().put(&key(puts), b"after").unwrap();
+    let raft_index = member.gateway().status().unwrap().raft_index;
     member.stop();
     let after = wal::read_all(&OsFs, &wal_dir, start).unwrap();
     assert_eq!(after.entries.last().unwrap().index(), raft_index);

@@ -7,7 +7,7 @@ use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
 use quorate_process::proxy::{Fault, RequestKind, Rule};
 use quorate_process::{
-    Cluster, Latencies, Options, Server, TIMEOUT, fill, subject, wait_for_status,
+    Cluster, Latencies, Options, Server, TIMEOUT, fill_at_random, subject, wait_for_status,
 };
 use std::time::Duration;
 use testkit::figures;
@@ -113,7 +113,7 @@ async fn a_lagging_follower_receives_the_store_after_interrupted_transfers() {
         .flag(&format!("--quota-backend-bytes={}", 8_u64 << 30));
     let mut cluster = Cluster::start_with_proxies(&programs, &options).await;
     let leader = cluster.leader().await;
-    fill(&cluster.members[leader], (mib << 20) / VALUE_BYTES, VALUE_BYTES).await;
+    fill_at_random(&cluster.members[leader], (mib << 20) / VALUE_BYTES, VALUE_BYTES).await;
     let (lagging, other) = ((leader + 1) % 3, (leader + 2) % 3);
 
     let remaining = [leader, other].map(|index| &cluster.members[index]);

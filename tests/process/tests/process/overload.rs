@@ -7,21 +7,14 @@ use crate::rejoin::client;
 use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
 use client::{Client, Get, Put};
-use quorate_process::{Cluster, Options, Server, TIMEOUT, fill, subject, users, wait_for_status};
+use quorate_process::{Cluster, Options, Server, fill, subject, users, wait_for_status};
 use std::slice::from_ref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use testkit::eventually;
 use tokio::task::{JoinSet, block_in_place};
-use tokio::time::{Instant, sleep};
-
-async fn wait_until(event: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < deadline, "this has not happened: {event}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
+use tokio::time::Instant;
 
 fn three_members(options: &Options) -> Cluster {
     block_in_place(|| Cluster::start(&vec![subject(); 3], options))
@@ -81,7 +74,7 @@ async fn greedy_clients_cause_no_election_and_cost_no_lease() {
         for client in clients.into_iter().cycle().take(callers) {
             greedy.add(move || noise(load, client.clone()));
         }
-        wait_until(load, async || {
+        eventually(load, async || {
             quiet.put("quiet", load).lease(lease).await.unwrap();
             greedy.successes() >= requests
         })
@@ -121,7 +114,7 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
         });
     let mut counts = Vec::new();
     for total in [2500, 7500] {
-        wait_until("the puts", async || greedy.iter().map(Greedy::successes).sum::<u64>() >= total)
+        eventually("the puts", async || greedy.iter().map(Greedy::successes).sum::<u64>() >= total)
             .await;
         counts.push(greedy.each_ref().map(Greedy::successes));
     }

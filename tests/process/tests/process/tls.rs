@@ -1,7 +1,6 @@
 //! TLS and unix sockets on the client port. Each test runs the same steps with etcd's `etcdctl` on Quorate and on etcd,
 //! and compares the results, including error messages.
 
-use crate::http::retry;
 use client::{Config, Tls};
 use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, free_address, subject};
 use std::collections::BTreeSet;
@@ -11,6 +10,7 @@ use std::time::Instant;
 use tempfile::TempDir;
 use testkit::certificates::{Authority, CertifiedKey};
 use testkit::figures;
+use testkit::until;
 
 const SERVER_NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
@@ -103,7 +103,7 @@ impl Ctl<'_> {
 
 /// Waits until the server has logged `count` reasons for which it has rejected connections, and returns them.
 fn rejections(server: &Server, count: usize) -> BTreeSet<String> {
-    retry(|| {
+    until("the response is as expected", || {
         let rejections = logged_rejections(&server.log());
         let is_complete = rejections.len() >= count;
         is_complete.then_some(rejections).ok_or_else(|| server.log())

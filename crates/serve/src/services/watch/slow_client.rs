@@ -10,9 +10,10 @@ use futures_util::stream;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::eventually;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
@@ -69,15 +70,6 @@ async fn next(responses: &mut Streaming<WatchResponse>) -> WatchResponse {
     response.expect("the watch does not fail").expect("the stream continues")
 }
 
-async fn wait_until(condition: impl Fn() -> bool) {
-    let reached = async {
-        while !condition() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(TIMEOUT, reached).await.expect("the member processes the requests");
-}
-
 /// A client that does not read loses no responses or events, and does not delay other clients. As in etcd, its own
 /// responses and events wait until it reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,12 +88,18 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
     let (requests, mut responses) = open(&slow, create("large", 2)).await;
     // The gauge `behind` counts lagging watchers. It is 0 once the member has queued both large events for the stream,
     // although the client has not read them.
-    wait_until(|| metrics.watchers.get() == 2 && metrics.behind.get() == 0).await;
+    eventually("the member has processed the requests", async || {
+        metrics.watchers.get() == 2 && metrics.behind.get() == 0
+    })
+    .await;
     for _ in 1..WATCHERS {
         requests.send(create("small", 0)).await.expect("the stream is open");
     }
     let slow_watchers = i64::try_from(WATCHERS).expect("a small number");
-    wait_until(|| metrics.watchers.get() == slow_watchers + 1).await;
+    eventually("the member has processed the requests", async || {
+        metrics.watchers.get() == slow_watchers + 1
+    })
+    .await;
     // The histogram `control_sends` has one sample for each queued response about a created or canceled watcher.
     let confirmations = metrics.control_sends.read().count;
     assert_eq!(confirmations, 2, "only the first watcher of each client was confirmed");
@@ -116,7 +114,10 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
     }
     // The member does not queue these events for the slow client: its watchers of "small" read them from the store
     // later.
-    wait_until(|| metrics.behind.get() == slow_watchers - 1).await;
+    eventually("the member has processed the requests", async || {
+        metrics.behind.get() == slow_watchers - 1
+    })
+    .await;
 
     // The revisions of the received events, by watch id.
     let mut received = BTreeMap::<i64, Vec<i64>>::new();

@@ -13,12 +13,12 @@ use api::etcdserverpb::{AlarmRequest, AlarmType, MemberAddRequest};
 use api::version::VERSION;
 use client::{HttpResponse, get, mask, send, send_request};
 use page::Page;
-use quorate_process::{Options, Program, Server, TIMEOUT, free_address, subject};
+use quorate_process::{Options, Program, Server, free_address, subject};
 use requests::{put, requests};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 use testkit::figures;
+use testkit::until;
 use tokio::runtime::Runtime;
 
 /// An etcd as the reference, and the server under test. Both have the same flags except for the ports.
@@ -34,7 +34,7 @@ impl Pair {
         let reference = Server::start(&reference, flags());
         let pair = Self { reference, tested: Server::start(&subject(), flags()) };
         // etcd serves clients before the cluster version and the storage version are set.
-        retry(|| {
+        until("the response is as expected", || {
             let versions = pair.both().map(|server| get(server.peer_address(), "/version"));
             if versions[0] == versions[1] { Ok(()) } else { Err(versions.concat()) }
         });
@@ -58,7 +58,7 @@ impl Pair {
         request: impl Fn(&Server) -> HttpResponse,
         condition: impl Fn(&HttpResponse) -> bool,
     ) {
-        retry(|| {
+        until("the response is as expected", || {
             let [reference, tested] = self.both().map(|server| request(server).masked(server));
             if reference == tested && condition(&reference) {
                 return Ok(());
@@ -67,20 +67,6 @@ impl Pair {
         });
     }
 }
-
-/// Polls until `attempt` succeeds.
-pub(crate) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let (deadline, runtime) = (Instant::now() + TIMEOUT, runtime());
-    loop {
-        match attempt() {
-            Ok(result) => return result,
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
-        }
-        runtime.block_on(async { tokio::time::sleep(POLL_PERIOD).await });
-    }
-}
-
-const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts")
@@ -414,7 +400,7 @@ fn compare_metrics(pair: &Pair, kind: &str) {
         }
     }
     // Some metrics are updated after the response.
-    let [reference, tested] = retry(|| {
+    let [reference, tested] = until("the response is as expected", || {
         let pages = pair.both().map(scrape);
         let [reference, tested] = [0, 1].map(|index: usize| pages[index].values(&EQUAL_FAMILIES));
         let names: BTreeSet<&String> = reference.keys().chain(tested.keys()).collect();
@@ -468,7 +454,7 @@ fn peer_metrics_equal_etcds() {
         "etcd_network_peer_sent_bytes_total",
     ];
     // The first round trip is measured after some seconds.
-    let [reference, tested] = retry(|| {
+    let [reference, tested] = until("the response is as expected", || {
         let pages = [&leader, &learner].map(scrape);
         let exists = |name: &&str| pages.iter().all(|page| page.families.contains_key(*name));
         let samples = pages[1].values(&peer_families);
@@ -501,7 +487,7 @@ fn slow_requests_are_logged_as_in_etcd() {
         server.log().lines().filter_map(Line::parse).collect()
     };
     // The tests receive the log asynchronously.
-    retry(|| {
+    until("the response is as expected", || {
         let [reference, tested] = pair.both().map(slow_requests);
         // The last request that `requests` sends.
         let is_complete =

@@ -32,7 +32,7 @@ async fn writes_resume_after_a_compaction_but_the_alarm_of_an_operator_stays() {
     let (own, removed) = (id(&cluster.members[0]).await, id(&cluster.members[2]).await);
     cluster.members[2].kill();
     let (leader, follower) = (client(&cluster.members[..1]), client(&cluster.members[1..2]));
-    wait_until("the store is full", async || {
+    eventually("the store is full", async || {
         !overwrite(&follower).await && !alarms(&leader).await.is_empty()
     })
     .await;
@@ -41,7 +41,7 @@ async fn writes_resume_after_a_compaction_but_the_alarm_of_an_operator_stays() {
     assert!(!overwrite(&leader).await);
     let compacted_at = Instant::now();
     leader.compact(leader.get("key").await.unwrap().header.unwrap().revision).await.unwrap();
-    wait_until("writes resume", async || overwrite(&leader).await).await;
+    eventually("writes resume", async || overwrite(&leader).await).await;
     assert!(
         compacted_at.elapsed() > Duration::from_secs(1),
         "a script has no time to disarm the alarm"
@@ -56,8 +56,8 @@ async fn writes_resume_after_a_compaction_but_the_alarm_of_an_operator_stays() {
         };
         MaintenanceClient::new(cluster.members[0].channel()).alarm(request).await.unwrap();
     }
-    wait_until("the removal", async || leader.member_remove(removed).await.is_ok()).await;
-    wait_until("the alarm ends with its member", async || {
+    eventually("the removal", async || leader.member_remove(removed).await.is_ok()).await;
+    eventually("the alarm ends with its member", async || {
         !alarms(&leader).await.contains(&removed)
     })
     .await;
@@ -69,7 +69,7 @@ async fn the_optional_compaction_needs_no_operator() {
     let cluster = three_members(&small_store().flag("--compact-near-quota"));
     let client = client(&cluster.members);
     for _ in 0..60 {
-        wait_until("the next write", async || overwrite(&client).await).await;
+        eventually("the next write", async || overwrite(&client).await).await;
     }
     assert!(client.get("key").revision(2).await.is_err());
     assert!(cluster.equal_hashes().await > 60);

@@ -41,7 +41,7 @@ async fn a_full_prefix_stops_only_its_own_writes_and_members_of_etcd_keep_equal_
             }
         });
     }
-    wait_until("more than the quota is rejected", async || {
+    eventually("more than the quota is rejected", async || {
         quiet.put("/quiet", "1").await.unwrap();
         rejections.successes() > 400
     })
@@ -56,7 +56,7 @@ async fn a_full_prefix_stops_only_its_own_writes_and_members_of_etcd_keep_equal_
     assert!(is_refused(&hidden, EtcdError::NoSpace));
     cluster.equal_hashes().await;
     quiet.compact(quiet.delete("/noise/a").await.unwrap().header.unwrap().revision).await.unwrap();
-    wait_until("the prefix has room", async || {
+    eventually("the prefix has room", async || {
         quiet.put("/noise/a", vec![0; 1 << 20]).await.is_ok()
     })
     .await;
@@ -120,7 +120,7 @@ async fn a_user_stays_within_its_counts_and_cannot_change_its_rule() {
     let watcher = ann.watch("/a").await.unwrap();
     assert!(ann.watch("/b").await.unwrap_err().to_string().contains("too many requests"));
     drop(watcher);
-    wait_until("the next watcher", async || ann.watch("/b").await.is_ok()).await;
+    eventually("the next watcher", async || ann.watch("/b").await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,19 +147,19 @@ async fn a_rule_holds_in_a_full_store_through_restarts_and_is_written_later() {
         member.add_flag("--quota-backend-bytes=30MB");
         block_in_place(|| member.restart());
         let own = client(from_ref(member));
-        wait_until("the member has the rule", async || {
+        eventually("the member has the rule", async || {
             is_refused(&own.get("a").await, EtcdError::TooManyRequests)
         })
         .await;
     }
-    wait_until("the rule is written", async || {
+    eventually("the rule is written", async || {
         run(&cluster.members[0], "alarm disarm");
         run(&cluster.members[2], "limit list") == "address  127.0.0.0/8  request-rate=0\n"
     })
     .await;
     assert_eq!(all.get("__quorate/limits/").prefix().await.unwrap().count, 1);
     cluster.members.iter().for_each(|member| drop(run(member, "limit remove address 127.0.0.0/8")));
-    wait_until("the rule has ended", async || all.put("a", "").await.is_ok()).await;
+    eventually("the rule has ended", async || all.put("a", "").await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
