@@ -5,8 +5,9 @@ use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use client::{Client, Config};
-use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, subject, users};
-use std::time::{Duration, Instant};
+use quorate_process::{Cluster, Options, Program, Server, subject, users};
+use std::time::Duration;
+use testkit::eventually;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
@@ -21,20 +22,9 @@ fn root(members: &[Server]) -> Client {
         .expect("the settings are valid")
 }
 
-async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let started = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
-        }
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
 async fn wait_for_version(cluster: &Cluster, minor: &str) {
     for member in &cluster.members {
-        eventually(async || {
+        eventually("the version is set", async || {
             let versions =
                 block_in_place(|| send_request(member.client_address(), "GET", "/version", &[]))
                     .body;
@@ -66,7 +56,7 @@ async fn replace(cluster: &mut Cluster, index: usize, etcd: &Program) {
     let member = &mut cluster.members[index];
     member.kill();
     member.delete_data();
-    eventually(async || {
+    eventually("the member is replaced", async || {
         let members = client.member_list(true).await.map_err(|error| error.to_string())?.members;
         let change = match members.iter().find(|member| member.peer_urls == [&*url]) {
             Some(added) if added.name.is_empty() => return Ok(()),
@@ -81,9 +71,30 @@ async fn replace(cluster: &mut Cluster, index: usize, etcd: &Program) {
     block_in_place(|| member.restart());
     if etcd.release() == Some("3.5") {
         // After a snapshot, etcd 3.5.1 rejects all tokens until its next start (etcd#13134).
-        member.terminate();
-        block_in_place(|| member.wait_for_exit());
+        // It handles SIGTERM only after this line, and can lose a write if it is killed (etcd#13766).
+        let handles_signals = async || member.log().contains("notifying init daemon");
+        eventually("etcd handles signals", handles_signals).await;
+        block_in_place(|| member.stop());
         block_in_place(|| member.restart());
+    }
+}
+
+async fn assert_equal_data(cluster: &Cluster) {
+    let read = eventually("a read works", async || root(&cluster.members).get("key").await).await;
+    let revision = read.header.unwrap_or_default().revision;
+    let mut states = Vec::new();
+    for member in cluster.members.chunks(1) {
+        let keys = async || root(member).get("/load/").prefix().revision(revision).await;
+        let keys = eventually("the member has the revision", keys).await.kvs;
+        let hash = eventually("the hash is known", async || root(member).hash_kv(revision).await);
+        states.push((keys, hash.await.hash));
+    }
+    let programs: Vec<_> = cluster.members.iter().map(|member| &member.program().name).collect();
+    for (member, (keys, hash)) in cluster.members.iter().zip(&states) {
+        let context = format!("{} differs among {programs:?}: {}", member.name(), member.log());
+        let difference = keys.iter().zip(&states[0].0).find(|(own, first)| own != first);
+        assert_eq!(difference, None, "{context}");
+        assert_eq!(*hash, states[0].1, "{context}");
     }
 }
 
@@ -110,8 +121,7 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
     });
 
     for member in &mut cluster.members {
-        member.terminate();
-        block_in_place(|| member.wait_for_exit());
+        block_in_place(|| member.stop());
         member.set_program(&subject());
         holds_version.then(|| member.add_flag(HOLD));
         block_in_place(|| member.restart());
@@ -130,24 +140,7 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
         if index == 0 && !downgrades.is_empty() {
             downgrade(&cluster.members[1], DowngradeAction::Cancel, "").await;
         }
-        let revision = eventually(async || {
-            root(&cluster.members).get("key").await.map_err(|error| error.to_string())
-        })
-        .await
-        .header
-        .unwrap_or_default()
-        .revision;
-        let mut hashes = Vec::new();
-        for member in cluster.members.chunks(1) {
-            hashes.push(
-                eventually(async || {
-                    root(member).hash_kv(revision).await.map_err(|error| error.to_string())
-                })
-                .await
-                .hash,
-            );
-        }
-        assert_eq!(hashes, [hashes[0]; 3]);
+        assert_equal_data(&cluster).await;
     }
     stop.send(()).expect("the load runs");
     let (acknowledged, kept) = (
