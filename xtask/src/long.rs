@@ -316,6 +316,25 @@ pub const TESTS: &[Long] = &[
         steps: &["scripts/large-store 1 \"$STATE\"", "scripts/large-store 32 \"$STATE\""],
     },
     Long {
+        name: "large-cluster",
+        property: "three members with 1 and 10 GB of pods do their daily work under load, next to etcd; one has 30 GB",
+        duration: "90 min",
+        steps: &[
+            "cargo build --release -p quorate",
+            "QUORATE_LARGE_STORE=3x1 QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-process --test large_cluster measure -- --nocapture",
+            "QUORATE_LARGE_STORE=3x1 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
+             cargo test -p quorate-process --test large_cluster measure -- --nocapture",
+            "QUORATE_LARGE_STORE=3x10 QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-process --test large_cluster measure -- --nocapture",
+            "QUORATE_LARGE_STORE=3x10 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
+             cargo test -p quorate-process --test large_cluster measure -- --nocapture",
+            "QUORATE_LARGE_STORE=1x30 QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-process --test large_cluster measure -- --nocapture",
+            "cargo test -p quorate-process --test large_cluster compare -- --nocapture",
+        ],
+    },
+    Long {
         name: "fuzz",
         property: "ten minutes of mutated input for each parser of files and messages",
         duration: "2 h",
