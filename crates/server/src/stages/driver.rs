@@ -39,6 +39,7 @@ mod proposal_groups;
 mod proposals;
 mod ranking;
 mod read_index;
+mod recent_times;
 mod removal_sync;
 mod service;
 mod slow_votes;

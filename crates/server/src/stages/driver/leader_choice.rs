@@ -83,9 +83,10 @@ impl Driver {
             others.len().div_ceil(2).checked_sub(1).and_then(|position| times.get(position));
         // A transfer stops all writes for two syncs, and gains little unless the network takes longer than they do. So a
         // follower adds its sync, and the leader must be slower by a multiple of its own.
+        let sync_time = self.service.sync_times.median();
         let quorum_time = quorum_time.map(|time| match leads {
-            true => time.saturating_sub(ranking::TIME_FACTOR * self.service.sync_time),
-            false => *time + self.service.sync_time,
+            true => time.saturating_sub(ranking::TIME_FACTOR * sync_time),
+            false => *time + sync_time,
         });
         placement.own = Standing {
             is_fit: !placement.is_impaired && !is_disk_slow && now >= placement.unfit_until,

@@ -1,6 +1,7 @@
 //! A member's round trips to its peers, from the transport's probes.
 
-use std::collections::{BTreeMap, VecDeque};
+use super::recent_times::RecentTimes;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The number of round trips whose median counts.
@@ -9,7 +10,7 @@ const SAMPLES: usize = 5;
 #[derive(Debug)]
 pub(super) struct Links {
     /// The time of the last response, and the latest round trips, by the peer's id.
-    peers: BTreeMap<u64, (Duration, VecDeque<Duration>)>,
+    peers: BTreeMap<u64, (Duration, RecentTimes<SAMPLES>)>,
     /// A peer counts as unreachable after this time without a response.
     pub silence_max: Duration,
 }
@@ -23,17 +24,12 @@ impl Links {
         self.peers.retain(|_, (at, _)| now <= *at + self.silence_max);
         let (at, samples) = self.peers.entry(peer).or_default();
         *at = now;
-        if samples.len() == SAMPLES {
-            samples.pop_front();
-        }
-        samples.push_back(round_trip);
+        samples.push(round_trip);
     }
 
     /// Returns the median round trip to a peer that responds.
     pub(super) fn round_trip(&self, peer: u64, now: Duration) -> Option<Duration> {
         let (_, samples) = self.peers.get(&peer).filter(|(at, _)| now <= *at + self.silence_max)?;
-        let mut sorted = Vec::from_iter(samples.iter().copied());
-        sorted.sort_unstable();
-        Some(sorted[(sorted.len() - 1) / 2])
+        Some(samples.median())
     }
 }

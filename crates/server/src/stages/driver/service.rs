@@ -1,5 +1,6 @@
 //! Notices that this member cannot serve its clients, although it runs.
 
+use super::recent_times::RecentTimes;
 use crate::Config;
 use std::time::Duration;
 
@@ -8,6 +9,9 @@ const CUT_OFF_TIMEOUTS: u64 = 3;
 
 /// A member that has never had a leader is not cut off before this time, because its cluster may still be starting.
 const START_TIME: Duration = Duration::from_secs(60);
+
+/// The number of writes to the log whose median counts.
+const SYNC_SAMPLES: usize = 9;
 
 /// The times are ticks, unless they are durations.
 #[derive(Debug)]
@@ -21,8 +25,7 @@ pub(super) struct Service {
     applied_at: u64,
     disk_waits_since: Option<Duration>,
     entries_wait_since: Option<Duration>,
-    /// The moving average of the time of a write to the log.
-    pub sync_time: Duration,
+    pub sync_times: RecentTimes<SYNC_SAMPLES>,
 }
 
 impl Service {
@@ -36,7 +39,7 @@ impl Service {
             applied_at: 0,
             disk_waits_since: None,
             entries_wait_since: None,
-            sync_time: Duration::ZERO,
+            sync_times: RecentTimes::default(),
         }
     }
 
@@ -55,7 +58,7 @@ impl Service {
 
     pub(super) fn append_completed(&mut self, now: Duration) {
         if let Some(since) = self.disk_waits_since.take() {
-            self.sync_time = (self.sync_time + now.saturating_sub(since)) / 2;
+            self.sync_times.push(now.saturating_sub(since));
         }
     }
 

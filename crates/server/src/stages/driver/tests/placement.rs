@@ -114,6 +114,22 @@ fn the_leadership_leaves_a_member_with_slow_links_or_a_cut_one() {
 }
 
 #[test]
+fn occasional_slow_syncs_do_not_keep_a_distant_leader_but_slow_disks_do() {
+    for (slow_syncs, stays) in [(1, false), (20, true)] {
+        let mut three = Three::start([0; 3]);
+        for _ in 0..20 {
+            three.run(2, only_at(1, Link::Millis(200)));
+            for _ in 0..slow_syncs {
+                let service = &mut three.drivers[0].service;
+                service.stepped(true, 0, None, three.now);
+                service.append_completed(three.now + Duration::from_millis(300));
+            }
+        }
+        assert_eq!(three.leader() == 1, stays);
+    }
+}
+
+#[test]
 fn equally_slow_links_and_a_member_that_is_down_cause_no_transfer() {
     let mut three = Three::start([0; 3]);
     three.run(600, |second, from, to| Link::Millis(100 + (second * 7 + from * 31 + to * 57) % 150));
