@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - The spilled entries directly precede those in memory. They are applied, so they never change.
-//! - Nothing depends on the file. If it cannot be read, the follower gets another snapshot.
+//! - The file is only a cache. If it cannot be read, the leader sends the follower another snapshot.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -78,7 +78,7 @@ impl LogStorage {
         let _ = self.memory.compact(index);
     }
 
-    /// Moves the entries up to `index`, which must be applied, to the file. After an error, the others stay in memory.
+    /// Moves the applied entries up to `index` to the file. After an error, unwritten entries stay in memory.
     pub(crate) fn spill(&mut self, index: u64) -> io::Result<()> {
         let Some((fs, path)) = &self.place else { return Ok(()) };
         while let Ok(first) = self.memory.first_index()

@@ -33,7 +33,7 @@ impl Relay {
         matches!(self.from.read_buf(&mut bytes).await, Ok(1..)).then_some(bytes)
     }
 
-    /// Appends what has arrived meanwhile, until `bytes` has about `max` bytes.
+    /// Appends data that is already received to `bytes`, until its length is about `max`.
     pub fn receive_more(&mut self, bytes: &mut Vec<u8>, max: usize) {
         while bytes.len() < max && matches!(self.from.try_read_buf(bytes), Ok(1..)) {}
     }

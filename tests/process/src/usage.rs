@@ -3,7 +3,7 @@
 use rustix::process::Pid;
 use std::time::Duration;
 
-/// What the kernel reports about a running process.
+/// The resource usage of a running process, as the kernel reports it.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     /// The time in user and kernel mode, with a resolution of 10 ms.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// The disk space that the test leaves to others.
+/// The test stops if the disk has less free space than this.
 const FREE_BYTES_MIN: u64 = 15_000_000_000;
 
 #[derive(Clone, Default)]
