@@ -162,6 +162,7 @@ impl MemoryStorage {
 
     /// Returns the position in `entries` of the entry at `index`, which must not be compacted. The entry need not exist
     /// yet.
+    #[inline]
     fn position(&self, index: u64) -> usize {
         usize::try_from(index - self.first_entry_index())
             .expect("the number of items in memory fits")
@@ -189,6 +190,7 @@ impl Storage for MemoryStorage {
         Ok(limit_size(range, size_max))
     }
 
+    #[inline]
     fn term(&self, index: u64) -> Result<u64, StorageError> {
         if index == self.compacted_index {
             return Ok(self.compacted_term);
@@ -199,10 +201,12 @@ impl Storage for MemoryStorage {
         self.entries.get(self.position(index)).map(Entry::term).ok_or(StorageError::Unavailable)
     }
 
+    #[inline]
     fn last_index(&self) -> Result<u64, StorageError> {
         Ok(self.last_entry_index())
     }
 
+    #[inline]
     fn first_index(&self) -> Result<u64, StorageError> {
         Ok(self.first_entry_index())
     }

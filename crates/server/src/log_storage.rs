@@ -192,6 +192,7 @@ impl Storage for LogStorage {
         Ok(entries)
     }
 
+    #[inline]
     fn term(&self, index: u64) -> Result<u64, StorageError> {
         match &self.spilled {
             None => self.memory.term(index),

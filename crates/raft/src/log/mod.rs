@@ -345,12 +345,18 @@ pub(crate) fn payload_size(entries: &[Entry]) -> u64 {
 
 /// Returns the storage's result, or `None` if the entry is not available. Panics if the storage failed, because raft
 /// cannot continue without its log.
+#[inline]
 fn available<T>(result: Result<T, StorageError>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
         Err(StorageError::Compacted | StorageError::Unavailable) => None,
-        Err(error) => panic!("raft cannot continue without its log: {}", go::error_text(&error)),
+        Err(error) => storage_failed(&error),
     }
+}
+
+#[cold]
+fn storage_failed(error: &StorageError) -> ! {
+    panic!("raft cannot continue without its log: {}", go::error_text(error))
 }
 
 fn expect_available<T>(result: Result<T, StorageError>) -> T {

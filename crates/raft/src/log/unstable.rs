@@ -52,6 +52,7 @@ impl Unstable {
     }
 
     /// Returns the last index of the log if there is an unstable entry or snapshot.
+    #[inline]
     pub(crate) fn last_index(&self) -> Option<u64> {
         if self.entries.is_empty() {
             return self.snapshot.as_ref().map(Snapshot::index);
@@ -60,6 +61,7 @@ impl Unstable {
     }
 
     /// Returns the term at `index` if it is the index of an unstable entry or of the unstable snapshot.
+    #[inline]
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index < self.offset {
             let snapshot = self.snapshot.as_ref()?;
