@@ -119,6 +119,7 @@ impl Records {
     /// # Errors
     /// [`Error::Corrupt`] and disk errors. Some values can already have been passed to `take`.
     pub fn read(&self, indexes: Range<usize>, mut take: impl FnMut(&[u8])) -> Result<()> {
+        self.prefetch_from(indexes.start);
         let mut scratch = SCRATCH.take();
         let result = self.read_with(&mut scratch, indexes, &mut take);
         if scratch.capacity() > KEPT_SCRATCH_BYTES_MAX.get() {
@@ -126,6 +127,26 @@ impl Records {
         }
         SCRATCH.set(scratch);
         result
+    }
+
+    /// Requests the next records from the disk at once, if the first one is not cached. Records with consecutive keys
+    /// are scattered over the files, so each of them would wait for the disk in turn.
+    fn prefetch_from(&self, first: usize) {
+        let in_file = |at: &Location| match &self.sources[at.segment as usize] {
+            Source::File(segment) => Some((&segment.file, u64::from(at.offset), u64::from(at.len))),
+            Source::Frame(_) => None,
+        };
+        let next = self.locations[first..].iter().take(PREFETCHED_RECORDS_MAX.get());
+        let mut next = next.filter_map(in_file).peekable();
+        if next.peek().is_some_and(|(file, offset, _)| !file.is_cached(*offset)) {
+            let mut bytes = 0;
+            while let Some((file, offset, len)) =
+                next.next_if(|_| bytes < PREFETCHED_BYTES_MAX.get())
+            {
+                file.prefetch(offset, len);
+                bytes += len;
+            }
+        }
     }
 
     fn read_with(
@@ -286,6 +307,10 @@ limits::limit! {
     /// Maximum number of bytes of memory that a thread keeps between two reads of records. The limit applies to each
     /// reading thread, so the total grows with their number.
     const KEPT_SCRATCH_BYTES_MAX: usize = 512 << 10, random_min 1;
+    /// Maximum number of records that a list requests from the disk at once. The writes of the log share its queue.
+    const PREFETCHED_RECORDS_MAX: usize = 128, random_min 1;
+    /// Like `PREFETCHED_RECORDS_MAX`, in bytes.
+    const PREFETCHED_BYTES_MAX: u64 = 2 << 20, random_min 1;
 }
 
 #[cfg(test)]
@@ -316,6 +341,24 @@ mod tests {
         assert_eq!(next_group(&[0, 2]), (2, len(0) + len(1) + len(2)));
         assert_eq!(next_group(&[2, 4]), (1, len(2)), "the large record in the gap is not read");
         assert_eq!(next_group(&[2, 3, 4]), (3, len(2) + len(3) + len(4)));
+    }
+
+    #[test]
+    fn the_next_records_are_requested_only_if_the_first_is_not_cached() {
+        let _limits = (PREFETCHED_RECORDS_MAX.set(4), PREFETCHED_BYTES_MAX.set(250));
+        let mut store = TestStore::new(Options::default());
+        let wanted = [50, 50, 50, 50, 100, 200, 300].map(|bytes| store.put(bytes));
+        store.flush();
+        let records = store.opened.reader.find(wanted.to_vec()).unwrap();
+        let requested_bytes = |index: usize| {
+            store.fs.record();
+            records.read(index..index + 1, |_| {}).unwrap();
+            Vec::from_iter(store.fs.recorded().iter().map(|access| access.bytes))
+        };
+        assert_eq!(requested_bytes(0), [50]);
+        store.fs.disable_cache();
+        assert_eq!(requested_bytes(0), [50, 50, 50, 50, 50]);
+        assert_eq!(requested_bytes(4), [100, 200, 100]);
     }
 
     #[test]

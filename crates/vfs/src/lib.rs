@@ -155,6 +155,14 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// The error of the system.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize>;
 
+    /// Returns false if a read of the byte at `offset` is known to wait for the disk.
+    fn is_cached(&self, _offset: u64) -> bool {
+        true
+    }
+
+    /// Starts to read a range into the system's cache, and does not wait. Errors are left to the later read.
+    fn prefetch(&self, _offset: u64, _len: u64) {}
+
     /// Writes all of `bytes` at `offset`, and extends the file if necessary.
     ///
     /// # Errors

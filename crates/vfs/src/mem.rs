@@ -69,6 +69,11 @@ impl MemFs {
         disk.fault = Fault::Once { at: disk.operations + n, kind };
     }
 
+    /// Makes [`File::is_cached`] return false.
+    pub fn disable_cache(&self) {
+        self.lock().has_no_cache = true;
+    }
+
     /// Starts to record the reads, writes, length changes and syncs of files, for [`MemFs::recorded`].
     pub fn record(&self) {
         self.lock().recording = Some(Vec::new());
@@ -178,6 +183,7 @@ impl MemFs {
             full,
             recording,
             failing_reads: 0,
+            has_no_cache: false,
         };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
@@ -415,6 +421,14 @@ impl File for MemFile {
         }
         buffer[..read].copy_from_slice(&live[from..from + read]);
         Ok(read)
+    }
+
+    fn is_cached(&self, _: u64) -> bool {
+        !self.fs.lock().has_no_cache
+    }
+
+    fn prefetch(&self, offset: u64, len: u64) {
+        self.record_access(Operation::Read, to_usize(offset), to_usize(len));
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {

@@ -152,6 +152,12 @@ mod system {
         Err(Errno::ENOSYS)
     }
 
+    pub(super) fn is_cached(_: &File, _: u64) -> bool {
+        true
+    }
+
+    pub(super) fn prefetch(_: &File, _: u64, _: u64) {}
+
     pub(super) fn lock(_: &File) -> Result<()> {
         Err(Errno::ENOSYS)
     }
@@ -235,6 +241,14 @@ impl File for OsFile {
             }
         }
         Ok(filled)
+    }
+
+    fn is_cached(&self, offset: u64) -> bool {
+        system::is_cached(&self.file, offset)
+    }
+
+    fn prefetch(&self, offset: u64, len: u64) {
+        system::prefetch(&self.file, offset, len);
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {

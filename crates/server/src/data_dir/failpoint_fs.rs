@@ -117,6 +117,14 @@ impl File for FailpointFile {
         self.file.read_at(buffer, offset)
     }
 
+    fn is_cached(&self, offset: u64) -> bool {
+        self.file.is_cached(offset)
+    }
+
+    fn prefetch(&self, offset: u64, len: u64) {
+        self.file.prefetch(offset, len);
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
         self.check_write(Operation::Write, offset + bytes.len() as u64)?;
         self.file.write_at(bytes, offset)

@@ -32,6 +32,8 @@ pub(super) struct Disk {
     pub(super) full: bool,
     /// The number of next reads that fail.
     pub(super) failing_reads: u64,
+    /// Whether files report that their data is not cached.
+    pub(super) has_no_cache: bool,
     /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }

@@ -2,11 +2,25 @@
 
 use nix::fcntl::{FallocateFlags, FcntlArg, fallocate, fcntl};
 use nix::{Result, libc};
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use std::fs::File;
+use std::io::IoSliceMut;
+use std::num::NonZeroU64;
 
 /// Reserves disk space for the first `len` bytes.
 pub(super) fn allocate(file: &File, len: libc::off_t) -> Result<()> {
     fallocate(file, FallocateFlags::empty(), 0, len)
+}
+
+pub(super) fn is_cached(file: &File, offset: u64) -> bool {
+    let read = preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+    read != Err(Errno::AGAIN)
+}
+
+pub(super) fn prefetch(file: &File, offset: u64, len: u64) {
+    // The advice only saves time.
+    let _ = fadvise(file, offset, NonZeroU64::new(len), Advice::WillNeed);
 }
 
 /// Acquires an open file description lock for the whole file, without waiting.
