@@ -465,6 +465,8 @@ fn raft_config(config: &Config, id: u64, applied: u64) -> raft::Config {
         apply_unstable: true,
         max_size_per_msg: 512 << 10,
         max_inflight_msgs: 512,
+        // A follower that catches up holds these bytes twice until its disk has them: in its log and in its store.
+        max_inflight_bytes: 64 << 20,
         check_quorum: true,
         pre_vote: config.pre_vote,
         seed: id,

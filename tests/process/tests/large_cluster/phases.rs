@@ -30,6 +30,9 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The time after which a phase counts as unfinished.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
+/// The same for etcd, which would need hours for a large store. It only has to run for longer than Quorate.
+const ETCD_PHASE_TIMEOUT: Duration = Duration::from_secs(150);
+
 /// Fills a new cluster, and measures all phases.
 pub async fn run(program: &Program, members: usize, gigabytes: f64) -> Vec<Phase> {
     let options = Options::default().flag("--quota-backend-bytes=-1");
@@ -115,7 +118,9 @@ impl Day {
         self.load.collect().await;
         self.meter.read();
         let started = Instant::now();
-        let is_finished = timeout(PHASE_TIMEOUT, work(self)).await.is_ok();
+        let is_quorate = self.cluster.members[0].program().is_quorate();
+        let time_max = if is_quorate { PHASE_TIMEOUT } else { ETCD_PHASE_TIMEOUT };
+        let is_finished = timeout(time_max, work(self)).await.is_ok();
         let (seconds, reading) = (started.elapsed().as_secs_f64(), self.meter.read());
         // A short phase also has some updates.
         sleep(POLL_PERIOD).await;

@@ -5,7 +5,7 @@ use raftpb::Snapshot;
 
 limits::limit! {
     /// Bytes of entries for a follower that receives a snapshot above which the oldest ones move to a temporary file.
-    pub(super) const UNSPILLED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
+    pub(super) const UNSPILLED_LOG_BYTES_MAX: u64 = 64 << 20, random_min 1;
     /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
     /// Followers that need older entries receive a snapshot. A quarter of the memory budget is a second maximum.
     pub(super) const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
