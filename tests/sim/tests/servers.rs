@@ -2,7 +2,7 @@
 //!
 //! `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` a single seed.
 
-use quorate_sim::servers::{run, run_all, run_all_with_calm_end};
+use quorate_sim::servers::{run, run_all, run_all_with_calm_end, run_all_with_late_ticks};
 use std::time::Instant;
 
 /// The default number of seeds.
@@ -42,6 +42,12 @@ fn histories_are_linearizable_and_watches_complete() {
 #[test]
 fn no_request_fails_without_faults() {
     let failure = run_all_with_calm_end(fewer_seeds()).failure;
+    assert!(failure.is_none(), "{}", failure.unwrap());
+}
+
+#[test]
+fn late_ticks_commit_no_write_that_its_client_may_repeat() {
+    let failure = run_all_with_late_ticks(fewer_seeds()).failure;
     assert!(failure.is_none(), "{}", failure.unwrap());
 }
 

@@ -15,6 +15,7 @@ mod clients;
 mod coverage;
 mod faults;
 mod history;
+mod late_ticks;
 mod leases;
 mod links;
 mod member;
@@ -51,6 +52,12 @@ pub fn run_all(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_with_calm_end(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<calm::EndsCalm>(seeds)
+}
+
+/// Like [`run_all`] with late ticks, and with an outage that lasts about as long as a request may wait.
+#[must_use]
+pub fn run_all_with_late_ticks(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<late_ticks::WithLateTicks>(seeds)
 }
 
 /// Like [`run_all`], with a continuous backup.

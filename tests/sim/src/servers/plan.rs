@@ -51,6 +51,8 @@ pub(crate) struct Plan {
     pub(crate) members: u64,
     /// The duration of a raft tick.
     pub(crate) tick: Millis,
+    /// The maximum delay of a tick, as on an overloaded machine. The clock is not delayed.
+    pub(crate) tick_delay_max: Millis,
     pub(crate) clients: usize,
     pub(crate) watchers: usize,
     pub(crate) keys: u64,
@@ -89,6 +91,7 @@ impl Plan {
         Self {
             members,
             tick: 50,
+            tick_delay_max: 0,
             clients: usize::try_from(rng.between(2, 5)).expect("the number is below 5"),
             watchers: usize::try_from(rng.between(2, 5)).expect("the number is below 5"),
             keys: rng.between(3, 9),

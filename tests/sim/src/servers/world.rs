@@ -346,7 +346,10 @@ impl World {
 
     fn tick(&mut self, n: u64, incarnation: u64) {
         // Clocks run at slightly different speeds.
-        let next = self.plan.tick + Millis::from(self.rng.per_mille(30));
+        let mut next = self.plan.tick + Millis::from(self.rng.per_mille(30));
+        if self.plan.tick_delay_max > 0 {
+            next += self.rng.below(self.plan.tick_delay_max);
+        }
         self.schedule(next, Event::Tick(n, incarnation));
         self.probe_peers(n);
         if let Some(member) = self.process(n) {
