@@ -193,6 +193,8 @@ pub(crate) struct PublishedRaftState {
     pub waits_since: AtomicU64,
     /// [`RaftState::successor`], or 0.
     pub successor: AtomicU64,
+    /// When and why this member last gave way to another leader by itself.
+    pub gave_way: Mutex<Option<(Duration, String)>>,
 }
 
 impl PublishedRaftState {

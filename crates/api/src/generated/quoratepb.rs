@@ -1464,6 +1464,16 @@ pub struct FactsResponse {
     /// The members of etcd whose keys have had the same hash.
     #[prost(message, repeated, tag = "40")]
     pub equal_keys: ::prost::alloc::vec::Vec<EqualKeys>,
+    /// The last time that this member gave way to another leader by itself.
+    #[prost(message, optional, tag = "41")]
+    pub handover: ::core::option::Option<Handover>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Handover {
+    #[prost(double, tag = "1")]
+    pub seconds_ago: f64,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientCertificate {

@@ -579,7 +579,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "expiry_time", json_name: "expiryTime", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.CollectResponse", fields: &[
-        Field { number: 1, name: "members", json_name: "members", kind: Kind::Message(147), repeated: true, oneof: None },
+        Field { number: 1, name: "members", json_name: "members", kind: Kind::Message(148), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.Effect", fields: &[
         Field { number: 1, name: "limit", json_name: "limit", kind: Kind::String, repeated: false, oneof: None },
@@ -607,7 +607,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "start_time", json_name: "startTime", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 3, name: "end_time", json_name: "endTime", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "shared_settings", json_name: "sharedSettings", kind: Kind::String, repeated: true, oneof: None },
-        Field { number: 5, name: "links", json_name: "links", kind: Kind::Message(144), repeated: true, oneof: None },
+        Field { number: 5, name: "links", json_name: "links", kind: Kind::Message(145), repeated: true, oneof: None },
         Field { number: 6, name: "syncs", json_name: "syncs", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 7, name: "sync_seconds", json_name: "syncSeconds", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 8, name: "elections", json_name: "elections", kind: Kind::Double, repeated: false, oneof: None },
@@ -632,10 +632,10 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 27, name: "is_serving", json_name: "isServing", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 28, name: "write_error", json_name: "writeError", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 29, name: "failed_connections", json_name: "failedConnections", kind: Kind::Message(134), repeated: true, oneof: None },
-        Field { number: 30, name: "rejections", json_name: "rejections", kind: Kind::Message(148), repeated: true, oneof: None },
+        Field { number: 30, name: "rejections", json_name: "rejections", kind: Kind::Message(149), repeated: true, oneof: None },
         Field { number: 31, name: "activity", json_name: "activity", kind: Kind::Message(124), repeated: false, oneof: None },
         Field { number: 32, name: "effects", json_name: "effects", kind: Kind::Message(128), repeated: true, oneof: None },
-        Field { number: 33, name: "rules", json_name: "rules", kind: Kind::Message(152), repeated: true, oneof: None },
+        Field { number: 33, name: "rules", json_name: "rules", kind: Kind::Message(153), repeated: true, oneof: None },
         Field { number: 34, name: "has_authentication", json_name: "hasAuthentication", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 35, name: "history_share", json_name: "historyShare", kind: Kind::Double, repeated: false, oneof: None },
         Field { number: 36, name: "key_generations", json_name: "keyGenerations", kind: Kind::String, repeated: true, oneof: None },
@@ -643,10 +643,15 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 38, name: "first_expiring_client", json_name: "firstExpiringClient", kind: Kind::Message(126), repeated: false, oneof: None },
         Field { number: 39, name: "shares_authority", json_name: "sharesAuthority", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 40, name: "equal_keys", json_name: "equalKeys", kind: Kind::Message(131), repeated: true, oneof: None },
+        Field { number: 41, name: "handover", json_name: "handover", kind: Kind::Message(135), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },
         Field { number: 2, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.Handover", fields: &[
+        Field { number: 1, name: "seconds_ago", json_name: "secondsAgo", kind: Kind::Double, repeated: false, oneof: None },
+        Field { number: 2, name: "reason", json_name: "reason", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.HistoryRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -657,7 +662,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.HistoryResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(151), repeated: true, oneof: None },
+        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(152), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
@@ -690,7 +695,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.LeaseClientsResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(140), repeated: true, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(141), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.LimitUse", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
@@ -711,7 +716,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.ListResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(139), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(140), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.MemberFacts", fields: &[
@@ -730,7 +735,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 5, name: "unchanged_since", json_name: "unchangedSince", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 6, name: "busy_keys", json_name: "busyKeys", kind: Kind::Enum(&[(0, "FAIL"), (1, "SKIP"), (2, "OVERWRITE")]), repeated: false, oneof: None },
         Field { number: 7, name: "include_locks", json_name: "includeLocks", kind: Kind::Bool, repeated: false, oneof: None },
-        Field { number: 8, name: "keys", json_name: "keys", kind: Kind::Message(150), repeated: true, oneof: None },
+        Field { number: 8, name: "keys", json_name: "keys", kind: Kind::Message(151), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.RestoredKey", fields: &[
         Field { number: 1, name: "old", json_name: "old", kind: Kind::Message(121), repeated: false, oneof: None },
@@ -745,7 +750,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 1, name: "target", json_name: "target", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 2, name: "key", json_name: "key", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 3, name: "value", json_name: "value", kind: Kind::String, repeated: false, oneof: None },
-        Field { number: 4, name: "limits", json_name: "limits", kind: Kind::Message(143), repeated: true, oneof: None },
+        Field { number: 4, name: "limits", json_name: "limits", kind: Kind::Message(144), repeated: true, oneof: None },
         Field { number: 5, name: "is_report_only", json_name: "isReportOnly", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 6, name: "is_held", json_name: "isHeld", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 7, name: "applies_to_caller", json_name: "appliesToCaller", kind: Kind::Bool, repeated: false, oneof: None },
@@ -754,7 +759,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.RulesResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rules", json_name: "rules", kind: Kind::Message(152), repeated: true, oneof: None },
+        Field { number: 2, name: "rules", json_name: "rules", kind: Kind::Message(153), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.Sample", fields: &[
         Field { number: 1, name: "time", json_name: "time", kind: Kind::Int64, repeated: false, oneof: None },
@@ -784,7 +789,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.SearchResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(139), repeated: true, oneof: None },
+        Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(140), repeated: true, oneof: None },
         Field { number: 3, name: "searched", json_name: "searched", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
@@ -793,8 +798,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.SeriesResponse", fields: &[
         Field { number: 1, name: "start_time", json_name: "startTime", kind: Kind::Int64, repeated: false, oneof: None },
-        Field { number: 2, name: "samples", json_name: "samples", kind: Kind::Message(155), repeated: true, oneof: None },
-        Field { number: 3, name: "current", json_name: "current", kind: Kind::Message(155), repeated: false, oneof: None },
+        Field { number: 2, name: "samples", json_name: "samples", kind: Kind::Message(156), repeated: true, oneof: None },
+        Field { number: 3, name: "current", json_name: "current", kind: Kind::Message(156), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.SkippedKeys", fields: &[
         Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Bytes, repeated: true, oneof: None },
@@ -814,8 +819,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.StorageResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(161), repeated: true, oneof: None },
-        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(161), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(162), repeated: true, oneof: None },
+        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(162), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.TimesRequest", fields: &[
         Field { number: 1, name: "revisions", json_name: "revisions", kind: Kind::Int64, repeated: true, oneof: None },
@@ -837,12 +842,12 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.UndoResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(139), repeated: true, oneof: None },
+        Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(140), repeated: true, oneof: None },
         Field { number: 3, name: "puts", json_name: "puts", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "deletes", json_name: "deletes", kind: Kind::Int64, repeated: false, oneof: None },
-        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(160), repeated: false, oneof: None },
-        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(160), repeated: false, oneof: None },
-        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(160), repeated: false, oneof: None },
+        Field { number: 5, name: "busy", json_name: "busy", kind: Kind::Message(161), repeated: false, oneof: None },
+        Field { number: 6, name: "locks", json_name: "locks", kind: Kind::Message(161), repeated: false, oneof: None },
+        Field { number: 7, name: "expired", json_name: "expired", kind: Kind::Message(161), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.CampaignRequest", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -851,7 +856,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(170), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(171), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -867,14 +872,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(170), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(171), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(170), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(171), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -943,25 +948,25 @@ pub static METHODS: &[Method] = &[
     Method { name: "grpc.health.v1.Health/List", request: 108, response: 109 },
     Method { name: "grpc.health.v1.Health/Watch", request: 106, response: 107 },
     Method { name: "quoratepb.Doctor/Facts", request: 132, response: 133 },
-    Method { name: "quoratepb.Doctor/Series", request: 158, response: 159 },
+    Method { name: "quoratepb.Doctor/Series", request: 159, response: 160 },
     Method { name: "quoratepb.Examination/Collect", request: 132, response: 127 },
-    Method { name: "quoratepb.Explore/History", request: 135, response: 136 },
-    Method { name: "quoratepb.Explore/List", request: 145, response: 146 },
-    Method { name: "quoratepb.Explore/Search", request: 156, response: 157 },
-    Method { name: "quoratepb.Explore/Undo", request: 166, response: 167 },
+    Method { name: "quoratepb.Explore/History", request: 136, response: 137 },
+    Method { name: "quoratepb.Explore/List", request: 146, response: 147 },
+    Method { name: "quoratepb.Explore/Search", request: 157, response: 158 },
+    Method { name: "quoratepb.Explore/Undo", request: 167, response: 168 },
     Method { name: "quoratepb.Limits/Effects", request: 129, response: 130 },
-    Method { name: "quoratepb.Past/Restore", request: 149, response: 167 },
-    Method { name: "quoratepb.Past/Times", request: 164, response: 165 },
-    Method { name: "quoratepb.Rules/Hold", request: 137, response: 138 },
-    Method { name: "quoratepb.Rules/List", request: 153, response: 154 },
+    Method { name: "quoratepb.Past/Restore", request: 150, response: 168 },
+    Method { name: "quoratepb.Past/Times", request: 165, response: 166 },
+    Method { name: "quoratepb.Rules/Hold", request: 138, response: 139 },
+    Method { name: "quoratepb.Rules/List", request: 154, response: 155 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
-    Method { name: "quoratepb.Usage/LeaseClients", request: 141, response: 142 },
-    Method { name: "quoratepb.Usage/Storage", request: 162, response: 163 },
-    Method { name: "v3electionpb.Election/Campaign", request: 168, response: 169 },
-    Method { name: "v3electionpb.Election/Leader", request: 171, response: 172 },
-    Method { name: "v3electionpb.Election/Observe", request: 171, response: 172 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 173, response: 174 },
-    Method { name: "v3electionpb.Election/Resign", request: 175, response: 176 },
-    Method { name: "v3lockpb.Lock/Lock", request: 177, response: 178 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 179, response: 180 },
+    Method { name: "quoratepb.Usage/LeaseClients", request: 142, response: 143 },
+    Method { name: "quoratepb.Usage/Storage", request: 163, response: 164 },
+    Method { name: "v3electionpb.Election/Campaign", request: 169, response: 170 },
+    Method { name: "v3electionpb.Election/Leader", request: 172, response: 173 },
+    Method { name: "v3electionpb.Election/Observe", request: 172, response: 173 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 174, response: 175 },
+    Method { name: "v3electionpb.Election/Resign", request: 176, response: 177 },
+    Method { name: "v3lockpb.Lock/Lock", request: 178, response: 179 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 180, response: 181 },
 ];

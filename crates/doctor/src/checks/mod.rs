@@ -14,7 +14,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 23] = [
+const CHECKS: [fn(&mut Checks<'_>); 24] = [
     members::quorum,
     members::damage,
     space::quota,
@@ -35,6 +35,7 @@ const CHECKS: [fn(&mut Checks<'_>); 23] = [
     settings::differences,
     speed::clients,
     speed::elections,
+    speed::handovers,
     space::compaction,
     settings::open_ports,
     certificates::shared_authority,

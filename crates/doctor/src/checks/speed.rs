@@ -15,6 +15,9 @@ const SLOW_SYNCS_SECONDS_MIN: f64 = 0.5;
 /// A connection with less than this part of the heaviest one's load belongs to a quiet client.
 const QUIET_FACTOR: f64 = 0.1;
 
+/// An earlier change of the leader is no longer news.
+const HANDOVER_SECONDS_MAX: f64 = 3600.0;
+
 impl Finding {
     /// Adds the command that makes another member the leader, if `slow` leads.
     fn suggest_transfer<'a>(
@@ -123,6 +126,25 @@ pub(super) fn elections(checks: &mut Checks<'_>) {
                 "Unless you have restarted members, take other load off their machines, \
                      or raise --election-timeout.",
             );
+    }
+}
+
+pub(super) fn handovers(checks: &mut Checks<'_>) {
+    for (member, _, facts) in checks.cluster.facts() {
+        if let Some(handover) =
+            facts.handover.as_ref().filter(|last| last.seconds_ago < HANDOVER_SECONDS_MAX)
+        {
+            let ago = duration(handover.seconds_ago);
+            checks
+                .advice(
+                    "handover",
+                    format!("{} decided {ago} ago that another member should lead.", member.name()),
+                )
+                .evidence(&handover.reason)
+                .remedy(
+                    "If you did not expect this, check the disk and the network of that member.",
+                );
+        }
     }
 }
 

@@ -122,6 +122,16 @@ fn only_a_lasting_trouble_is_a_problem() {
 }
 
 #[test]
+fn a_recent_handover_is_advice() {
+    let handover = |seconds_ago| {
+        findings(move |_, facts| {
+            facts.handover = Some(api::quoratepb::Handover { seconds_ago, ..<_>::default() })
+        })
+    };
+    assert_eq!([handover(60.0), handover(86_400.0)], [vec![("handover", false)], vec![]]);
+}
+
+#[test]
 fn problems_precede_advice() {
     let found = findings(|_, facts| {
         (facts.repairs, facts.elections, facts.free_disk_bytes, facts.open_urls) =

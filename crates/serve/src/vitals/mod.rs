@@ -11,7 +11,7 @@ use crate::ports::Ports;
 use api::quoratepb::rejection::Cause;
 use api::quoratepb::{
     CertificateFile, ClientCertificate, EqualKeys, FactsRequest, FactsResponse, FailedConnection,
-    Link, Rejection, Sample, SeriesResponse,
+    Handover, Link, Rejection, Sample, SeriesResponse,
 };
 use config::{ServerSettings, Url, log};
 use mvcc::{Read as _, SizeQuery};
@@ -242,6 +242,9 @@ impl Vitals {
                 expiry_time: end.saturating_mul(1000),
             }),
             shares_authority: self.setup.shares_authority,
+            handover: server
+                .gave_way()
+                .map(|(ago, reason)| Handover { seconds_ago: ago.as_secs_f64(), reason }),
             equal_keys: server
                 .equal_keys()
                 .into_iter()

@@ -1,6 +1,7 @@
 //! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
 
 use crate::Server;
+use crate::sync::lock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -43,6 +44,14 @@ impl Server {
         let time = self.shared.now().saturating_sub(since);
         (!since.is_zero() && time > STALL_TIMEOUTS * self.config().election_timeout())
             .then_some(time)
+    }
+
+    /// Returns how long ago this member last gave way to another leader by itself, and why.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gave_way(&self) -> Option<(Duration, String)> {
+        let (time, reason) = lock(&self.shared.raft.gave_way).clone()?;
+        Some((self.shared.now().saturating_sub(time), reason))
     }
 
     async fn wait_until_set(&self, flag: &AtomicBool) {

@@ -376,8 +376,8 @@ impl Driver {
         self.ticks += 1;
         self.tick_raft(out);
         self.fail_lost_proposals(out);
-        self.check_disk_stall();
-        self.check_placement();
+        self.check_disk_stall(out);
+        self.check_placement(out);
         let RaftState { leads, committed, .. } = self.raft_state();
         if leads {
             self.service.had_contact(self.ticks);

@@ -112,6 +112,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             self.shared.metrics.stages.proposed(last_id, now);
         }
         published.set_service(state);
+        if let Some(reason) = out.gave_way.take() {
+            *lock(&published.gave_way) = Some((self.shared.now(), reason));
+        }
         if std::mem::take(&mut out.read_index_retries) > 0 {
             tracing::warn!("waiting for ReadIndex response took too long, retrying");
         }

@@ -119,6 +119,17 @@ impl Patient {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_reason_for_a_new_leader_is_named() {
+    let patient = Patient::of_quorate(Options::default().with_rare_elections()).await;
+    let leader = &patient.cluster.members[patient.cluster.leader().await];
+    if !leader.has_failpoints() {
+        return testkit::installed::report_skipped("a build with fail points");
+    }
+    leader.set_failpoint("diskSync", "sleep(6000)").unwrap();
+    patient.expect_text("", "its disk did not respond");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_disk_a_slow_link_and_a_wrong_clock() {
     let mut patient = Patient::of_quorate(Options::default().with_rare_elections()).await;
     patient.cluster.transfer_leadership(1).await;

@@ -12,6 +12,7 @@ impl Driver {
                     hears_receiver: self.peer_activity.is_active(message.to()),
                     committed: self.raw.basic_status().hard_state.commit(),
                     pause: self.placement.pause_hint(self.now),
+                    position: self.placement.position(message.to()),
                 }
                 .add_to_heartbeat(message),
                 MessageType::MsgVote => LeaderHint::add_promise(message),
@@ -29,7 +30,8 @@ impl Driver {
         let is_current = || message.term() >= self.raw.basic_status().hard_state.term();
         match message.r#type() {
             MessageType::MsgHeartbeat if is_current() => match LeaderHint::of(message) {
-                Some(LeaderHint { hears_receiver, committed, pause }) => {
+                Some(LeaderHint { hears_receiver, committed, pause, position }) => {
+                    self.late_sync.position = position;
                     self.placement.take_over(Some(pause), self.now);
                     self.checks_terms = sender;
                     self.service.saw_commit(committed);
@@ -37,7 +39,10 @@ impl Driver {
                         self.service.had_contact(self.ticks);
                     }
                 }
-                None => self.service.had_contact(self.ticks),
+                None => {
+                    self.late_sync.position = 0;
+                    self.service.had_contact(self.ticks);
+                }
             },
             MessageType::MsgVote
                 if message.term() > self.checks_terms.1 && LeaderHint::of(message).is_some() =>

@@ -31,11 +31,17 @@ pub(super) struct LeaderHint {
     /// The leader's commit index. Raft's own field is limited to the receiver's log.
     pub committed: u64,
     pub pause: PauseHint,
+    /// The receiver's position among the voters that follow, from the nearest one, which has 1. 0 if it has none.
+    pub position: u16,
 }
 
 impl LeaderHint {
     pub(super) fn add_to_heartbeat(self, message: &mut Message) {
-        set_bits(message, self.hears_receiver, [self.pause.remaining, self.pause.next, 0]);
+        set_bits(
+            message,
+            self.hears_receiver,
+            [self.pause.remaining, self.pause.next, self.position],
+        );
         message.index = Some(self.committed);
     }
 
@@ -44,8 +50,10 @@ impl LeaderHint {
     }
 
     pub(super) fn of(message: &Message) -> Option<Self> {
-        let (hears_receiver, pause) = (bits(message)? & FLAG != 0, PauseHint::of(message)?);
-        Some(Self { hears_receiver, committed: message.index(), pause })
+        let bits = bits(message)?;
+        let [remaining, next, position] = numbers(bits);
+        let pause = PauseHint { remaining, next };
+        Some(Self { hears_receiver: bits & FLAG != 0, committed: message.index(), pause, position })
     }
 }
 

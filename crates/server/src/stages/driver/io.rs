@@ -100,6 +100,8 @@ pub(crate) struct Outbox {
     pub lost_up_to: Option<u64>,
     /// The leader and this member's role, if they have changed.
     pub soft_state: Option<SoftState>,
+    /// The reason why this leader has decided to give way to another member.
+    pub gave_way: Option<String>,
     /// Number of requests for the read index that were repeated.
     pub read_index_retries: u64,
 }

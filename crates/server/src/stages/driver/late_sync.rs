@@ -4,11 +4,11 @@
 //! other follower can write its log later, for several entries at once, and so saves most of its syncs. It still
 //! applies the entries without a delay, because the commit index shows that a majority has stored them.
 //!
-//! Each follower decides locally whether it is needed. The voters are ordered by id, starting with the leader and
-//! wrapping around. The first voters that form a majority write at once. The remaining voters and all learners are
-//! *spare*, and can delay their writes. If one of the first voters is slow or has failed, new entries are not
-//! committed in the usual time. A spare follower then syncs promptly, without a delay, for a while. This time is called
-//! a *prompt period*.
+//! The leader orders the voters by their round trips, and tells each its position. Under a leader that does not, they
+//! are ordered by id, starting with the leader and wrapping around. The first voters that form a majority write at once.
+//! The remaining voters and all learners are *spare*, and can delay their writes. If one of the first voters is slow or
+//! has failed, new entries are not committed in the usual time. A spare follower then syncs promptly, without a delay,
+//! for a while. This time is called a *prompt period*.
 //!
 //! A spare follower starts a prompt period if a delayed entry stays uncommitted for too long: the timeout is at least
 //! `COMMIT_WAIT` and at most `COMMIT_WAIT_MAX`. The period lasts at least `FIRST_PROMPT_SYNC_PERIOD` and at most
@@ -66,6 +66,8 @@ const PROMPT_SYNC_FACTOR: u32 = 8;
 /// Decides whether a follower delays its appends. Points in time are values of the driver's clock (`now`).
 #[derive(Debug, Default)]
 pub(super) struct LateSync {
+    /// This member's position in the leader's last heartbeat, or 0.
+    pub position: u16,
     /// The time at which the oldest waiting append was first delayed. `None` if no append is delayed.
     since: Option<Duration>,
     /// The index of the last entry in the delayed appends, or 0 if no append is delayed.
@@ -97,7 +99,7 @@ impl LateSync {
             && appends.len() <= LATE_APPENDS_MAX.get()
             && now >= self.prompt_until
             && appends.iter().all(has_only_entries)
-            && is_spare(raw)
+            && is_spare(raw, self.position)
             && self.can_wait_longer(appends, raw.basic_status().hard_state.commit(), now);
         if !must_wait {
             self.reset();
@@ -181,24 +183,24 @@ fn has_only_entries(append: &Message) -> bool {
 }
 
 /// Returns true if this member is a follower, and the leader has a majority without it.
-fn is_spare(raw: &RawNode<LogStorage>) -> bool {
+fn is_spare(raw: &RawNode<LogStorage>, reported_position: u16) -> bool {
     let basic = raw.basic_status();
     let (id, lead) = (basic.id, basic.soft_state.lead);
     if basic.soft_state.state != StateType::Follower || lead == raft::NONE {
         return false;
     }
     let (mut is_learner, mut is_voter, mut voters) = (false, false, 0);
-    // The position of this voter in the order of the ids, with the leader at 0. The positions up to `voters / 2` form a
-    // majority.
-    let mut position = 0;
+    let mut position_by_id = 0;
     raw.with_progress(|other, progress| {
         is_learner |= other == id && progress.is_learner;
         if !progress.is_learner {
             voters += 1;
-            position += usize::from(other.wrapping_sub(lead) < id.wrapping_sub(lead));
+            position_by_id += usize::from(other.wrapping_sub(lead) < id.wrapping_sub(lead));
             is_voter |= other == id;
         }
     });
+    // The leader has the position 0, so those up to `voters / 2` form a majority.
+    let position = if reported_position > 0 { reported_position.into() } else { position_by_id };
     is_learner || (is_voter && position > voters / 2)
 }
 
@@ -234,13 +236,13 @@ mod tests {
     fn the_leader_has_a_majority_without_the_spare_members() {
         let spare = |voters: &[u64]| -> Vec<u64> {
             let members = voters.iter().copied().chain([8]);
-            members.filter(|id| *id != LEADER && is_spare(&follower(*id, voters))).collect()
+            members.filter(|id| *id != LEADER && is_spare(&follower(*id, voters), 0)).collect()
         };
         assert_eq!(spare(&[5, LEADER]), [8]);
         assert_eq!(spare(&[3, 5, LEADER]), [5, 8]);
         assert_eq!(spare(&[3, 5, LEADER, 9]), [5, 8]);
         assert_eq!(spare(&[1, 3, 5, LEADER, 9]), [3, 5, 8]);
-        assert!(!is_spare(&follower(4, &[3, 5, LEADER])), "a non-member is not spare");
+        assert!(!is_spare(&follower(4, &[3, 5, LEADER]), 2), "a non-member is not spare");
     }
 
     #[test]

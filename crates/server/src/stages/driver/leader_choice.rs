@@ -6,7 +6,7 @@
 use super::hints::Standing;
 use super::placement::{HOLD, Leadership, Undelivered};
 use super::ranking::{self, Candidate};
-use super::{Driver, RaftState};
+use super::{Driver, Outbox, RaftState};
 use raft::tracker::ProgressState;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Driver {
     }
 
     /// Measures this member's standing, and as the leader compares it with the reports.
-    pub(super) fn check_placement(&mut self) {
+    pub(super) fn check_placement(&mut self, out: &mut Outbox) {
         let (candidates, state) = (self.candidates(), self.raft_state());
         self.measure_standing(&candidates, state.leads);
         self.successor =
@@ -52,6 +52,7 @@ impl Driver {
             self.placement.term =
                 Leadership { term: state.term, began: self.now, ..Leadership::default() };
         }
+        self.order_followers(&candidates);
         if !self.placement.is_enabled {
             return;
         }
@@ -59,11 +60,23 @@ impl Driver {
             tracing::warn!(
                 "the other members respond, but receive no entries: giving up the leadership"
             );
+            out.gave_way = Some("the other members responded, but received no entries".to_owned());
             self.placement.unfit_until = self.now + HOLD;
             self.give_up(self.id);
         } else {
-            self.transfer_to_challenger(candidates, state.committed);
+            self.transfer_to_challenger(candidates, state.committed, out);
         }
+    }
+
+    /// Decides which followers may delay their writes (`late_sync.rs`). Whole milliseconds keep the order steady.
+    fn order_followers(&mut self, others: &[Candidate]) {
+        let mut followers = Vec::from_iter(others.iter().map(|other| other.id));
+        followers.sort_by_cached_key(|id| {
+            let round_trip = self.placement.links.round_trip(*id, self.now);
+            let round_trip = round_trip.filter(|_| self.peer_activity.is_active(*id));
+            (round_trip.unwrap_or(Duration::MAX).as_millis(), id.wrapping_sub(self.id))
+        });
+        self.placement.term.followers = followers;
     }
 
     fn measure_standing(&mut self, others: &[Candidate], leads: bool) {
@@ -98,7 +111,12 @@ impl Driver {
         };
     }
 
-    fn transfer_to_challenger(&mut self, mut candidates: Vec<Candidate>, committed: u64) {
+    fn transfer_to_challenger(
+        &mut self,
+        mut candidates: Vec<Candidate>,
+        committed: u64,
+        out: &mut Outbox,
+    ) {
         let (now, placement) = (self.now, &mut self.placement);
         // `disk_stall.rs` judges the leader's disk, with proof that another one is better.
         let own = Standing {
@@ -139,6 +157,7 @@ impl Driver {
                 format_args!("{} instead of {}", theirs.quorum_millis, own.quorum_millis),
             "another member can lead better: transferring the leadership"
         );
+        out.gave_way = advantage(&best).map(|advantage| advantage.evidence(theirs, own));
         placement.start_pause(now);
         self.raw.transfer_leader(best.id);
     }
@@ -176,7 +195,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn check_disk_stall(&mut self) {
+    pub(super) fn check_disk_stall(&mut self, out: &mut Outbox) {
         let RaftState { leads, last_index, committed, .. } = self.raft_state();
         if self.disk_stall.tick(leads && self.outstanding_appends() > 0, last_index, committed)
             && let Some(to) = self.successor_with_better_disk(committed)
@@ -185,6 +204,7 @@ impl Driver {
                 to = format_args!("{to:x}"),
                 "the disk does not respond: transferring the leadership"
             );
+            out.gave_way = Some("its disk did not respond".to_owned());
             self.raw.transfer_leader(to);
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct Leadership {
     /// The commit index of up to an election timeout ago. A member that lacks it has a backlog.
     pub earlier_commit: u64,
     pub undelivered: Option<Undelivered>,
+    /// The other voters, the nearest one first.
+    pub followers: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -121,6 +123,11 @@ impl Placement {
     pub(super) fn start_pause(&mut self, now: Duration) {
         let pause = self.next_pause(now);
         (self.paused_until, self.next_pause) = (now + pause, PAUSE_MAX.min(2 * pause));
+    }
+
+    pub(super) fn position(&self, follower: u64) -> u16 {
+        let mut followers = self.term.followers.iter().zip(1..);
+        followers.find(|(id, _)| **id == follower).map_or(0, |(_, position)| position)
     }
 
     pub(super) fn fresh_report(&self, id: u64, now: Duration) -> Option<&Report> {

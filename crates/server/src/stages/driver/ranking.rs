@@ -20,6 +20,27 @@ impl Advantage {
             Self::Nearer => "it reaches a majority sooner",
         }
     }
+
+    /// Describes the advantage with its figures, for the doctor.
+    pub(super) fn evidence(self, successor: Standing, leader: Standing) -> String {
+        let compare = |what: &str, unit: &str, figure: fn(Standing) -> u16| {
+            format!(
+                "its successor {what} {}{unit} instead of {}",
+                figure(successor),
+                figure(leader)
+            )
+        };
+        match self {
+            Self::Fit => "it had damage, or its entries had reached nobody".to_owned(),
+            Self::ReachesMore => compare("reached", " voters", |standing| standing.reached),
+            Self::Priority => {
+                compare("has the --leader-priority", "", |standing| standing.priority)
+            }
+            Self::Nearer => {
+                compare("reached a majority in", " ms", |standing| standing.quorum_millis)
+            }
+        }
+    }
 }
 
 /// A quorum time counts as shorter only by this factor and this difference, because round trips vary.

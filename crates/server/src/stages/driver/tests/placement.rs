@@ -114,6 +114,24 @@ fn the_leadership_leaves_a_member_with_slow_links_or_a_cut_one() {
 }
 
 #[test]
+fn the_distant_or_missing_follower_is_the_one_that_may_delay_its_writes() {
+    for (fault, bad, good) in [(Link::Millis(3), 2, 3), (Link::Millis(3), 3, 2), (Link::Cut, 2, 3)]
+    {
+        let mut three = Three::start([0; 3]);
+        three.run(10, only_at(bad, fault));
+        let delays = |id| {
+            let driver = three.drivers.iter().find(|driver| driver.id == id).unwrap();
+            let entries = vec![Entry { index: Some(1000), ..Entry::default() }];
+            let appends = VecDeque::from([Message { entries, ..Message::default() }]);
+            let mut idle = LateSync::default();
+            idle.position = driver.late_sync.position;
+            idle.must_wait(&appends, &driver.raw, three.now)
+        };
+        assert_eq!([delays(good), delays(bad)], [false, fault != Link::Cut], "member {bad}");
+    }
+}
+
+#[test]
 fn occasional_slow_syncs_do_not_keep_a_distant_leader_but_slow_disks_do() {
     for (slow_syncs, stays) in [(1, false), (20, true)] {
         let mut three = Three::start([0; 3]);
