@@ -252,6 +252,16 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "leadership",
+        property: "300 changes of the leader fail no call at another member, and the leader stays if no member is better",
+        duration: "15 min",
+        steps: &[
+            "cargo build --release -p quorate",
+            "QUORATE_BIN=$PWD/target/release/quorate \
+             cargo test -p quorate-process --test leadership -- --test-threads=1 --nocapture",
+        ],
+    },
+    Long {
         name: "bad-machine",
         property: "etcd's Go client does not notice a member that half works, next to etcd",
         duration: "15 min",

@@ -44,6 +44,13 @@ impl Program {
         etcd.expect("no etcd in target/peers: run cargo xtask peers")
     }
 
+    /// Returns the earlier release of Quorate at the path in `QUORATE_EARLIER_BIN`, if that is set.
+    #[must_use]
+    pub fn earlier_release() -> Option<Self> {
+        let path = std::env::var_os("QUORATE_EARLIER_BIN")?.into();
+        Some(Self { path, name: "earlier release".into() })
+    }
+
     /// Returns true for Quorate.
     #[must_use]
     pub fn is_quorate(&self) -> bool {

@@ -161,12 +161,7 @@ async fn one_bad_machine_is_invisible_to_clients() {
 /// `QUORATE_EARLIER_BIN` adds a cluster with an earlier release of Quorate.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_clusters_stay_linearizable_through_lost_leaders() {
-    let earlier = std::env::var_os("QUORATE_EARLIER_BIN").map(|path| Program {
-        path: path.into(),
-        name: "earlier release".into(),
-        ..subject()
-    });
-    let others = [Program::etcd("3.5.1"), Some(Program::newest_etcd()), earlier];
+    let others = [Program::etcd("3.5.1"), Some(Program::newest_etcd()), Program::earlier_release()];
     let run = async |other: Program| {
         let (name, programs) = (other.name.clone(), [subject(), subject(), other]);
         let (mut cluster, mut lost) =

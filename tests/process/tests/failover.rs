@@ -1,5 +1,7 @@
 //! Measures the time without a write after each fault of a member, next to etcd. `cargo xtask long failover` runs it.
+//! `QUORATE_EARLIER_BIN` adds a cluster with an earlier release of Quorate.
 
+use futures_util::future::try_join_all;
 use quorate_process::{
     Cluster, ConsistencyLoad, MemberFault, Options, Program, subject, wait_for_status,
 };
@@ -55,16 +57,17 @@ async fn measure(program: Program, is_leader: bool, fault: Option<MemberFault>) 
 
 async fn compare(name: &str, is_leader: bool, fault: Option<MemberFault>) {
     let before = processor_times();
-    let (ours, etcd) = tokio::join!(
-        tokio::spawn(measure(subject(), is_leader, fault)),
-        tokio::spawn(measure(Program::newest_etcd(), is_leader, fault))
-    );
-    let ([ours, etcd], after) =
-        ([ours, etcd].map(|gaps| gaps.expect("no write is lost")), processor_times());
+    let programs = [Some(subject()), Program::earlier_release(), Some(Program::newest_etcd())];
+    let runs = programs
+        .into_iter()
+        .flatten()
+        .map(|program| tokio::spawn(measure(program, is_leader, fault)));
+    let gaps = try_join_all(runs).await.expect("no write is lost").join("; ");
+    let after = processor_times();
     let steal = 100.0 * (after.0 - before.0) / (after.1 - before.1);
     figures::note(
         &format!("failover-{name}"),
-        format!("ms, median / 90th percentile / worst: {ours}; {etcd}; steal time {steal:.1} %"),
+        format!("ms, median / 90th percentile / worst: {gaps}; steal time {steal:.1} %"),
     );
 }
 
