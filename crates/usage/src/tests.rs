@@ -166,8 +166,8 @@ fn sum_below(counts: &BTreeMap<Vec<u8>, f64>, prefix: &[u8]) -> f64 {
 }
 
 /// A full table merges the prefixes with the least load into their parents. The reported load of a prefix is then too
-/// low by at most the reported error. The three parents that are checked have too much load to be merged themselves, so
-/// the sum of the rows below each of them is exact. Each request is a write of 0 bytes, which has the load 1.
+/// low by at most the reported error. The same holds for the sum of the rows below a parent, because the parent's own row
+/// can be merged while it is new. The sum of all rows is exact. Each request is a write of 0 bytes, which has the load 1.
 #[test]
 fn the_counters_differ_from_an_exact_count_by_at_most_the_reported_error() {
     const CLIENTS: usize = 10_000;
@@ -213,8 +213,10 @@ fn the_counters_differ_from_an_exact_count_by_at_most_the_reported_error() {
             let load = rows.get(prefix).copied().unwrap_or_default();
             assert!(load <= *count && load + response.error >= *count, "{load} of {count}");
         }
-        for parent in [&b""[..], b"/registry/", b"/registry/7/"] {
-            assert_eq!(sum_below(&rows, parent), sum_below(counts, parent));
+        assert_eq!(sum_below(&rows, b""), total);
+        for parent in [&b"/registry/"[..], b"/registry/7/"] {
+            let missing = sum_below(counts, parent) - sum_below(&rows, parent);
+            assert!((0.0..=response.error).contains(&missing), "{missing}");
         }
         // The error is small compared with the load of one of the 1000 frequent prefixes, about `total / 2000`.
         assert!(response.error < 0.3 * total / 2000.0, "{}", response.error);
