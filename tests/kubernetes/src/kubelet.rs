@@ -245,10 +245,13 @@ impl Pod {
     async fn report(&mut self, state: State) -> Result<()> {
         let phase = if state == State::Succeeded { "Succeeded" } else { "Running" };
         let ready = if state == State::Ready { "True" } else { "False" };
+        // Without a time, a pod never outlasts `minReadySeconds`. No DNS caches addresses here, so it does so at once.
+        let condition =
+            json!({"type": "Ready", "status": ready, "lastTransitionTime": "2000-01-01T00:00:00Z"});
         // The uid keeps the patch from changing a later pod with the same name.
         let patch = json!({
             "metadata": {"uid": self.object["metadata"]["uid"]},
-            "status": {"phase": phase, "conditions": [{"type": "Ready", "status": ready}]},
+            "status": {"phase": phase, "conditions": [condition]},
         });
         if patch != self.reported {
             let path = format!("{NAMESPACE}/pods/{}/status", name(&self.object));

@@ -189,11 +189,6 @@ impl Cluster {
         {
             return self.kubelet.exec(pod, words).await;
         }
-        // No DNS caches addresses here.
-        let line = &line.replace(
-            "helm install quorate packaging/",
-            "helm install --set minReadySeconds=0 quorate packaging/",
-        );
         let mut shell = self.plane.command("timeout");
         shell.args(["6m", "bash", "-o", "pipefail", "-c", line]).current_dir(Path::new(ROOT));
         shell
