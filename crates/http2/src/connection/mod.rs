@@ -74,7 +74,7 @@ pub(crate) struct Connection<T> {
     timeouts: Timeouts,
     shutdown: Shutdown,
     flood: Flood,
-    /// The time at which the driver's current run started. See [`Connection::set_now`].
+    /// See [`Connection::set_now`].
     now: Instant,
 }
 
@@ -247,12 +247,12 @@ impl<T: StreamData> Connection<T> {
         self.options.frame_bytes_max.clamp(frame::FRAME_BYTES_MIN, frame::FRAME_BYTES_MAX)
     }
 
-    /// Sets the current time, at the start of each run of the driver.
+    /// Sets the current time, at the start of each run of the driver and after each read.
     pub(crate) fn set_now(&mut self, now: Instant) {
         self.now = now;
     }
 
-    /// Returns the time at which the driver's current run started.
+    /// Returns the time that was set last.
     pub(crate) fn now(&self) -> Instant {
         self.now
     }

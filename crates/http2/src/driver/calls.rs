@@ -98,10 +98,13 @@ where
     }
 
     /// Sets a deadline for a call. Returns true if an entry was added to the heap `Driver::deadlines`.
+    ///
+    /// The call must not expire before the client's own deadline: etcd's Go client would send it again, even a write that
+    /// has taken effect. So the timeout starts after the request was read, and has a margin for the drift of the clocks.
     pub(super) fn set_deadline(&mut self, key: Key, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else { return false };
         self.connection.set_timeout(key, timeout);
-        let deadline = self.connection.now().checked_add(timeout);
+        let deadline = self.connection.now().checked_add(timeout.saturating_add(timeout / 1000));
         if let Some(deadline) = deadline {
             self.deadlines.insert(deadline, key);
         }

@@ -26,6 +26,7 @@ use crate::options::Options;
 use crate::responder::UNREAD_RESPONSE_BYTES_MAX;
 use crate::support::*;
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -42,6 +43,8 @@ use tokio::time::Instant;
 struct RecordingTransport {
     /// The pieces that reads return. An empty piece is the end of the input. Without pieces, a read is pending.
     input: VecDeque<Vec<u8>>,
+    /// The time that passes on the paused clock in the next read, as if the thread were suspended.
+    read_delay: Option<Duration>,
     /// The number of bytes that can be written. Unlimited if `None`.
     space: Option<usize>,
     written: Vec<u8>,
@@ -62,6 +65,7 @@ impl AsyncRead for RecordingTransport {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.reads.push(buffer.remaining());
+        self.read_delay.take().and_then(|delay| tokio::time::advance(delay).now_or_never());
         let Some(mut piece) = self.input.pop_front() else { return Poll::Pending };
         let rest = piece.split_off(piece.len().min(buffer.remaining()));
         buffer.put_slice(&piece);

@@ -27,6 +27,8 @@ where
         }
         let free = self.input.capacity() - self.input.len();
         let count = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))?;
+        // The bytes may have arrived after the start of this run, and their timeouts must not start earlier.
+        self.connection.set_now(tokio::time::Instant::now().into_std());
         if count == 0 {
             self.input_closed = true;
         } else if count == free {

@@ -207,3 +207,17 @@ async fn all_streams_whose_pause_has_ended_are_reopened_at_once() {
         assert_eq!(frames.iter().map(|frame| frame.id).collect::<Vec<_>>(), [paused_id]);
     }
 }
+
+/// The request may have arrived at the end of the delay, and the client's clock may be slower by 0.1 %.
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_expire_before_the_deadline_of_its_client() {
+    let call = call_with("/t.T/Never", &[("grpc-timeout", "5S")]);
+    let mut driver = driver([[preface(), frame(HEADERS, END_HEADERS, 1, &call)].concat()]);
+    driver.stream.read_delay = Some(Duration::from_secs(1));
+    poll_once(&mut driver).await;
+    for (millis, open_calls) in [(5004, 1), (10, 0)] {
+        tokio::time::advance(Duration::from_millis(millis)).await;
+        poll_once(&mut driver).await;
+        assert_eq!(driver.handler.events.open_calls(), open_calls);
+    }
+}
