@@ -178,7 +178,10 @@ async fn watch_until_end(
         loop {
             let is_last = load.is_last_known.load(Ordering::SeqCst);
             let last = load.revision.load(Ordering::SeqCst);
-            let received = messages.last().map_or(0, |message: &ReceivedMessage| message.revision);
+            // While a watcher catches up, the revision of a response is ahead of its events.
+            let received = messages.last().map_or(0, |message: &ReceivedMessage| {
+                message.events.last().map_or(message.revision, |event| event.kv.mod_revision)
+            });
             if is_last && received >= last {
                 break None;
             }
