@@ -14,7 +14,7 @@ use crate::streams::Key;
 use bytes::Bytes;
 use grpc::{Code, MessageReader, PREFIX_LEN, Status};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The state of a fast call.
@@ -29,9 +29,11 @@ pub(super) struct FastCall<H: Handler> {
     message_reader: MessageReader,
     /// The state that the driver shares with the call's [`Responder`].
     pub(super) state: Arc<CallState<H::Response>>,
-    /// The number of entries for this call in the heap `Driver::deadlines`. The client's timeout adds one. A response
-    /// message that is sent in parts adds another, so that a slow client cannot keep the source of the parts in use.
+    /// The number of entries for this call in the heap `Driver::deadlines`: one for the client's timeout, and one for
+    /// `transfer_deadline`.
     pub(super) deadlines: u8,
+    /// The time by which a response in parts must be sent, so that a slow client cannot keep their source in use.
+    pub(super) transfer_deadline: Option<Instant>,
     /// The part of the client's media type after `application/grpc`, such as `+proto`. The response
     /// has the same media type.
     pub(super) subtype: Option<Box<str>>,
@@ -85,7 +87,8 @@ where
             has_message: false,
             message_reader: MessageReader::default(),
             state,
-            deadlines: self.set_deadline(key, timeout).into(),
+            deadlines: self.set_deadline(key, timeout).is_some().into(),
+            transfer_deadline: None,
             subtype,
             compressed,
             withheld: 0,
@@ -97,18 +100,16 @@ where
         }
     }
 
-    /// Sets a deadline for a call. Returns true if an entry was added to the heap `Driver::deadlines`.
+    /// Sets a deadline for a call. Returns it if it was added to the heap `Driver::deadlines`.
     ///
     /// The call must not expire before the client's own deadline: etcd's Go client would send it again, even a write that
     /// has taken effect. So the timeout starts after the request was read, and has a margin for the drift of the clocks.
-    pub(super) fn set_deadline(&mut self, key: Key, timeout: Option<Duration>) -> bool {
-        let Some(timeout) = timeout else { return false };
+    pub(super) fn set_deadline(&mut self, key: Key, timeout: Option<Duration>) -> Option<Instant> {
+        let timeout = timeout?;
         self.connection.set_timeout(key, timeout);
-        let deadline = self.connection.now().checked_add(timeout.saturating_add(timeout / 1000));
-        if let Some(deadline) = deadline {
-            self.deadlines.insert(deadline, key);
-        }
-        deadline.is_some()
+        let deadline = self.connection.now().checked_add(timeout.saturating_add(timeout / 1000))?;
+        self.deadlines.insert(deadline, key);
+        Some(deadline)
     }
 
     /// Sends a response that has only header fields, with the error status of a rejected call.
@@ -220,14 +221,20 @@ where
     /// A fast call normally receives the status `DeadlineExceeded`. If its response has unsent data, its stream is
     /// reset instead, because a status in the middle of a message would look like a broken response. The stream of a
     /// service call is always reset. After a reset, clients know the reason from their own deadline.
-    pub(super) fn expire(&mut self, key: Key) {
+    ///
+    /// Compat: a missed transfer deadline is an internal error. The client's deadline may still last, and etcd's Go client
+    /// would then answer `DeadlineExceeded` or `CANCEL` by sending the call again, even a write that has taken effect.
+    pub(super) fn expire(&mut self, key: Key, now: Instant) {
         let status = Status::deadline_exceeded();
         let has_unsent_data = self.connection.has_unsent_data(key);
         match self.connection.stream_data(key) {
             Some(Call::Fast(fast)) => {
                 fast.deadlines -= 1;
                 fast.code = Some(status.code);
-                if has_unsent_data {
+                if fast.transfer_deadline.is_some_and(|deadline| deadline <= now) {
+                    fast.code = Some(Code::Internal);
+                    self.connection.reset(key, Reason::INTERNAL_ERROR);
+                } else if has_unsent_data {
                     self.connection.reset(key, Reason::CANCEL);
                 } else {
                     self.finish_call(key, &status);

@@ -268,7 +268,7 @@ where
             .handle_timeouts()
             .map_err(|MissedDeadline(action)| Error::TimedOut { action })?;
         while let Some(key) = self.deadlines.pop_expired(now) {
-            self.expire(key);
+            self.expire(key, now);
         }
         self.remove_closed();
         Ok(())

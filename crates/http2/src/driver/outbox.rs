@@ -101,9 +101,10 @@ where
         let transfer_time_max =
             Duration::from_secs((parts.len() / RESPONSE_BYTES_PER_SECOND_MIN.get()) as u64);
         let timeout = self.options.stall_timeout.saturating_add(transfer_time_max);
-        let has_deadline = self.set_deadline(key, Some(timeout));
-        // `deadlines` counts the call's deadlines. The call already has one if the client has set a timeout.
-        fast_call(&mut self.connection, key).deadlines += u8::from(has_deadline);
+        let deadline = self.set_deadline(key, Some(timeout));
+        let fast = fast_call(&mut self.connection, key);
+        fast.deadlines += u8::from(deadline.is_some());
+        fast.transfer_deadline = deadline;
         self.connection.send_parts(key, parts);
     }
 

@@ -120,7 +120,7 @@ where
             (Some(Arc::clone(&body_queue)), Body::new(body_queue, content_length))
         };
         let responder = Responder::new(Arc::clone(&state));
-        let has_deadline = self.set_deadline(key, timeout);
+        let has_deadline = self.set_deadline(key, timeout).is_some();
         let stream_data = self.connection.stream_data(key).expect("the stream was just opened");
         *stream_data = Call::Service(ServiceCall { body_queue, state, has_deadline });
         let omit_body = request.method() == Method::HEAD;

@@ -351,7 +351,7 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
     // The message has 6 bytes. Its deadline is the stall timeout plus 3 seconds, for 6 bytes at 2 bytes per second.
     client.call(1, "/t.T/Parts", &ByteSequence::request(6, 6, 6)).await;
     let end = client.wait_for(|frame| frame.kind == RST_STREAM).await;
-    assert_eq!((Reason(end.number(0)), start.elapsed().as_secs()), (Reason::CANCEL, 13));
+    assert_eq!((Reason(end.number(0)), start.elapsed().as_secs()), (Reason::INTERNAL_ERROR, 13));
 }
 
 /// After its GOAWAY, the server waits for the client to close the connection. This client never does.

@@ -260,6 +260,25 @@ async fn a_deadline_before_the_first_part_is_reported_as_a_status() {
     assert_eq!(client.events.open_sequences.load(Ordering::SeqCst), 0);
 }
 
+/// While its deadline lasts, etcd's Go client sends a write again after `DeadlineExceeded` or `CANCEL`.
+#[tokio::test(start_paused = true)]
+async fn a_slow_transfer_does_not_look_like_the_deadline_of_the_client() {
+    for timeout in [&[][..], &[("grpc-timeout", "1H")]] {
+        for has_first_part in [false, true] {
+            let stall_timeout = Duration::from_secs(2);
+            let options = Options { turns: Turns::new(1), stall_timeout, ..Options::default() };
+            let mut client = client_with_options(&options, 10).await;
+            let turn = options.turns.clone().acquire().await;
+            let _turn = (!has_first_part).then_some(turn);
+            client.send(&frame(HEADERS, END_HEADERS, 1, &call_with(PARTS_PATH, timeout))).await;
+            client.send(&frame(DATA, END_STREAM, 1, &ByteSequence::request(100, 10, 100))).await;
+            let end = client.wait_for(|frame| frame.ends() || frame.kind == RST_STREAM).await;
+            assert_eq!((end.kind, end.number(0)), (RST_STREAM, Reason::INTERNAL_ERROR.0));
+            assert_eq!(client.events.open_calls(), 0);
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_very_slow_reader_is_reset() {
     let mut client = client(0).await;
@@ -277,7 +296,7 @@ async fn a_very_slow_reader_is_reset() {
             break end;
         }
     };
-    assert_eq!((end.kind, end.number(0)), (RST_STREAM, Reason::CANCEL.0));
+    assert_eq!((end.kind, end.number(0)), (RST_STREAM, Reason::INTERNAL_ERROR.0));
     let (received, took) = (data(&frames).len(), start.elapsed().as_secs());
     assert!((76..80).contains(&took), "after {took} s, and {received} bytes");
     assert_eq!(
