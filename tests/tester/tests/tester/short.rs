@@ -10,13 +10,14 @@ use tokio::time::timeout;
 
 #[test]
 fn a_cluster_has_no_violations_under_faults() {
-    let folder = tempfile::tempdir().unwrap();
+    let mut folder = tempfile::tempdir().unwrap();
     let report = format!("--report={}", folder.path().display());
     let faults = ["kill", "cut", "pause", "replace"];
     let faults_flag = format!("--faults={}", faults.join(","));
     let settings = Settings::parse_flags(&["--seconds=12", &faults_flag, &report]).unwrap();
     let outcome = run(&settings).unwrap();
-    assert_eq!(outcome.violations, 0, "see the violations above");
+    folder.disable_cleanup(outcome.violations > 0);
+    assert_eq!(outcome.violations, 0, "see {}", outcome.page.display());
     assert!(outcome.succeeded > 500, "{}", outcome.succeeded);
     let page = std::fs::read_to_string(outcome.page).unwrap();
     assert!(page.contains("No guarantee was violated."));
@@ -32,7 +33,7 @@ fn assert_faults(page: &str, faults: &[&str]) {
 
 #[test]
 fn disk_faults_clock_jumps_and_freezes_lose_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let mut folder = tempfile::tempdir().unwrap();
     let report = format!("--report={}", folder.path().display());
     let faults =
         ["full-disk", "read-only-disk", "failing-sync", "slow-sync", "clock", "pause", "freeze"];
@@ -45,7 +46,8 @@ fn disk_faults_clock_jumps_and_freezes_lose_nothing() {
         run(&Settings::parse_flags(&[&flags[..], &[&program]].concat())?)
     });
     let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, 0, "see the violations above");
+    folder.disable_cleanup(outcome.violations > 0);
+    assert_eq!(outcome.violations, 0, "see {}", outcome.page.display());
     let page = std::fs::read_to_string(outcome.page).unwrap();
     assert_faults(&page, &faults);
 }
