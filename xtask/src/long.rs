@@ -328,7 +328,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "large-cluster",
         property: "three members with 1 and 10 GB of pods do their daily work under load, next to etcd; one has 30 GB",
-        duration: "90 min",
+        duration: "70 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_LARGE_STORE=3x1 QUORATE_BIN=$PWD/target/release/quorate \

@@ -83,8 +83,10 @@ impl Load {
         Self { state, tasks }
     }
 
-    pub fn stop(&mut self) {
-        self.tasks.abort_all();
+    /// Stops the updates and the watches. The updates that were already sent can still be collected.
+    pub async fn stop(&mut self) {
+        self.tasks.shutdown().await;
+        self.state.lock().watched.clear();
     }
 
     /// Waits for the updates that were due since the last call, and for their events. Returns their latencies, and the

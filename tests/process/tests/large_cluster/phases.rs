@@ -12,6 +12,7 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{CompactionRequest, HashKvRequest, RangeRequest, SnapshotRequest};
 use futures_util::future::join_all;
 use quorate_process::{Cluster, Options, Program, Server, status, wait_for_status};
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -33,6 +34,9 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The same for etcd, which would need hours for a large store. It only has to run for longer than Quorate.
 const ETCD_PHASE_TIMEOUT: Duration = Duration::from_secs(150);
 
+/// Members are idle if they use less than a tenth of a processor for this time.
+const IDLE_PERIOD: Duration = Duration::from_secs(3);
+
 /// Fills a new cluster, and measures all phases.
 pub async fn run(program: &Program, members: usize, gigabytes: f64) -> Vec<Phase> {
     let options = Options::default().flag("--quota-backend-bytes=-1");
@@ -45,7 +49,7 @@ pub async fn run(program: &Program, members: usize, gigabytes: f64) -> Vec<Phase
     // The kernel would otherwise write the stores during the first phase.
     block_in_place(rustix::fs::sync);
     let load = start_load(&cluster, &objects).await;
-    let day = Day {
+    let mut day = Day {
         load,
         cluster,
         objects,
@@ -54,9 +58,13 @@ pub async fn run(program: &Program, members: usize, gigabytes: f64) -> Vec<Phase
         phases: Vec::new(),
     };
     tokio::select! {
-        phases = day.work() => phases,
-        () = meter.run() => panic!("the disk is too full: choose a smaller store"),
+        () = day.work() => {}
+        () = meter.run() => {
+            assert!(!program.is_quorate(), "the disk is too full: choose a smaller store");
+            println!("the disk is too full for etcd's remaining phases");
+        }
     }
+    day.phases
 }
 
 /// Returns the members that have clients.
@@ -81,13 +89,18 @@ struct Day {
 }
 
 impl Day {
-    async fn work(mut self) -> Vec<Phase> {
+    async fn work(&mut self) {
         let (leader, count) = (self.cluster.members[0].channel(), self.objects.count);
         let follower = serving(&self.cluster).last().expect("there is a member").channel();
         self.measure("updates alone", async |_| sleep(COMPACTION_PERIOD).await).await;
         self.measure("compaction", async |_| compact(&leader, count).await).await;
         let (mut compactions, compacting) = (JoinSet::new(), Arc::clone(&self.compacting));
+        // A compaction that never ends would hide the costs of all later phases.
+        let can_compact = self.phases.iter().all(|phase| phase.is_finished);
         compactions.spawn(async move {
+            if !can_compact {
+                return pending().await;
+            }
             loop {
                 sleep(COMPACTION_PERIOD).await;
                 let _turn = compacting.lock().await;
@@ -110,7 +123,6 @@ impl Day {
             }
         }
         assert!(compactions.try_join_next().is_none(), "the compactions succeed");
-        self.phases
     }
 
     async fn measure(&mut self, name: &str, work: impl AsyncFnOnce(&mut Self)) {
@@ -124,6 +136,9 @@ impl Day {
         let (seconds, reading) = (started.elapsed().as_secs_f64(), self.meter.read());
         // A short phase also has some updates.
         sleep(POLL_PERIOD).await;
+        if !is_finished {
+            self.load.stop().await;
+        }
         let (latencies, failed_updates) = self.load.collect().await;
         let phase = Phase {
             name: name.to_owned(),
@@ -137,6 +152,21 @@ impl Day {
         };
         println!("{phase}");
         self.phases.push(phase);
+        if !is_finished {
+            self.recover().await;
+        }
+    }
+
+    /// Waits until the members have completed the work of an unfinished phase, and starts the load again.
+    async fn recover(&mut self) {
+        let since = Instant::now();
+        while since.elapsed() < PHASE_TIMEOUT {
+            sleep(IDLE_PERIOD).await;
+            if self.meter.read().cpu < IDLE_PERIOD / 10 {
+                break;
+            }
+        }
+        self.load = start_load(&self.cluster, &self.objects).await;
     }
 
     fn last_member(&mut self) -> &mut Server {
@@ -146,7 +176,7 @@ impl Day {
     async fn restart(&mut self) {
         let is_alone = self.cluster.members.len() == 1;
         if is_alone {
-            self.load.stop();
+            self.load.stop().await;
         }
         block_in_place(|| self.last_member().stop());
         self.start_last_member().await;
