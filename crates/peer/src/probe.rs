@@ -1,6 +1,7 @@
 //! The prober of a peer: regularly checks whether the peer responds, and measures the round-trip time. The results are
-//! only used for log messages and a metric.
+//! used for the choice of the leader, for log messages and for a metric.
 
+use crate::local::{SERVER_FROM, header_value};
 use crate::peer_state::PeerState;
 use crate::raft::Traffic;
 use crate::url::PeerUrl;
@@ -49,6 +50,8 @@ pub(crate) async fn probe(peer: Arc<PeerState>) {
 async fn send_probe(peer: &PeerState, url: &PeerUrl) -> Result<(), String> {
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = Uri::from_static("/raft/probing");
+    // A relay between the members can then treat the probe like the messages whose round trip it measures.
+    request.headers_mut().insert(SERVER_FROM, header_value(&identity::format_id(peer.local.id)));
     let response = peer.pool.request(&peer.settings, url, request).await?;
     if response.status() != StatusCode::OK {
         return Err(format!("answered {}", response.status()));
@@ -62,10 +65,13 @@ async fn send_probe(peer: &PeerState, url: &PeerUrl) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::{probe, send_probe};
-    use crate::testing::{member, member_with_responses, server, unresponsive_member};
+    use crate::testing::{
+        member, member_served_by, member_with_responses, server, unresponsive_member,
+    };
     use std::sync::Arc;
     use std::time::Duration;
     use testkit::Logs;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::time::timeout;
     use tracing::Level;
 
@@ -96,6 +102,24 @@ mod tests {
             .await
             .expect_err("the prober runs until it is dropped");
         assert_eq!(logs.take(Level::WARN).len(), 2, "the first and the last failure are logged");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_names_its_sender() {
+        let (member, url) = member_served_by(&Arc::default(), |stream| async move {
+            let mut lines = BufReader::new(stream).lines();
+            let mut status = 400;
+            while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty())
+            {
+                if line.eq_ignore_ascii_case("x-server-from: 1") {
+                    status = 200;
+                }
+            }
+            let response =
+                format!("HTTP/1.1 {status} \r\nContent-Length: 11\r\n\r\n{{\"OK\":true}}");
+            lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+        });
+        assert_eq!(send_probe(&member, &url).await, Ok(()));
     }
 
     #[tokio::test]
