@@ -72,7 +72,7 @@ impl HistoryBuilder {
         let mut member = Member::new(server, expected, self.seed).await;
         // The copy has new ports, which members that join later must know.
         let (id, peer_urls) = (member.expected.id, vec![member.server.peer_url()]);
-        let update = member.request(pb::MemberUpdateRequest { id, peer_urls });
+        let update = member.change_request(pb::MemberUpdateRequest { id, peer_urls }).await;
         let response = ClusterClient::new(member.channel.clone()).member_update(update).await;
         response.expect("the URL of the member can change");
         member.set_member(id, false);

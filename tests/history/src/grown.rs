@@ -4,6 +4,7 @@ use crate::restarts::describe;
 use crate::{Expected, Member};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
+use api::etcdserverpb::kv_client::KvClient;
 use process::{Cluster, Options, Program, Server, TIMEOUT};
 use std::time::{Duration, Instant};
 use testkit::ports::free_address;
@@ -16,21 +17,33 @@ impl Member {
         ClusterClient::new(self.channel.clone())
     }
 
+    /// Returns the request for a membership change, once the member is ready for it.
+    ///
+    /// etcd 3.5.1 responds to a change before raft knows that it is applied. Until then, raft ignores the next change,
+    /// which never gets a response (etcd#14040). A linearizable read ends only after raft knows.
+    pub(crate) async fn change_request<T>(&self, change: T) -> Request<T> {
+        if !self.server.program().is_quorate() {
+            let read = self.request(pb::RangeRequest { key: "a".into(), ..Default::default() });
+            KvClient::new(self.channel.clone()).range(read).await.expect("the member serves reads");
+        }
+        self.request(change)
+    }
+
     /// Adds a learner that never starts, changes its URL in some cases, and removes it.
     pub(crate) async fn remove_learner(&mut self) {
         let id = self.add_learner(format!("http://{}", free_address())).await;
         if self.random.one_in(2) {
             let peer_urls = vec![format!("http://{}", free_address())];
-            let update = self.request(pb::MemberUpdateRequest { id, peer_urls });
+            let update = self.change_request(pb::MemberUpdateRequest { id, peer_urls }).await;
             self.cluster().member_update(update).await.expect("the member exists");
         }
-        let remove = self.request(pb::MemberRemoveRequest { id });
+        let remove = self.change_request(pb::MemberRemoveRequest { id }).await;
         self.cluster().member_remove(remove).await.expect("the member exists");
     }
 
     async fn add_learner(&self, peer_url: String) -> u64 {
         let learner = pb::MemberAddRequest { peer_urls: vec![peer_url], is_learner: true };
-        let added = self.cluster().member_add(self.request(learner)).await;
+        let added = self.cluster().member_add(self.change_request(learner).await).await;
         added
             .expect("a learner can be added")
             .into_inner()

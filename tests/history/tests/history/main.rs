@@ -76,3 +76,14 @@ async fn a_member_killed_after_the_removal_of_another_one_continues_alone() {
         member.verify().await;
     }
 }
+
+/// An old etcd ignores a change that follows another one too closely. That must not end a history.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn membership_changes_can_follow_each_other() {
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
+    let mut member = Member::start(&etcd, 3).await;
+    for _ in 0..300 {
+        member.perform(Event::Removal).await;
+    }
+    member.verify().await;
+}

@@ -65,12 +65,17 @@ fn run_member(release: &Release, data: &Path) {
         let id = response.pointer(path).unwrap_or_else(|| panic!("{path} in {response}"));
         id.as_u64().map(|id| format!("{id:x}")).unwrap()
     };
-    let added = ctl(&["member", "add", "gone", "--learner", "--peer-urls=http://127.0.0.1:1"]);
+    // Without a linearizable read in between, etcd 3.5.1 can ignore the second of two changes (etcd#14040).
+    let change = |words: &[&str]| {
+        ctl(&["get", "a"]);
+        ctl(words)
+    };
+    let added = change(&["member", "add", "gone", "--learner", "--peer-urls=http://127.0.0.1:1"]);
     let removed = hex(&added, "/member/ID");
-    ctl(&["member", "update", &removed, "--peer-urls=http://127.0.0.1:2,http://a:3"]);
-    ctl(&["member", "remove", &removed]);
+    change(&["member", "update", &removed, "--peer-urls=http://127.0.0.1:2,http://a:3"]);
+    change(&["member", "remove", &removed]);
     // Use another URL: the id depends on the URL and the second, and the id of a removed member cannot be used again.
-    ctl(&["member", "add", "new", "--learner", "--peer-urls=http://127.0.0.1:4"]);
+    change(&["member", "add", "new", "--learner", "--peer-urls=http://127.0.0.1:4"]);
     for (key, ttl) in [("a", "1000"), ("b", "70000"), ("c", "9000000000")] {
         let lease = hex(&ctl(&["lease", "grant", ttl]), "/ID");
         ctl(&["put", key, "value", &format!("--lease={lease}")]);
