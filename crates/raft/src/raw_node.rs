@@ -373,6 +373,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.is_single_voter_leader()
     }
 
+    /// Returns true if this node leads, and its last membership change is committed but not yet applied.
+    #[doc(hidden)]
+    pub fn is_applying_change(&self) -> bool {
+        self.raft.is_applying_change()
+    }
+
     /// Returns true if a snapshot from a leader is not yet stored. Its configuration is already in effect.
     pub fn has_unstable_snapshot(&self) -> bool {
         self.raft.log.unstable.snapshot.is_some()

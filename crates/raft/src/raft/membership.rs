@@ -55,6 +55,10 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
+    pub(crate) fn is_applying_change(&self) -> bool {
+        (self.log.applied + 1..=self.log.committed).contains(&self.pending_conf_index)
+    }
+
     /// Returns the reason why a change cannot be proposed now, if any. `pending_conf_index` is the highest index that
     /// can contain an earlier change, so the log must first be applied up to that index.
     fn rejection_reason(&self, change: &ConfChangeV2) -> Option<&'static str> {

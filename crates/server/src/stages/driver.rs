@@ -88,7 +88,7 @@ pub(crate) struct Driver {
     pub(super) raw: RawNode<LogStorage>,
     /// Proposals not yet passed to raft, with their request ids. A leader can delay them (`proposal_groups.rs`).
     proposals: Vec<(u64, Bytes)>,
-    /// Membership changes that wait for a leader.
+    /// Membership changes that wait until a leader can accept them.
     waiting_conf_changes: VecDeque<WaitingRequest<ConfChange>>,
     /// The leadership transfer for which the first of these changes waits.
     removal_transfer: Option<Transfer>,

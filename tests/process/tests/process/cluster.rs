@@ -455,3 +455,19 @@ async fn a_member_without_its_data_cannot_return_with_its_old_id() {
     assert_ne!(cluster_ids(&cluster).await[removed_member], id);
     cluster.equal_hashes().await;
 }
+
+/// A follower can respond to a change before the leader has applied it. Frequent snapshots make that more likely.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_accepts_one_membership_change_right_after_another() {
+    let cluster =
+        Cluster::start(&[subject(), subject(), subject()], &options().flag("--snapshot-count=5"));
+    let follower = (cluster.leader().await + 1) % 3;
+    let mut members = ClusterClient::new(cluster.members[follower].channel());
+    for number in 0..200 {
+        // The id of a removed member cannot return, and depends on the URL.
+        let peer_urls = vec![format!("http://127.0.1.{number}:1")];
+        let added = members.member_add(pb::MemberAddRequest { peer_urls, is_learner: true }).await;
+        let id = added.expect("the learner is added").into_inner().member.unwrap().id;
+        members.member_remove(pb::MemberRemoveRequest { id }).await.expect("it is removed");
+    }
+}

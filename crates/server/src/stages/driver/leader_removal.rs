@@ -21,13 +21,9 @@ impl Driver {
         let Some(removed) = removal.map(|change| change.node_id()) else { return false };
         let basic = self.raw.basic_status();
         let lead = basic.soft_state.lead;
-        if lead == raft::NONE || (lead == removed && self.request_transfer(lead)) {
-            return true;
-        }
-        // A new leader replaces a change with an empty entry until it has applied the entries of earlier terms.
-        let is_new_term = self.raw.term(self.applied) != Some(basic.hard_state.term());
-        basic.lead_transferee.is_some()
-            || (is_new_term && (lead == self.id || self.removal_transfer.is_some()))
+        lead == raft::NONE
+            || (lead == removed && self.request_transfer(lead))
+            || basic.lead_transferee.is_some()
     }
 
     /// Requests a transfer away from `lead`. Returns false if there is no successor, or the transfer has timed out.

@@ -3,14 +3,14 @@
 //! While there is no leader, the proposals of this member's clients wait until one is elected or the clients time out,
 //! as in etcd. Proposals that other members have forwarded, and proposals that arrive during a leadership transfer,
 //! wait too; etcd drops these two kinds. A membership change waits for a leader, but fails during a transfer,
-//! unless it is a removal (`leader_removal.rs`).
+//! unless it is forwarded or a removal (`leader_removal.rs`).
 //!
 //! A proposal is valid for one term if this member leads, or if its leader has promised to check terms (`hints.rs`). Terms
 //! never decrease along the log. So once an entry of a later term is applied, such a proposal has either had its result,
 //! or can never be committed, and `Waiters::take_lost` returns it for another attempt. Other leaders may forward a
 //! proposal to their successor, so its outcome is unknown (`lost_proposals.rs`).
 
-use super::removal_sync::decode_removal;
+use super::removal_sync::decode_change;
 use super::{Driver, Outbox, WaitingRequest};
 use crate::Error;
 use bytes::Bytes;
@@ -31,6 +31,9 @@ limits::limit! {
 
 /// A waiting proposal is withdrawn this many ticks before its timeout, so that its client learns that it has no effect.
 const WITHDRAWAL_TICKS: u64 = 2;
+
+/// The request id of a membership change that another member has forwarded. No client of this member waits for it.
+const FORWARDED: u64 = 0;
 
 impl Driver {
     /// Proposes an entry that only the leader may propose, such as the revocation of an expired lease. `id` identifies
@@ -64,19 +67,38 @@ impl Driver {
         delays
     }
 
+    /// Returns true if the first waiting membership change must wait longer.
+    ///
+    /// Raft replaces a change with an empty entry until the leader has applied the previous change and the entries of
+    /// earlier terms. A follower can be faster, so that its client already sends the next change. No change waits for an
+    /// uncommitted one of this term: each was checked without the other, so together they could cost the quorum.
+    fn delay_change(&mut self) -> bool {
+        if self.waiting_conf_changes.is_empty() {
+            return false;
+        }
+        let basic = self.raw.basic_status();
+        let is_new_term = self.raw.term(self.applied) != Some(basic.hard_state.term());
+        let is_too_early = self.raw.is_applying_change()
+            || (is_new_term
+                && (basic.soft_state.lead == self.id || self.removal_transfer.is_some()));
+        self.delay_removal() || (is_too_early && basic.lead_transferee.is_none())
+    }
+
     /// Passes the waiting membership changes and forwarded messages to raft, and then the proposals of this member's
     /// clients as one batch. All of them continue to wait while there is no leader. A leader can also delay the
     /// forwarded messages and the proposals briefly (`delay_or_start_group`).
     pub(super) fn propose(&mut self, out: &mut Outbox) {
         while self.lead != raft::NONE
-            && !self.delay_removal()
-            && let Some(WaitingRequest { id, content, .. }) = self.waiting_conf_changes.pop_front()
+            && !self.delay_change()
+            && let Some(&WaitingRequest { id, ref content, .. }) = self.waiting_conf_changes.front()
         {
             self.removal_transfer = None;
-            match self.raw.propose_conf_change(&content) {
+            match self.raw.propose_conf_change(content) {
                 Ok(()) => self.lost_proposals.proposal_accepted(id),
+                Err(raft::Error::ProposalDropped) if id == FORWARDED => break,
                 Err(error) => out.replies.push((id, Err(Error::Other(go::error_text(&error))))),
             }
+            self.waiting_conf_changes.pop_front();
         }
         // Reject the changes that exceed the limit.
         let kept_count = self.waiting_conf_changes.len().min(LEADERLESS_CHANGES_MAX.get());
@@ -155,10 +177,14 @@ impl Driver {
             }
         });
         let deadline = self.deadline_tick();
-        // A removal may have to wait for a leadership transfer. Its id is 0, because no client of this member waits.
+        // A membership change may have to wait (`delay_change`).
         message.entries.retain(|entry| {
-            let Some(content) = decode_removal(entry) else { return true };
-            self.waiting_conf_changes.push_back(WaitingRequest { id: 0, content, deadline });
+            let Some(content) = decode_change(entry) else { return true };
+            self.waiting_conf_changes.push_back(WaitingRequest {
+                id: FORWARDED,
+                content,
+                deadline,
+            });
             false
         });
         if message.entries.is_empty() {

@@ -38,7 +38,7 @@ impl RemovalSync {
 
     /// Records the removals among new entries of the log.
     pub(super) fn add_entries(&mut self, entries: &[Entry]) {
-        let removals = entries.iter().filter(|entry| decode_removal(entry).is_some());
+        let removals = entries.iter().filter(|entry| is_removal(entry));
         self.indexes.extend(removals.map(Entry::index));
     }
 
@@ -84,13 +84,17 @@ pub(crate) fn must_sync(append: &Message) -> bool {
     append.context() == SYNC_CONTEXT
 }
 
-/// Returns the change in an entry that removes a member.
-pub(super) fn decode_removal(entry: &Entry) -> Option<ConfChange> {
+/// Returns the membership change in an entry.
+pub(super) fn decode_change(entry: &Entry) -> Option<ConfChange> {
     if entry.r#type() != EntryType::EntryConfChange {
         return None;
     }
-    let change = ConfChange::decode(entry.data()).ok()?;
-    (change.r#type() == ConfChangeType::ConfChangeRemoveNode).then_some(change)
+    ConfChange::decode(entry.data()).ok()
+}
+
+fn is_removal(entry: &Entry) -> bool {
+    decode_change(entry)
+        .is_some_and(|change| change.r#type() == ConfChangeType::ConfChangeRemoveNode)
 }
 
 /// Marks an append for [`must_sync`]. Raft's own appends have no context.

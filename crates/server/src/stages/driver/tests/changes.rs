@@ -8,6 +8,8 @@
 
 use super::limits::change as remove_member;
 use super::*;
+use crate::requests::members::addition;
+use raftpb::EntryType;
 
 /// Returns a `MsgApp` from `leader` that contains the first entry of its term, and commits this entry.
 pub(super) fn first_entry(leader: u64, term: u64, index: u64) -> Input {
@@ -153,4 +155,63 @@ fn a_candidate_that_is_not_known_as_a_voter_learns_the_higher_term() {
             (MessageType::MsgVoteResp, 2, true)
         );
     }
+}
+
+/// Returns the addition of a learner, as member 2 forwards it.
+fn forwarded_addition(id: u64) -> Input {
+    let peer_urls = vec![format!("http://m{id}:2380")];
+    let learner = member::Member { id, peer_urls, is_learner: true, ..<_>::default() };
+    let (kind, data) = addition(&learner).to_entry();
+    let entries = vec![Entry { r#type: Some(kind.into()), data: Some(data), ..Entry::default() }];
+    Input::Step(Box::new(Message { term: None, entries, ..from_leader(MessageType::MsgProp) }))
+}
+
+fn changes_in_log(driver: &Driver) -> usize {
+    let entries = driver.raw.all_entries();
+    entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange).count()
+}
+
+/// Returns a leader that has applied the first entry of its term, and has an uncommitted change at index 3.
+fn leader_with_a_change() -> Driver {
+    let (mut driver, append) = leader();
+    settle(&mut driver, Input::Appended(Box::new(append)));
+    settle(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
+    settle(&mut driver, forwarded_addition(4));
+    driver
+}
+
+/// A follower can apply a change, and receive the next one from the same client, before the leader has applied it.
+#[test]
+fn a_change_waits_until_the_leader_has_applied_a_committed_one() {
+    let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
+    for next in [forwarded_addition(5), remove_member(4)] {
+        let mut driver = leader_with_a_change();
+        let mut out = step(&mut driver, response_from(2, MessageType::MsgAppResp, 3));
+        settle(&mut driver, next);
+        assert_eq!(driver.raft_state().last_index, 3);
+        let responses = out.applies.remove(0).responses;
+        settle(&mut driver, Input::Applied(Applied { index: 3, responses, ..<_>::default() }));
+        assert_eq!(changes_in_log(&driver), 2);
+    }
+}
+
+/// Each of two concurrent changes was checked without the other, so together they could cost the quorum.
+#[test]
+fn a_change_does_not_wait_for_an_uncommitted_one() {
+    let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
+    let mut driver = leader_with_a_change();
+    settle(&mut driver, forwarded_addition(5));
+    settle(&mut driver, response_from(2, MessageType::MsgAppResp, 4));
+    assert_eq!((driver.applied, changes_in_log(&driver)), (4, 1));
+}
+
+#[test]
+fn a_forwarded_change_waits_for_the_end_of_a_transfer() {
+    let (mut driver, append) = leader();
+    settle(&mut driver, Input::Appended(Box::new(append)));
+    settle(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
+    step(&mut driver, Input::TransferLead { to: 2 });
+    step(&mut driver, forwarded_addition(4));
+    let sent = settle(&mut driver, first_entry(2, 3, 3));
+    assert!(sent.iter().any(|message| message.r#type() == MessageType::MsgProp));
 }
