@@ -141,9 +141,10 @@ pub(super) fn handovers(checks: &mut Checks<'_>) {
                     format!("{} decided {ago} ago that another member should lead.", member.name()),
                 )
                 .evidence(&handover.reason)
-                .remedy(
-                    "If you did not expect this, check the disk and the network of that member.",
-                );
+                .remedy(format!(
+                    "If you did not expect this, check the --leader-priority, the disk and the network of {}.",
+                    member.name()
+                ));
         }
     }
 }
