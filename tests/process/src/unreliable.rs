@@ -27,7 +27,7 @@ struct Faults {
     seed: u64,
     /// The maximum delay of a read in milliseconds, for data to the server and to the client.
     delay_max: [u64; 2],
-    /// The largest number of bytes that are written at once.
+    /// The largest number of bytes that are written at once, within the first [`SPLIT_BYTES`] of each direction.
     piece_max: usize,
     /// The direction and the number of its bytes after which the proxy stops forwarding in both directions.
     end: Option<(Direction, usize)>,
@@ -45,6 +45,10 @@ enum Direction {
 
 /// The size of a read.
 const BUFFER_BYTES: usize = 64 << 10;
+
+/// The number of bytes after which reads are no longer split. Each piece costs a system call in every process on its
+/// way, so megabytes in tiny pieces would take minutes on a busy machine. Connections with an `end` forward less.
+const SPLIT_BYTES: usize = 128 << 10;
 
 impl UnreliableProxy {
     /// Starts a proxy on a free port of this machine, in front of `server`.
@@ -175,7 +179,8 @@ async fn copy(
         };
         let is_end = bytes.len() >= remaining;
         let read = if is_end && !faults.ends_after_read { remaining } else { bytes.len() };
-        if !relay.send(&bytes[..read], faults.piece_max).await {
+        let piece_max = if forwarded < SPLIT_BYTES { faults.piece_max } else { BUFFER_BYTES };
+        if !relay.send(&bytes[..read], piece_max).await {
             return false;
         }
         if is_end {
