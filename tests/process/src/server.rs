@@ -28,6 +28,8 @@ pub struct Options {
     pub with_failpoints: bool,
     /// Additional environment variables, such as `QUORATE_LIMITS`, which changes internal limits.
     pub env: Vec<(String, String)>,
+    /// The size of the data in a test with a large store. It extends the time limit of a start and of a stop.
+    pub store_mib: usize,
 }
 
 impl Options {
@@ -58,6 +60,12 @@ impl Options {
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.env.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Returns the time limit of a start or a stop. Either may write the whole store, and a disk that other machines
+    /// share can slow down to 1 MiB a second.
+    fn time_limit(&self) -> Duration {
+        TIMEOUT + Duration::from_secs(self.store_mib as u64)
     }
 
     fn name(&self) -> &str {
@@ -216,7 +224,7 @@ impl Server {
     /// Waits until the server logs that it is ready.
     ///
     /// # Panics
-    /// If it exits first or takes longer than [`TIMEOUT`]. The message contains its log.
+    /// If it exits first or exceeds its time limit. The message contains its log.
     pub fn wait_ready(&self) {
         let is_ready = self.becomes_ready();
         assert!(is_ready, "{} does not become ready; its log:\n{}", self.program.name, self.log());
@@ -225,7 +233,7 @@ impl Server {
     /// Like [`Server::wait_ready`], but returns false instead of a panic.
     #[must_use]
     pub fn becomes_ready(&self) -> bool {
-        self.log.wait(TIMEOUT, |state| state.is_ready || state.has_ended)
+        self.log.wait(self.options.time_limit(), |state| state.is_ready || state.has_ended)
             && self.log.state().is_ready
     }
 
@@ -302,9 +310,10 @@ impl Server {
     /// Waits until the process exits. After this, the server can be started again.
     ///
     /// # Panics
-    /// If it does not exit within [`TIMEOUT`]. The message contains its log.
+    /// If it does not exit within its time limit. The message contains its log.
     pub fn wait_for_exit(&mut self) {
-        assert!(self.exits_within(TIMEOUT), "the server does not exit; its log:\n{}", self.log());
+        let has_exited = self.exits_within(self.options.time_limit());
+        assert!(has_exited, "the server does not exit; its log:\n{}", self.log());
         let mut child = self.child.take().expect("the server was started");
         child.wait().expect("the exit status of a child process can be read");
     }

@@ -111,7 +111,8 @@ async fn a_killed_import_loses_no_data() {
     let Some(etcd) = Program::etcd("3.7.5") else { return };
     let mib: usize = setting("QUORATE_MOVE_MIB").unwrap_or(24);
     let kills: usize = setting("QUORATE_MOVE_KILLS").unwrap_or(5);
-    let options = Options::without_sync().flag("--quota-backend-bytes=17179869184");
+    let options = Options { store_mib: mib, ..Options::without_sync() };
+    let options = options.flag("--quota-backend-bytes=17179869184");
     let mut member = Server::start(&etcd, options);
     process::fill(&member, mib << 8, 4096).await;
     let before = state(&member).await;

@@ -132,7 +132,7 @@ const MEMORY_MAX_MIB: u64 = 130;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applied_entries_are_not_kept_in_memory_after_a_restart() {
-    let options = Options::without_sync();
+    let options = Options { store_mib: LARGE_MIB, ..Options::without_sync() };
     let mut old = tokio::task::block_in_place(|| Server::start(&subject(), options.clone()));
     fill(&old, (LARGE_MIB << 20) / VALUE_BYTES, VALUE_BYTES).await;
     tokio::task::block_in_place(|| {
