@@ -62,8 +62,8 @@ impl Options {
         self
     }
 
-    /// Returns the time limit of a start or a stop. Either may write the whole store, and a disk that other machines
-    /// share can slow down to 1 MiB a second.
+    /// Returns the time limit of a start or a stop. Either may write the whole store, so the limit allows for a disk
+    /// that writes only 1 MiB a second.
     fn time_limit(&self) -> Duration {
         TIMEOUT + Duration::from_secs(self.store_mib as u64)
     }
