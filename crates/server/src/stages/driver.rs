@@ -385,7 +385,8 @@ impl Driver {
         self.service.saw_commit(committed);
         self.service.tick(self.ticks, self.applied);
         self.flush_commit();
-        out.to_peers.extend(self.ack_coalescing.flush());
+        let unapplied_bytes = self.raw.storage().entries_bytes(self.applied, committed);
+        out.to_peers.extend(self.ack_coalescing.tick(unapplied_bytes));
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;

@@ -301,3 +301,33 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
         }
     }
 }
+
+#[test]
+fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
+    let _limit = ack_coalescing::UNAPPLIED_BYTES_MAX.set(1500);
+    let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
+    let mut applies = VecDeque::new();
+    // Receives and writes an entry of 1,000 bytes. Returns the acknowledgements up to the next tick.
+    let mut receive = |index: u64, commit: u64| {
+        let data = Some(vec![0; 1000].into());
+        let entries = vec![Entry { index: Some(index), term: Some(2), data, ..Entry::default() }];
+        let (log_term, commit) = (Some(if index == 2 { 1 } else { 2 }), Some(commit));
+        let append = from_leader(MessageType::MsgApp);
+        let append = Message { entries, index: Some(index - 1), log_term, commit, ..append };
+        let mut out = step(&mut driver, Input::Step(Box::new(append)));
+        let written = out.appends.drain(..).map(|write| Input::Appended(Box::new(write)));
+        driver.step(&mut written.chain([Input::Tick]).collect(), &mut out);
+        applies.extend(out.applies.drain(..));
+        acknowledged(&out)
+    };
+    assert_eq!([receive(2, 1), receive(3, 1)], [[2], [3]]);
+    assert_eq!(receive(4, 4), [4], "entries that are not committed do not count");
+    assert_eq!([receive(5, 5), receive(6, 6)], [[0; 0]; 2]);
+
+    while let Some(Message { entries, responses, .. }) = applies.pop_front() {
+        let index = entries.last().unwrap().index();
+        let applied = Input::Applied(Applied { index, responses, ..<_>::default() });
+        applies.extend(step(&mut driver, applied).applies);
+    }
+    assert_eq!(acknowledged(&step(&mut driver, Input::Tick)), [6]);
+}
