@@ -49,8 +49,8 @@ impl World {
         };
         let mut mishaps: BTreeMap<_, _> = (0..count).map(draw).collect();
         if matches!(repeated, Removal) {
-            // Only a second removal makes the data of the first one superfluous.
-            mishaps.extend([(60, Removal), (130, Removal)]);
+            // Only a second removal makes the data of the first one superfluous, and a removal can fail.
+            mishaps.extend([40, 90, 140, 190].map(|time| (time, Removal)));
         }
         mishaps
     }
