@@ -79,6 +79,11 @@ limits::limit! {
     /// Maximum number of batches of committed entries that wait for the apply stage; a higher limit would only use more
     /// memory. Further ones wait in the driver as a single batch.
     pub(crate) const APPLIES_MAX: usize = 64, random_min 1;
+    /// Bytes of committed entries that wait for the apply stage, above which a member has a *backlog*. A store can be
+    /// slower than the log, and entries stay in memory until they are applied. So a leader with a backlog appends no
+    /// proposals, and a follower acknowledges nothing, which stops the leader at its limit of entries in flight. Only
+    /// committed entries count, because a member can apply them without any other member.
+    const UNAPPLIED_BYTES_MAX: u64 = 128 << 20, random_min 1;
 }
 
 /// The raft node of a member, and the requests that wait for it.
@@ -93,7 +98,7 @@ pub(crate) struct Driver {
     /// The leadership transfer for which the first of these changes waits.
     removal_transfer: Option<Transfer>,
     removal_sync: RemovalSync,
-    /// Proposals that wait for a leader, or for the end of a leadership transfer.
+    /// Proposals that wait for a leader, or for the end of a leadership transfer or of this leader's backlog.
     waiting_proposals: VecDeque<WaitingRequest<Bytes>>,
     /// Forwarded proposals that wait for a leader or for the next group, each with the tick after which it is dropped.
     waiting_forwards: VecDeque<(u64, Message)>,
@@ -105,6 +110,8 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
+    /// Whether more than [`UNAPPLIED_BYTES_MAX`] waited at the last tick.
+    has_backlog: bool,
     /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
     /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.
@@ -172,6 +179,7 @@ impl Driver {
             confirmed_reads: BTreeMap::new(),
             request_ticks,
             applied,
+            has_backlog: false,
             local_reads_from: None,
             commit_coalescing,
             waiting_appends: VecDeque::new(),
@@ -385,8 +393,11 @@ impl Driver {
         self.service.saw_commit(committed);
         self.service.tick(self.ticks, self.applied);
         self.flush_commit();
-        let unapplied_bytes = self.raw.storage().entries_bytes(self.applied, committed);
-        out.to_peers.extend(self.ack_coalescing.tick(unapplied_bytes));
+        self.has_backlog =
+            self.raw.storage().entries_bytes(self.applied, committed) > UNAPPLIED_BYTES_MAX.get();
+        if !self.has_backlog {
+            out.to_peers.extend(self.ack_coalescing.flush());
+        }
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;
@@ -532,7 +543,7 @@ impl Driver {
                     if let Some(snapshot) = &message.snapshot {
                         self.log_retention.transfer_started(to, snapshot.index(), self.ticks);
                     }
-                    out.to_peers.extend(self.ack_coalescing.filter(message));
+                    out.to_peers.extend(self.ack_coalescing.filter(message, self.has_backlog));
                 }
             }
         }
@@ -574,7 +585,7 @@ impl Driver {
             if message.to() == self.id {
                 self.step_raft(message);
             } else {
-                out.to_peers.extend(self.ack_coalescing.filter(message));
+                out.to_peers.extend(self.ack_coalescing.filter(message, self.has_backlog));
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Delays a follower's acknowledgements (`MsgAppResp`) that contain no new information, or that invite more entries than
-//! its memory should hold.
+//! Delays a follower's acknowledgements (`MsgAppResp`) that contain no new information.
 //!
 //! A leader announces a new commit index with an empty append. The follower's acknowledgement of this append repeats
 //! the index that it has already acknowledged. Such repeated acknowledgements are half of all messages from followers,
@@ -9,17 +8,8 @@
 //! Rejections, and the first acknowledgement of an index, are still sent at once. The leader needs a repeated
 //! acknowledgement only if it does not know which entries the follower has (raft's state `Probe`). In that case, the
 //! leader waits for at most one more tick.
-//!
-//! A follower that catches up can write its log faster than it applies the entries, which stay in memory until then.
-//! While too many of them wait, it acknowledges nothing, so the leader stops at its limit of entries in flight. Only
-//! committed entries count, because the follower can apply them without any acknowledgement.
 
 use raftpb::{Message, MessageType};
-
-limits::limit! {
-    /// Bytes of committed entries that wait for the apply stage, above which a follower acknowledges no entries.
-    pub(super) const UNAPPLIED_BYTES_MAX: u64 = 128 << 20, random_min 1;
-}
 
 /// The last acknowledgements that this member has sent as a follower.
 #[derive(Debug, Default)]
@@ -31,8 +21,6 @@ pub(super) struct AckCoalescing {
     delayable_index: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,
-    /// Whether more than [`UNAPPLIED_BYTES_MAX`] waited at the last tick.
-    has_backlog: bool,
 }
 
 impl AckCoalescing {
@@ -44,12 +32,13 @@ impl AckCoalescing {
         }
     }
 
-    /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `tick` instead.
-    pub(super) fn filter(&mut self, message: Message) -> Option<Message> {
+    /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `flush` instead, and
+    /// so is the highest one of a member that `has_backlog` (`UNAPPLIED_BYTES_MAX`).
+    pub(super) fn filter(&mut self, message: Message, has_backlog: bool) -> Option<Message> {
         if message.r#type() != MessageType::MsgAppResp || message.reject() {
             return Some(message);
         }
-        if self.has_backlog {
+        if has_backlog {
             let position = |ack: &Message| (ack.term(), ack.index());
             self.delayed = self.delayed.take().into_iter().chain([message]).max_by_key(position);
             return None;
@@ -63,9 +52,9 @@ impl AckCoalescing {
         Some(message)
     }
 
-    /// Returns the delayed acknowledgement, unless a newer one has been sent or too many entries wait.
-    pub(super) fn tick(&mut self, unapplied_bytes: u64) -> Option<Message> {
-        self.has_backlog = unapplied_bytes > UNAPPLIED_BYTES_MAX.get();
-        self.delayed.take_if(|_| !self.has_backlog)
+    /// Returns the delayed acknowledgement, unless a newer one has been sent. The driver calls this at each tick
+    /// without a backlog.
+    pub(super) fn flush(&mut self) -> Option<Message> {
+        self.delayed.take()
     }
 }

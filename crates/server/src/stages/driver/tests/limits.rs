@@ -304,7 +304,7 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
 
 #[test]
 fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
-    let _limit = ack_coalescing::UNAPPLIED_BYTES_MAX.set(1500);
+    let _limit = UNAPPLIED_BYTES_MAX.set(1500);
     let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
     let mut applies = VecDeque::new();
     // Receives and writes an entry of 1,000 bytes. Returns the acknowledgements up to the next tick.
@@ -330,4 +330,26 @@ fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
         applies.extend(step(&mut driver, applied).applies);
     }
     assert_eq!(acknowledged(&step(&mut driver, Input::Tick)), [6]);
+}
+
+#[test]
+fn a_leader_appends_nothing_while_too_many_entries_wait_to_be_applied() {
+    let _limit = UNAPPLIED_BYTES_MAX.set(1000);
+    let mut driver = leader_without_outstanding_entries();
+    let written = step(&mut driver, forwarded(&"k".repeat(1000))).appends;
+    let index = driver.raw.last_index();
+    let mut inputs: Vec<_> =
+        written.into_iter().map(|write| Input::Appended(Box::new(write))).collect();
+    inputs.extend([2, 3].map(|from| response_from(from, MessageType::MsgAppResp, index)));
+    let mut out = Outbox::default();
+    driver.step(&mut inputs, &mut out);
+    let responses = out.applies.into_iter().flat_map(|batch| batch.responses).collect();
+
+    for input in [Input::Tick, forwarded("a"), Input::Propose { id: 7, data: request("b") }] {
+        step(&mut driver, input);
+    }
+    assert_eq!(driver.raw.last_index(), index);
+    step(&mut driver, Input::Applied(Applied { index, responses, ..<_>::default() }));
+    step(&mut driver, Input::Tick);
+    assert_eq!(driver.raw.last_index(), index + 2);
 }
