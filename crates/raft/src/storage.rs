@@ -40,6 +40,12 @@ pub trait Storage {
     /// [`StorageError::Unavailable`] if `high` is greater than `last_index + 1`.
     fn entries(&self, low: u64, high: u64, size_max: u64) -> Result<Vec<Entry>, StorageError>;
 
+    /// Returns true if a leader should send the entries from `low` on only after the follower's next response. It would
+    /// otherwise read a whole window of entries at once, and handle no message while it waits for a slow disk.
+    fn defers_entries(&self, _low: u64) -> bool {
+        false
+    }
+
     /// Returns the term of the entry at `index`. The lowest valid index is `first_index - 1`, the last compacted entry.
     ///
     /// # Errors

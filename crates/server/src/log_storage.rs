@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::{MemoryStorage, Storage, StorageError};
 use raftpb::{ConfState, Entry, HardState, Snapshot};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -19,6 +20,8 @@ use vfs::{File, Fs, OpenMode};
 limits::limit! {
     /// Bytes of spilled entries that are written and read at once. Raft waits for each read.
     const SPILLED_CHUNK_BYTES: u64 = 256 << 10, random_min 1;
+    /// Bytes of spilled entries after which a step of the driver reads no more, because all requests wait for the step.
+    pub(crate) const STEP_READ_BYTES_MAX: usize = 1 << 20, random_min 1;
     /// Free bytes that a disk keeps, in addition to the size of the file with the spilled entries.
     const SPILL_FREE_BYTES_MIN: u64 = 1 << 30, random_min 1;
 }
@@ -30,6 +33,8 @@ pub(crate) struct LogStorage {
     /// The disk and the path for the file. Without them, nothing is spilled.
     place: Option<(Arc<dyn Fs>, PathBuf)>,
     spilled: Option<Spilled>,
+    /// The bytes that were read from the file in this step of the driver.
+    step_read_bytes: Cell<usize>,
 }
 
 #[derive(Debug)]
@@ -59,6 +64,10 @@ impl LogStorage {
 
     pub(crate) fn allow_spilling(&mut self, fs: Arc<dyn Fs>, path: PathBuf) {
         self.place = Some((fs, path));
+    }
+
+    pub(crate) fn start_step(&self) {
+        self.step_read_bytes.set(0);
     }
 
     /// Replaces the whole log with a snapshot, unless the existing one is as new.
@@ -176,6 +185,7 @@ impl Storage for LogStorage {
         let Some((spilled, chunk)) = self.spilled_chunk(low) else {
             return self.memory.entries(low, high, size_max);
         };
+        self.step_read_bytes.update(|bytes| bytes + chunk.bytes);
         let mut entries = spilled.read(chunk).map_err(|error| {
             tracing::warn!(
                 error = go::error_text(&error),
@@ -190,6 +200,10 @@ impl Storage for LogStorage {
             is_requested && (size <= size_max || entry.index() == low)
         });
         Ok(entries)
+    }
+
+    fn defers_entries(&self, low: u64) -> bool {
+        self.spilled_chunk(low).is_some() && self.step_read_bytes.get() >= STEP_READ_BYTES_MAX.get()
     }
 
     #[inline]

@@ -104,7 +104,7 @@ impl<S: Storage> Raft<S> {
         // The window limits the appends in flight. A full window pauses the follower, but each heartbeat response ends
         // the pause for one append. That append has no entries, and still transfers the commit index.
         let window_open = member.state != ProgressState::Replicate || !member.inflights.is_full();
-        let entries = if window_open {
+        let entries = if window_open && !self.log.storage.defers_entries(member.next) {
             match self.log.entries(member.next, self.config.max_size_per_msg) {
                 Some(entries) => entries,
                 None => return self.maybe_send_snapshot(id),

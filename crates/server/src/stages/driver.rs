@@ -232,6 +232,7 @@ impl Driver {
 
     /// Runs one step of the driver: processes all inputs in `inbox`, and adds the resulting work to `out`.
     pub(crate) fn step(&mut self, inbox: &mut Vec<Input>, out: &mut Outbox) {
+        self.raw.storage().start_step();
         for input in inbox.drain(..) {
             self.handle(input, out);
         }

@@ -1,6 +1,7 @@
 //! Tests of the log that a leader retains for the recipient of a snapshot.
 
 use super::*;
+use crate::log_storage::STEP_READ_BYTES_MAX;
 use crate::stages::log_retention::RETAINED_LOG_BYTES_MAX;
 
 #[test]
@@ -51,7 +52,8 @@ fn the_log_is_retained_for_the_recipient_of_a_snapshot_until_it_has_caught_up() 
 }
 
 #[test]
-fn the_recipient_of_a_snapshot_gets_more_entries_than_fit_into_memory() {
+fn the_recipient_of_a_snapshot_gets_more_entries_than_fit_into_memory_in_short_steps() {
+    let _step = STEP_READ_BYTES_MAX.set(10_000);
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let _limits =
         (log_compaction::UNSPILLED_LOG_BYTES_MAX.set(5000), RETAINED_LOG_BYTES_MAX.set(20_000));
@@ -76,6 +78,8 @@ fn the_recipient_of_a_snapshot_gets_more_entries_than_fit_into_memory() {
     let (mut matched, last) = (sent, driver.raft_state().last_index);
     let mut appends =
         VecDeque::from(settle(&mut driver, response_from(2, MessageType::MsgAppResp, matched)));
+    let read_at_once: usize = appends.iter().map(|append| append.entries.len()).sum();
+    assert!((1..=10).contains(&read_at_once), "{read_at_once} entries");
     while let Some(append) = appends.pop_front() {
         assert_eq!(append.snapshot, None);
         if append.to() == 2 && !append.entries.is_empty() {
