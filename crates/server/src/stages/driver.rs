@@ -16,6 +16,7 @@
 //! - proposals that arrive without a leader wait for one, and no request enters the log twice (`proposals.rs`).
 
 mod ack_coalescing;
+mod backlog;
 mod commit_coalescing;
 mod disk_stall;
 mod fast_election;
@@ -79,11 +80,6 @@ limits::limit! {
     /// Maximum number of batches of committed entries that wait for the apply stage; a higher limit would only use more
     /// memory. Further ones wait in the driver as a single batch.
     pub(crate) const APPLIES_MAX: usize = 64, random_min 1;
-    /// Bytes of committed entries that wait for the apply stage, above which a member has a *backlog*. A store can be
-    /// slower than the log, and entries stay in memory until they are applied. So a leader with a backlog appends no
-    /// proposals, and a follower acknowledges nothing, which stops the leader at its limit of entries in flight. Only
-    /// committed entries count, because a member can apply them without any other member.
-    const UNAPPLIED_BYTES_MAX: u64 = 128 << 20, random_min 1;
 }
 
 /// The raft node of a member, and the requests that wait for it.
@@ -110,7 +106,7 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    /// Whether more than [`UNAPPLIED_BYTES_MAX`] waited at the last tick.
+    /// Whether too many entries waited for the apply stage at the last tick (`backlog.rs`).
     has_backlog: bool,
     /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
@@ -394,11 +390,7 @@ impl Driver {
         self.service.saw_commit(committed);
         self.service.tick(self.ticks, self.applied);
         self.flush_commit();
-        self.has_backlog =
-            self.raw.storage().entries_bytes(self.applied, committed) > UNAPPLIED_BYTES_MAX.get();
-        if !self.has_backlog {
-            out.to_peers.extend(self.ack_coalescing.flush());
-        }
+        self.check_backlog(committed, out);
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;

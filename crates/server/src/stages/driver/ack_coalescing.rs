@@ -33,7 +33,7 @@ impl AckCoalescing {
     }
 
     /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `flush` instead, and
-    /// so is the highest one of a member that `has_backlog` (`UNAPPLIED_BYTES_MAX`).
+    /// so is the highest one of a member that `has_backlog` (`backlog.rs`).
     pub(super) fn filter(&mut self, message: Message, has_backlog: bool) -> Option<Message> {
         if message.r#type() != MessageType::MsgAppResp || message.reject() {
             return Some(message);

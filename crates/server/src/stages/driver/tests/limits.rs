@@ -304,7 +304,7 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
 
 #[test]
 fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
-    let _limit = UNAPPLIED_BYTES_MAX.set(1500);
+    let _limit = backlog::UNAPPLIED_BYTES_MAX.set(1500);
     let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
     let mut applies = VecDeque::new();
     // Receives and writes an entry of 1,000 bytes. Returns the acknowledgements up to the next tick.
@@ -334,7 +334,7 @@ fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
 
 #[test]
 fn a_leader_appends_nothing_while_too_many_entries_wait_to_be_applied() {
-    let _limit = UNAPPLIED_BYTES_MAX.set(1000);
+    let _limit = backlog::UNAPPLIED_BYTES_MAX.set(1000);
     let mut driver = leader_without_outstanding_entries();
     let written = step(&mut driver, forwarded(&"k".repeat(1000))).appends;
     let index = driver.raw.last_index();
