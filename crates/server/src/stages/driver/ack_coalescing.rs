@@ -8,6 +8,8 @@
 //! Rejections, and the first acknowledgement of an index, are still sent at once. The leader needs a repeated
 //! acknowledgement only if it does not know which entries the follower has (raft's state `Probe`). In that case, the
 //! leader waits for at most one more tick.
+//!
+//! A follower with a backlog also delays first acknowledgements (`backlog.rs`).
 
 use raftpb::{Message, MessageType};
 

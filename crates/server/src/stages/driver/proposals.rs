@@ -106,9 +106,9 @@ impl Driver {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
         let deadline = self.deadline_tick().saturating_sub(WITHDRAWAL_TICKS);
-        let is_full = self.lead == self.id && self.has_backlog;
+        let leader_has_backlog = self.lead == self.id && self.has_backlog;
         // Proposals must not overtake a removal that waits for a transfer: `lost_proposals` would then fail the removal.
-        if self.lead == raft::NONE || is_full || self.removal_transfer.is_some() {
+        if self.lead == raft::NONE || leader_has_backlog || self.removal_transfer.is_some() {
             self.proposal_groups.reset();
             for (id, content) in std::mem::take(&mut self.proposals) {
                 self.wait_for_leader(WaitingRequest { id, content, deadline }, out);
