@@ -50,6 +50,7 @@ pub(crate) use self::io::{Applied, Input, LogPositions, Outbox, RaftState};
 pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
+use self::backlog::Backlog;
 use self::commit_coalescing::CommitCoalescing;
 use self::disk_stall::DiskStall;
 use self::late_sync::LateSync;
@@ -106,8 +107,7 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    /// Whether too many entries waited for the apply stage at the last tick (`backlog.rs`).
-    has_backlog: bool,
+    backlog: Backlog,
     /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
     /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.
@@ -175,7 +175,7 @@ impl Driver {
             confirmed_reads: BTreeMap::new(),
             request_ticks,
             applied,
-            has_backlog: false,
+            backlog: Backlog::default(),
             local_reads_from: None,
             commit_coalescing,
             waiting_appends: VecDeque::new(),
@@ -536,7 +536,7 @@ impl Driver {
                     if let Some(snapshot) = &message.snapshot {
                         self.log_retention.transfer_started(to, snapshot.index(), self.ticks);
                     }
-                    out.to_peers.extend(self.ack_coalescing.filter(message, self.has_backlog));
+                    out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.exists));
                 }
             }
         }
@@ -578,7 +578,7 @@ impl Driver {
             if message.to() == self.id {
                 self.step_raft(message);
             } else {
-                out.to_peers.extend(self.ack_coalescing.filter(message, self.has_backlog));
+                out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.exists));
             }
         }
     }

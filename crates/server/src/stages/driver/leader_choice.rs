@@ -136,12 +136,12 @@ impl Driver {
         let best = ranking::best(candidates);
         placement.term.challenger = known.or(best.map(|best| (best.id, now)));
         let Some(((_, since), best)) = placement.term.challenger.zip(best) else { return };
-        let has_backlog = placement
+        let is_behind = placement
             .fresh_report(best.id, now)
             .is_none_or(|report| report.received < placement.term.earlier_commit);
         if now < since + placement.links.silence_max + ADVANTAGE_MARGIN
             || now < placement.paused_until
-            || has_backlog
+            || is_behind
         {
             if self.ticks.is_multiple_of(self.raw.election_ticks().into()) {
                 placement.term.earlier_commit = committed;

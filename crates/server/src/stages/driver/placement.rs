@@ -38,7 +38,7 @@ pub(super) struct Leadership {
     pub reports: BTreeMap<u64, Report>,
     /// The member that is better than the leader, and since when.
     pub challenger: Option<(u64, Duration)>,
-    /// The commit index of up to an election timeout ago. A member that lacks it has a backlog.
+    /// The commit index of up to an election timeout ago. A member that lacks it is behind.
     pub earlier_commit: u64,
     pub undelivered: Option<Undelivered>,
     /// The other voters, the nearest one first.

@@ -106,7 +106,7 @@ impl Driver {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
         let deadline = self.deadline_tick().saturating_sub(WITHDRAWAL_TICKS);
-        let leader_has_backlog = self.lead == self.id && self.has_backlog;
+        let leader_has_backlog = self.lead == self.id && self.backlog.exists;
         // Proposals must not overtake a removal that waits for a transfer: `lost_proposals` would then fail the removal.
         if self.lead == raft::NONE || leader_has_backlog || self.removal_transfer.is_some() {
             self.proposal_groups.reset();

@@ -31,7 +31,9 @@ impl Advantage {
             )
         };
         match self {
-            Self::Fit => "it had damage, or its entries had reached nobody".to_owned(),
+            Self::Fit => {
+                "it had damage or a slow store, or its entries had reached nobody".to_owned()
+            }
             Self::ReachesMore => compare("reached", " voters", |standing| standing.reached),
             Self::Priority => {
                 compare("has the --leader-priority", "", |standing| standing.priority)

@@ -1,7 +1,8 @@
 //! Tests of the limits of the driver. Most of them fill a queue to its limit, and then add more requests or entries.
 
 use super::*;
-use crate::simulated::testing::put;
+use crate::simulated::Stage;
+use crate::simulated::testing::{SingleMember, put};
 use crate::stages::driver::log_compaction::{CAUGHT_UP_LOG_BYTES_MAX, COMPACTED_LOG_BYTES_MAX};
 use crate::stages::driver::proposals::{
     LEADERLESS_CHANGES_MAX, LEADERLESS_FORWARDS_MAX, LEADERLESS_PROPOSALS_MAX,
@@ -304,7 +305,7 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
 
 #[test]
 fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
-    let _limit = backlog::UNAPPLIED_BYTES_MAX.set(1500);
+    let _limit = backlog::BACKLOG_BYTES_MAX.set(1500);
     let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
     let mut applies = VecDeque::new();
     // Receives and writes an entry of 1,000 bytes. Returns the acknowledgements up to the next tick.
@@ -334,7 +335,7 @@ fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
 
 #[test]
 fn a_leader_appends_nothing_while_too_many_entries_wait_to_be_applied() {
-    let _limit = backlog::UNAPPLIED_BYTES_MAX.set(1000);
+    let _limit = backlog::BACKLOG_BYTES_MAX.set(1000);
     let mut driver = leader_without_outstanding_entries();
     let written = step(&mut driver, forwarded(&"k".repeat(1000))).appends;
     let index = driver.raw.last_index();
@@ -352,4 +353,26 @@ fn a_leader_appends_nothing_while_too_many_entries_wait_to_be_applied() {
     step(&mut driver, Input::Applied(Applied { index, responses, ..<_>::default() }));
     step(&mut driver, Input::Tick);
     assert_eq!(driver.raw.last_index(), index + 2);
+}
+
+#[test]
+fn a_write_waits_until_the_store_has_written_the_earlier_ones() {
+    let _limit = backlog::BACKLOG_BYTES_MAX.set(1000);
+    let mut single = SingleMember::start(Config::default());
+    // Runs a tick and the stages of a write, but not the store.
+    let run = |single: &mut SingleMember| {
+        single.member.tick();
+        for stage in [Stage::Driver, Stage::Log, Stage::Driver, Stage::Apply, Stage::Driver] {
+            single.run(stage);
+        }
+    };
+    let first = single.submit(put("first", &"v".repeat(1000)));
+    run(&mut single);
+    assert!(first.try_recv().is_ok());
+    let second = single.submit(put("second", "v"));
+    run(&mut single);
+    assert!(second.try_recv().is_err());
+    single.sync_store();
+    run(&mut single);
+    assert!(second.try_recv().is_ok());
 }

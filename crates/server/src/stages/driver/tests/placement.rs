@@ -114,6 +114,20 @@ fn the_leadership_leaves_a_member_with_slow_links_or_a_cut_one() {
 }
 
 #[test]
+fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_none() {
+    for (slow_members, seconds, stays) in [(1, 15, false), (1, 2, true), (3, 60, true)] {
+        let mut three = Three::start([0; 3]);
+        for (bytes, seconds) in [(1 << 30, seconds), (0, 30)] {
+            for driver in &mut three.drivers[..slow_members] {
+                driver.set_unwritten_bytes(bytes);
+            }
+            three.run(seconds, |_, _, _| FAST);
+        }
+        assert_eq!(three.transfers.is_empty(), stays, "{slow_members} members, {seconds} s");
+    }
+}
+
+#[test]
 fn the_distant_or_missing_follower_is_the_one_that_may_delay_its_writes() {
     for (fault, bad, good) in [(Link::Millis(3), 2, 3), (Link::Millis(3), 3, 2), (Link::Cut, 2, 3)]
     {
