@@ -18,25 +18,30 @@ const QUIET_FACTOR: f64 = 0.1;
 /// An earlier change of the leader is no longer news.
 const HANDOVER_SECONDS_MAX: f64 = 3600.0;
 
+impl Member {
+    /// Returns the average time of its recent syncs, or infinity if it has reported nothing.
+    fn sync_seconds(&self) -> f64 {
+        let facts = self.observation.as_ref().ok().and_then(|found| found.facts.as_ref());
+        facts.map_or(f64::INFINITY, |facts| facts.sync_seconds / facts.syncs.max(1.0))
+    }
+}
+
 impl Finding {
-    /// Adds the command that makes another member the leader, if `slow` leads.
-    fn suggest_transfer<'a>(
-        &mut self,
-        slow: &Member,
-        mut others: impl Iterator<Item = &'a Member>,
-    ) {
+    /// Adds the command that makes the member with the fastest disk the leader, if `slow` leads.
+    fn suggest_transfer<'a>(&mut self, slow: &Member, others: impl Iterator<Item = &'a Member>) {
         let is_leader = slow
             .observation
             .as_ref()
             .is_ok_and(|found| found.status.leader == slow.info.id && !found.url.is_empty());
         // The slow leader also makes the calls of the others slow, so these prove nothing here.
-        if let Some(other) = others.find(|other| {
+        let eligible = others.filter(|other| {
             is_leader
                 && other.info.id != slow.info.id
                 && !other.info.is_learner
                 && other.observation.is_ok()
                 && other.damage().is_none()
-        }) {
+        });
+        if let Some(other) = eligible.min_by(|a, b| a.sync_seconds().total_cmp(&b.sync_seconds())) {
             self.remedy +=
                 &format!(" Until then, let {} lead. Writes wait for a moment:", other.name());
             self.command(format!("move-leader {:x}", other.info.id));
@@ -50,7 +55,7 @@ pub(super) fn disks(checks: &mut Checks<'_>) {
         .facts()
         .partition(|(_, _, facts)| facts.sync_seconds > facts.syncs * threshold * ADVICE_FACTOR);
     for (member, _, facts) in slow {
-        let average = facts.sync_seconds / facts.syncs.max(1.0);
+        let average = member.sync_seconds();
         checks
             .add(
                 "slow-disk",

@@ -122,6 +122,19 @@ fn only_a_lasting_trouble_is_a_problem() {
 }
 
 #[test]
+fn a_leader_with_slow_links_is_not_replaced_by_a_member_with_a_slow_disk() {
+    let mut cluster = cluster(|found, facts| {
+        found.url = "http://m1:2379".into();
+        facts.links.iter_mut().for_each(|link| link.round_trip_seconds = 1.0);
+    });
+    let facts = cluster.members[1].observation.as_mut().unwrap().facts.as_mut().unwrap();
+    (facts.syncs, facts.sync_seconds) = (1.0, 1.0);
+    let findings = cluster.report(&Thresholds::default()).findings;
+    let links = findings.iter().find(|finding| finding.check == "slow-link").unwrap();
+    assert_eq!(links.command, "move-leader 3");
+}
+
+#[test]
 fn a_recent_handover_is_advice() {
     let handover = |seconds_ago| {
         findings(move |_, facts| {
