@@ -53,7 +53,7 @@ fn the_log_is_retained_for_the_recipient_of_a_snapshot_until_it_has_caught_up() 
 
 #[test]
 fn the_recipient_of_a_snapshot_gets_more_entries_than_fit_into_memory_in_short_steps() {
-    let _step = STEP_READ_BYTES_MAX.set(10_000);
+    let _step = STEP_READ_BYTES_MAX.set(3000);
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let _limits =
         (log_compaction::UNSPILLED_LOG_BYTES_MAX.set(5000), RETAINED_LOG_BYTES_MAX.set(20_000));
@@ -78,8 +78,9 @@ fn the_recipient_of_a_snapshot_gets_more_entries_than_fit_into_memory_in_short_s
     let (mut matched, last) = (sent, driver.raft_state().last_index);
     let mut appends =
         VecDeque::from(settle(&mut driver, response_from(2, MessageType::MsgAppResp, matched)));
+    // The follower's window has room for 8 entries.
     let read_at_once: usize = appends.iter().map(|append| append.entries.len()).sum();
-    assert!((1..=10).contains(&read_at_once), "{read_at_once} entries");
+    assert!((1..=3).contains(&read_at_once), "{read_at_once} entries");
     while let Some(append) = appends.pop_front() {
         assert_eq!(append.snapshot, None);
         if append.to() == 2 && !append.entries.is_empty() {
