@@ -107,7 +107,7 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    backlog: Backlog,
+    pub(super) backlog: Backlog,
     /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
     /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.

@@ -71,7 +71,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
                 *self.shared.life.stopping.borrow()
                     || !self.shared.repairs.status().damage.is_empty(),
             );
-            driver.set_unwritten_bytes(self.shared.usage().overlay_bytes);
+            driver.backlog.unwritten_bytes = self.shared.usage().overlay_bytes;
         }
         driver.step(inputs, out);
         self.gate.after_step(&self.shared, &driver.raw, out);

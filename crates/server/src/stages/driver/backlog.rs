@@ -5,7 +5,6 @@
 //! at its limit of entries in flight. Only committed entries count, because a member can write them without any other
 //! member. If the backlog lasts, the leadership moves to a member without one (`leader_choice.rs`).
 
-use super::{Driver, Outbox};
 use std::time::Duration;
 
 limits::limit! {
@@ -18,34 +17,28 @@ limits::limit! {
 const UNFIT_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     /// Whether the member had a backlog at the last tick.
-    pub exists: bool,
-    unwritten_bytes: u64,
+    pub(super) exists: bool,
+    /// The size of the records that are only in the store's memory. It is set from outside before each tick.
+    pub unwritten_bytes: u64,
 }
 
-impl Driver {
-    /// Sets the size of the records that are only in the store's memory. The caller does this before each tick.
-    pub(crate) fn set_unwritten_bytes(&mut self, bytes: u64) {
-        self.backlog.unwritten_bytes = bytes;
-    }
-
-    /// Measures the backlog at a tick. Without one, sends the acknowledgement that was delayed.
-    pub(super) fn check_backlog(&mut self, committed: u64, out: &mut Outbox) {
-        let unapplied_bytes = self.raw.storage().entries_bytes(self.applied, committed);
-        let unwritten_bytes = self.backlog.unwritten_bytes;
-        self.backlog.exists = unapplied_bytes + unwritten_bytes > BACKLOG_BYTES_MAX.get();
-        if !self.backlog.exists {
-            return out.to_peers.extend(self.ack_coalescing.flush());
+impl Backlog {
+    /// Measures the backlog at a tick. If there is one, the member is unfit to lead for some more time.
+    pub(super) fn tick(&mut self, unapplied_bytes: u64, now: Duration, unfit_until: &mut Duration) {
+        let unwritten_bytes = self.unwritten_bytes;
+        self.exists = unapplied_bytes + unwritten_bytes > BACKLOG_BYTES_MAX.get();
+        if !self.exists {
+            return;
         }
-        let unfit_until = &mut self.placement.unfit_until;
-        if *unfit_until <= self.now {
+        if *unfit_until <= now {
             tracing::warn!(
                 unapplied_bytes,
                 unwritten_bytes,
                 "the store is slower than the writes: delaying new entries"
             );
         }
-        *unfit_until = (self.now + UNFIT_TIME).max(*unfit_until);
+        *unfit_until = (now + UNFIT_TIME).max(*unfit_until);
     }
 }

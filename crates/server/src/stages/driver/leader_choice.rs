@@ -195,6 +195,15 @@ impl Driver {
         }
     }
 
+    /// Measures the backlog. Without one, sends the acknowledgement that was delayed.
+    pub(super) fn check_backlog(&mut self, committed: u64, out: &mut Outbox) {
+        let unapplied_bytes = self.raw.storage().entries_bytes(self.applied, committed);
+        self.backlog.tick(unapplied_bytes, self.now, &mut self.placement.unfit_until);
+        if !self.backlog.exists {
+            out.to_peers.extend(self.ack_coalescing.flush());
+        }
+    }
+
     pub(super) fn check_disk_stall(&mut self, out: &mut Outbox) {
         let RaftState { leads, last_index, committed, .. } = self.raft_state();
         if self.disk_stall.tick(leads && self.outstanding_appends() > 0, last_index, committed)

@@ -119,7 +119,7 @@ fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_
         let mut three = Three::start([0; 3]);
         for (bytes, seconds) in [(1 << 30, seconds), (0, 30)] {
             for driver in &mut three.drivers[..slow_members] {
-                driver.set_unwritten_bytes(bytes);
+                driver.backlog.unwritten_bytes = bytes;
             }
             three.run(seconds, |_, _, _| FAST);
         }
