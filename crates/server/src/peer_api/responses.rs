@@ -141,8 +141,8 @@ fn members(server: &Server) -> Response<ResponseBody> {
     json(member::members_json(cluster.members()))
 }
 
-/// Returns whether the cluster version is still to be lowered. Members of etcd request this when they join. After `true`,
-/// they expect a cluster version above their own, so etcd's own `true` keeps them out until the downgrade has ended.
+/// Returns whether a downgrade is in progress. Members of etcd request this when they join. After `true`, they expect a
+/// cluster version above their own. So while a new member is expected, a downgrade counts only until the version is lowered.
 async fn downgrade_enabled(server: &Server, request: &Request<Incoming>) -> Response<ResponseBody> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
@@ -152,8 +152,9 @@ async fn downgrade_enabled(server: &Server, request: &Request<Incoming>) -> Resp
         return http_error(StatusCode::INTERNAL_SERVER_ERROR, &text);
     }
     let cluster = server.cluster();
-    let enabled =
-        cluster.downgrade().target.is_some_and(|target| cluster.version() != Some(target));
+    let expects_member = cluster.members().any(|member| member.client_urls.is_empty());
+    let target = cluster.downgrade().target;
+    let enabled = target.is_some() && !(expects_member && cluster.version() == target);
     http_response(StatusCode::OK, "text/plain", enabled.to_string())
 }
 

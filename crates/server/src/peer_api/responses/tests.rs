@@ -14,6 +14,7 @@ use api::etcdserverpb::{
     LeaseTimeToLiveRequest,
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use api::membershippb::ClusterVersionSetRequest;
 use net::{Dialer, Endpoint, Listener, Security, SocketOptions};
 use peer::{PeerRequest, PeerUrl};
 use std::time::Duration;
@@ -263,4 +264,22 @@ async fn requests_with_an_incomplete_body_time_out() {
     let timeout = Duration::from_secs(7);
     let _limit = PEER_BODY_TIMEOUT.set(timeout);
     assert_takes(timeout, send_incomplete(&server, "POST /leases")).await;
+}
+
+#[tokio::test]
+async fn a_downgrade_is_reported_at_its_target_version_unless_a_member_is_expected() {
+    let (_dir, server) = start().await;
+    let address = serve(&server).await;
+    let is_enabled = async || send(&address, "GET /downgrade/enabled", "", b"").await.1;
+    let target = member::SERVER_VERSION.downgrade_target().expect("there is an earlier version");
+    server.begin_downgrade(&target.to_string()).await.expect("the target is valid");
+    let cluster_version_set = Some(ClusterVersionSetRequest { ver: target.to_string() });
+    let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
+    server.propose(request).await.expect("the version is valid");
+    assert_eq!(is_enabled().await, "true");
+    let peer_urls = vec![format!("http://{}", testkit::ports::free_address())];
+    let learner = member::Member { id: 7, peer_urls, is_learner: true, ..<_>::default() };
+    server.add_member(&learner).await.expect("the cluster is healthy");
+    assert_eq!(is_enabled().await, "false");
+    server.stop().await;
 }
