@@ -197,7 +197,13 @@ impl Day {
         member.spawn();
         meter.add(member);
         while status(member).await.is_none() {
-            assert!(member.runs(), "{}", member.log());
+            if !member.runs() {
+                // A new member of etcd exits if it asks one that has not applied its addition yet.
+                assert!(!member.program().is_quorate(), "{}", member.log());
+                member.release_exited_process();
+                member.spawn();
+                meter.add(member);
+            }
             sleep(POLL_PERIOD).await;
         }
         revision(&member.channel()).await;
