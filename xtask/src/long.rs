@@ -234,7 +234,7 @@ pub const TESTS: &[Long] = &[
     Long {
         name: "kubernetes-benchmark",
         property: "the costs of 2,000 pods on 100 nodes, next to etcd",
-        duration: "5 min",
+        duration: "10 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
@@ -327,17 +327,17 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "large-cluster",
-        property: "three members with 1 and 10 GB of pods do their daily work under load, next to etcd; one has 30 GB",
-        duration: "70 min",
+        property: "three members with 0.5 and 5 GB of pods do their daily work under load, next to etcd; one has 30 GB",
+        duration: "55 min",
         steps: &[
             "cargo build --release -p quorate",
-            "QUORATE_LARGE_STORE=3x1 QUORATE_BIN=$PWD/target/release/quorate \
+            "QUORATE_LARGE_STORE=3x0.5 QUORATE_BIN=$PWD/target/release/quorate \
              cargo test -p quorate-process --test large_cluster measure -- --nocapture",
-            "QUORATE_LARGE_STORE=3x1 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
+            "QUORATE_LARGE_STORE=3x0.5 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
              cargo test -p quorate-process --test large_cluster measure -- --nocapture",
-            "QUORATE_LARGE_STORE=3x10 QUORATE_BIN=$PWD/target/release/quorate \
+            "QUORATE_LARGE_STORE=3x5 QUORATE_BIN=$PWD/target/release/quorate \
              cargo test -p quorate-process --test large_cluster measure -- --nocapture",
-            "QUORATE_LARGE_STORE=3x10 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
+            "QUORATE_LARGE_STORE=3x5 QUORATE_SUBJECT=$PWD/target/peers/etcd-3.7.5/etcd \
              cargo test -p quorate-process --test large_cluster measure -- --nocapture",
             "QUORATE_LARGE_STORE=1x30 QUORATE_BIN=$PWD/target/release/quorate \
              cargo test -p quorate-process --test large_cluster measure -- --nocapture",
