@@ -13,6 +13,9 @@ use std::time::Duration;
 /// An advantage must outlast the time in which a probe notices a dead member by this margin.
 const ADVANTAGE_MARGIN: Duration = Duration::from_secs(6);
 
+/// Writes wait at a leader with a backlog, so a shorter advantage is enough. It must still outlast a single burst.
+const BACKLOG_ADVANTAGE: Duration = Duration::from_secs(3);
+
 /// A leader gives way if its entries reach no majority in this many election timeouts, and in the time that they would
 /// need on a link with [`THIN_LINK_BYTES_PER_SECOND`].
 const UNDELIVERED_TIMEOUTS_MAX: u32 = 3;
@@ -139,10 +142,13 @@ impl Driver {
         let is_behind = placement
             .fresh_report(best.id, now)
             .is_none_or(|report| report.received < placement.term.earlier_commit);
-        if now < since + placement.links.silence_max + ADVANTAGE_MARGIN
-            || now < placement.paused_until
-            || is_behind
-        {
+        let due = match self.backlog.exists {
+            true => since + BACKLOG_ADVANTAGE,
+            false => {
+                (since + placement.links.silence_max + ADVANTAGE_MARGIN).max(placement.paused_until)
+            }
+        };
+        if now < due || is_behind {
             if self.ticks.is_multiple_of(self.raw.election_ticks().into()) {
                 placement.term.earlier_commit = committed;
             }
@@ -158,6 +164,10 @@ impl Driver {
             "another member can lead better: transferring the leadership"
         );
         out.gave_way = advantage(&best).map(|advantage| advantage.evidence(theirs, own));
+        if self.backlog.exists {
+            // No pause limits such transfers, so they must not lead back to this member.
+            (placement.unfit_until, placement.term.challenger) = (now + HOLD, None);
+        }
         placement.start_pause(now);
         self.raw.transfer_leader(best.id);
     }

@@ -128,6 +128,30 @@ fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_
 }
 
 #[test]
+fn a_leader_with_a_slow_store_gives_way_before_writes_wait_even_after_a_transfer() {
+    let mut three = Three::start([0; 3]);
+    three.drivers[0].placement.hold(three.now);
+    for eighths in 1..=9 {
+        assert_eq!(three.leader(), 1);
+        three.drivers[0].backlog.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() / 8 * eighths;
+        three.run(1, |_, _, _| FAST);
+    }
+    assert_ne!(three.leader(), 1);
+}
+
+#[test]
+fn a_backlog_that_follows_the_leadership_causes_few_transfers() {
+    let mut three = Three::start([0; 3]);
+    for _ in 0..500 {
+        for driver in &mut three.drivers {
+            driver.backlog.unwritten_bytes = if driver.raft_state().leads { 1 << 30 } else { 0 };
+        }
+        three.run(1, |_, _, _| FAST);
+    }
+    assert_eq!(three.transfers.len(), 2, "{:?}", three.transfers);
+}
+
+#[test]
 fn the_distant_or_missing_follower_is_the_one_that_may_delay_its_writes() {
     for (fault, bad, good) in [(Link::Millis(3), 2, 3), (Link::Millis(3), 3, 2), (Link::Cut, 2, 3)]
     {
