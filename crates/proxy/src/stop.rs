@@ -27,7 +27,7 @@ mod tests {
     async fn sigint_stops_the_future_without_an_error() {
         run_until_stopped(async {}).await.expect("the future completes");
         let send_sigint_and_wait = async {
-            let kill = Command::new("kill").args(["-INT", &id().to_string()]).status();
+            let kill = Command::new("sh").args(["-c", &format!("kill -INT {}", id())]).status();
             assert!(kill.expect("`kill` can be run").success());
             pending().await
         };

@@ -48,6 +48,7 @@ fn only_key_arguments_are_completed_with_keys() {
 
 #[test]
 fn unsafe_keys_are_not_suggested() {
+    let _timeout = COMPLETION_TIMEOUT.set(testkit::TIMEOUT);
     let test_server = TestServer::start();
     for key in ["--prefix", "a\u{1b}[2J", "b\u{7f}", "c\u{9b}", "d e", "f"] {
         test_server.server.put(key, "");
@@ -70,7 +71,7 @@ fn a_large_folder_does_not_hide_later_keys() {
 /// A completion ignores a longer `--command-timeout`, because the shell is blocked until the completion ends.
 #[test]
 fn a_completion_times_out_early_if_the_cluster_does_not_respond() {
-    let _limit = COMPLETION_TIMEOUT.set(millis(100));
+    let _timeout = COMPLETION_TIMEOUT.set(testkit::TIMEOUT);
     let test_server = TestServer::start();
     test_server.server.put("key", "");
     let words = ["__complete", "--command-timeout", "60s", "get", "k"];
@@ -78,6 +79,7 @@ fn a_completion_times_out_early_if_the_cluster_does_not_respond() {
     let sent: Vec<RangeRequest> = test_server.server.requests("Range");
     assert!(sent[0].serializable, "any member can respond, even without a quorum");
     test_server.server.queue_outcome("Range", Outcome::Ignore);
+    let _limit = COMPLETION_TIMEOUT.set(millis(100));
     let start = Instant::now();
     assert_eq!(test_server.run(&words, "").output, "");
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());

@@ -12,13 +12,14 @@ use quorate_mvcc::{Budget, Error, KeyRange, Progress, RangeQuery, Read, Views};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use testkit::Rng;
 use vfs::MemFs;
 
 const KEYS: usize = 100;
 /// Transactions; more on a busy machine, until each thread has done its work at least once.
 const TXNS: i64 = 3000;
+/// The writer stops waiting for the other threads once it has exceeded both this number and `testkit::TIMEOUT`.
 const TXNS_MAX: i64 = 100_000;
 
 #[derive(Default)]
@@ -179,7 +180,9 @@ fn readers_see_complete_transactions_during_compactions() {
         });
         let _guard = StopOnDrop(shared);
         let mut random = Rng::new(1);
-        let is_done = |txns| txns >= TXNS && (txns >= TXNS_MAX || shared.is_enough());
+        let started = Instant::now();
+        let is_overdue = |txns: i64| txns >= TXNS_MAX && started.elapsed() > testkit::TIMEOUT;
+        let is_done = |txns| txns >= TXNS && (is_overdue(txns) || shared.is_enough());
         while shared.is_running() && !is_done(txns) {
             write(&mut member);
             if txns % 50 == 49 {

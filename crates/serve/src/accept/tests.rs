@@ -141,7 +141,9 @@ async fn a_stopping_server_does_not_wait_for_handshakes() {
     let port = Port::open(listener, api);
     let _client = TcpStream::connect(&address).await.expect("the server listens");
     timeout(TIMEOUT, port.client_accepted()).await.expect("the server accepts the client");
+    tokio::time::pause();
     let stopped = timeout(Duration::from_secs(5), port.close()).await;
+    tokio::time::resume();
     stopped.expect("the server stops without waiting for the handshake");
     member.server.stop().await;
 }

@@ -186,6 +186,8 @@ async fn read_ahead_after_a_request_is_limited() {
 /// The system resets a connection if the client has not read all data when it disconnects.
 #[tokio::test]
 async fn a_reset_connection_is_detected_immediately() {
+    // `flush_until_error` returns `None` long before this timeout can close the connection.
+    let _limit = HALF_CLOSED_TIMEOUT.set(Duration::from_hours(1));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("a bound socket");
     let client = TcpStream::connect(address).await.expect("the listener is open");
@@ -196,8 +198,6 @@ async fn a_reset_connection_is_detected_immediately() {
     stream.write_all(b"x").await.expect("an open connection");
     client.readable().await.expect("an open connection");
     drop(client);
-    let start = Instant::now();
     let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
-    assert!(start.elapsed() < HALF_CLOSED_TIMEOUT.get(), "{:?}", start.elapsed());
 }

@@ -361,9 +361,12 @@ mod tests {
             received.notified().await;
             server.shared.raft.lead.send_replace(0);
             drop(release);
+            tokio::time::pause();
         };
-        let deadline = Instant::now() + Duration::from_secs(2);
+        // The deadline is later than the timeout of the first attempt, so it passes while there is no leader.
+        let deadline = Instant::now() + 2 * server.shared.config.election_timeout();
         let (result, ()) = tokio::join!(server.promote_at_leader(9, None, deadline), lose_leader);
+        tokio::time::resume();
         assert_eq!(result, Err(api::Error::Timeout.into()));
         server.stop().await;
     }

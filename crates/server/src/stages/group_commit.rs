@@ -111,7 +111,10 @@ mod tests {
         let (sender, receiver) = bounded(9);
         sender.send(1).unwrap();
         let mut group = vec![1];
-        state_after_sync(Duration::ZERO, 5, 0).gather(&mut group, &receiver, |_| 1);
+        // With a start in the future, the measured time is zero even if this thread is preempted.
+        let mut fast = GroupCommitDelay::default();
+        fast.record_sync(Instant::now() + Duration::from_hours(1), 5, 0);
+        fast.gather(&mut group, &receiver, |_| 1);
         assert_eq!(group, [1]);
         state_after_sync(LONG, 5, 0).gather(&mut Vec::new(), &receiver, |_| 1);
         assert_eq!(receiver.len(), 1, "an empty group gathers no requests");

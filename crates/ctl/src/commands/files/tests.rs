@@ -4,6 +4,7 @@ use super::create_temporary_file;
 use crate::commands::pages::{PAGE_BYTES, PAGE_KEYS};
 use crate::testing::{CommandResult, TestServer};
 use api::etcdserverpb::{RangeRequest, TxnResponse};
+use cli::completion::COMPLETION_TIMEOUT;
 use client::EtcdError;
 use fake_server::Outcome;
 use std::fs;
@@ -82,6 +83,7 @@ fn a_completion_shows_keys_up_to_the_limit() {
     for key in ["k/1", "k/2", "k/3", "k/4", "x", "x/a", "x/b"] {
         test_server.server.put(key, "");
     }
+    let _timeout = COMPLETION_TIMEOUT.set(testkit::TIMEOUT);
     let complete = |typed| test_server.succeed(&["__complete", "get", typed], "");
     assert_eq!(complete("k/"), "k/1\nk/2\nk/3\n");
     assert_eq!(complete("k"), "k/\n", "a completion stops at the next slash");
@@ -105,6 +107,7 @@ fn an_edited_key_keeps_its_lease() {
 fn a_completion_never_prompts_for_a_password() {
     let test_server = TestServer::start();
     test_server.server.put("k", "");
+    let _timeout = COMPLETION_TIMEOUT.set(testkit::TIMEOUT);
     let words = ["__complete", "--user", "root", "get", "k"];
     assert_eq!(test_server.run(&words, "secret\n").output, "");
     let words = ["__complete", "--user", "root:secret", "get", "k"];

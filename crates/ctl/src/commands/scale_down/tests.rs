@@ -259,11 +259,12 @@ fn a_member_on_a_lost_node_is_removed() {
 
 #[test]
 fn a_timeout_suggests_restoring_the_replicas_but_a_denied_request_does_not() {
-    let test_server = TestServer::start();
-    let words = ["member", "scale-down", "db", "1", "--command-timeout", "300ms"];
     for (outcome, has_remedy) in
         [(Outcome::Ignore, true), (Outcome::Fail(EtcdError::PermissionDenied), false)]
     {
+        let test_server = TestServer::start();
+        let timeout = if has_remedy { "300ms" } else { "60s" };
+        let words = ["member", "scale-down", "db", "1", "--command-timeout", timeout];
         test_server.server.queue_outcome("MemberList", outcome);
         let ended = test_server.run(&words, "");
         let remedy = "return to the previous number of replicas";

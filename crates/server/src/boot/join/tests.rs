@@ -62,6 +62,7 @@ async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fatal> {
 
 #[tokio::test]
 async fn one_matching_reply_is_enough_to_join() {
+    let _limit = NEW_CLUSTER_REPLY_TIMEOUT.set(testkit::TIMEOUT);
     let active = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a","clientURLs":["http://h:9"]}"#;
     let [old, new] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
     // Member 7 has replaced member 5. A lagging member lists no member with this URL, or still lists member 5.
@@ -190,6 +191,7 @@ async fn errors_name_the_members_without_a_usable_reply() {
 
 #[tokio::test]
 async fn failed_requests_are_retried_if_no_reply_matches() {
+    let _limit = JOIN_RETRY_TIME.set(testkit::TIMEOUT);
     let members = Arc::<Mutex<String>>::default();
     let (members_of_mock, mut requests) = (Arc::clone(&members), 0);
     let lagging =
@@ -324,8 +326,8 @@ async fn a_member_with_tls_waits_for_replies_while_its_own_name_is_unknown() {
         let advertise_peer_urls = vec![own.to_owned()];
         let config =
             Config { name: "a".into(), initial_cluster, advertise_peer_urls, ..Config::default() };
-        let joined =
-            timeout(2 * OWN_NAME_PAUSE, JoinedCluster::request(&config, &Dialer::plain())).await;
+        let limit = if waits { 2 * OWN_NAME_PAUSE } else { OWN_NAME_TIME * 2 / 3 };
+        let joined = timeout(limit, JoinedCluster::request(&config, &Dialer::plain())).await;
         assert_eq!(joined.is_err(), waits, "{own}");
     }
 }
