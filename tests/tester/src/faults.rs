@@ -87,6 +87,9 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two faults.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// The maximum time by which a run is extended because too few requests have succeeded.
+const EXTENSION_MAX: Duration = Duration::from_secs(180);
+
 impl Kind {
     pub(crate) const ALL: [Kind; 17] = [
         Kind::Kill,
@@ -204,7 +207,7 @@ impl Kind {
 }
 
 /// Causes one fault after the other until `deadline`, in turn for the leader and for any member. The first `required`
-/// kinds are caused even after the deadline.
+/// kinds are caused even after the deadline. The faults also continue while too few requests have succeeded.
 pub(crate) async fn cause_faults(
     cluster: &mut Cluster,
     programs: &[Program],
@@ -215,7 +218,8 @@ pub(crate) async fn cause_faults(
     deadline: Instant,
 ) -> Vec<CausedFault> {
     let (mut faults, mut next) = (Vec::new(), 0);
-    while next < required || Instant::now() < deadline {
+    let is_extended = || load.needs_more() && Instant::now() < deadline + EXTENSION_MAX;
+    while next < required || Instant::now() < deadline || is_extended() {
         if kinds.is_empty() {
             sleep(PAUSE).await;
             continue;

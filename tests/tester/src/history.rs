@@ -78,6 +78,10 @@ pub(crate) struct History {
 }
 
 impl Operation {
+    pub(crate) fn has_succeeded(&self) -> bool {
+        !matches!(self.response, ClientResponse::Rejected(_) | ClientResponse::Unknown(_))
+    }
+
     /// Formats the request without the empty fields of its message.
     pub(crate) fn describe(&self) -> String {
         let text = match &self.request {

@@ -51,6 +51,8 @@ pub(crate) struct Load {
     /// The revision of the last compaction.
     pub(super) compacted: AtomicI64,
     operations: Mutex<Vec<Operation>>,
+    /// The number of requests that must succeed.
+    succeeded_min: usize,
     /// The granted leases, with their TTL in seconds and their client.
     leases: Mutex<BTreeMap<i64, (i64, usize)>>,
     /// The time of the last acknowledged write, and the longest time without one since the last call of
@@ -75,6 +77,7 @@ impl Load {
             kept_revisions: settings.keep.into(),
             compacted: AtomicI64::new(0),
             operations: Mutex::default(),
+            succeeded_min: settings.succeeded_min,
             leases: Mutex::default(),
             acknowledged: Mutex::new((Instant::now(), Duration::ZERO)),
             write_counts: (0..settings.clients).map(|_| AtomicU64::new(0)).collect(),
@@ -101,6 +104,12 @@ impl Load {
     /// Returns the time since the start of the run.
     pub(crate) fn now(&self) -> Duration {
         self.started_at.elapsed()
+    }
+
+    /// Returns true if too few requests have succeeded so far.
+    pub(crate) fn needs_more(&self) -> bool {
+        let operations = lock(&self.operations);
+        operations.iter().filter(|operation| operation.has_succeeded()).count() < self.succeeded_min
     }
 
     /// Stops the clients, and returns their operations.

@@ -2,7 +2,7 @@
 
 use crate::checker::{Violation, check};
 use crate::faults::{self, CausedFault};
-use crate::history::{ClientResponse, History};
+use crate::history::History;
 use crate::impact::{FaultImpact, by_kind, errors};
 use crate::load::{END, FIRST, Load};
 use crate::watchers::{watch, watch_briefly};
@@ -188,10 +188,7 @@ async fn last_revision(members: &[Client]) -> Result<i64> {
 /// Prints the summary of a run, and returns the number of successful requests.
 fn print_summary(report: &Report<'_>) -> usize {
     let operations = &report.history.operations;
-    let is_failed = |response: &ClientResponse| {
-        matches!(response, ClientResponse::Rejected(_) | ClientResponse::Unknown(_))
-    };
-    let succeeded = operations.iter().filter(|operation| !is_failed(&operation.response)).count();
+    let succeeded = operations.iter().filter(|operation| operation.has_succeeded()).count();
     println!(
         "{succeeded} of {} requests succeeded, {} faults, {} watchers",
         operations.len(),

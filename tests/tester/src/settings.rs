@@ -61,6 +61,10 @@ pub struct Settings {
     /// Folder for the report
     #[arg(long, default_value = "target/tester")]
     pub report: PathBuf,
+    /// For tests: a run on a new cluster continues after `seconds` until this number of requests has succeeded, but
+    /// for three more minutes at most.
+    #[arg(skip)]
+    pub succeeded_min: usize,
 }
 
 /// The name of the program in this repository, and its former name, which older files of flags contain.

@@ -1,7 +1,7 @@
 //! Tests the bridge between a client and an echo server.
 
 use quorate_tester::{Faults, forward};
-use std::time::Duration;
+use testkit::TIMEOUT;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ async fn echo(faults: Faults) -> (Vec<u8>, bool) {
         }
         false
     };
-    let is_closed = timeout(Duration::from_secs(8), reading).await.unwrap_or(false);
+    let is_closed = timeout(TIMEOUT, reading).await.unwrap_or(false);
     drop(sending);
     (received, is_closed)
 }
@@ -92,7 +92,7 @@ async fn connect(faults: Faults) -> (TcpStream, TcpStream) {
 /// Returns the data that arrives until the bridge closes the connection.
 async fn read_all(mut end: TcpStream) -> Vec<u8> {
     let mut received = Vec::new();
-    let reading = timeout(Duration::from_secs(60), end.read_to_end(&mut received)).await;
+    let reading = timeout(TIMEOUT, end.read_to_end(&mut received)).await;
     reading.expect("the bridge closes both ends").expect("the connection closes without an error");
     received
 }

@@ -15,7 +15,7 @@ fn a_cluster_has_no_violations_under_faults() {
     let faults = ["kill", "cut", "pause", "replace"];
     let faults_flag = format!("--faults={}", faults.join(","));
     let settings = Settings::parse_flags(&["--seconds=12", &faults_flag, &report]).unwrap();
-    let outcome = run(&settings).unwrap();
+    let outcome = run(&Settings { succeeded_min: 501, ..settings }).unwrap();
     folder.disable_cleanup(outcome.violations > 0);
     assert_eq!(outcome.violations, 0, "see {}", outcome.page.display());
     assert!(outcome.succeeded > 500, "{}", outcome.succeeded);
@@ -63,7 +63,7 @@ fn bugs_of_an_old_etcd_are_found() {
         let flags = [&flags[..], &[&seed]].concat();
         let settings =
             Settings::parse_flags(&flags).expect("`cargo xtask peers` installs this version");
-        run(&settings).unwrap()
+        run(&Settings { succeeded_min: 1000, ..settings }).unwrap()
     });
     let outcome = outcomes.find(|outcome| outcome.violations > 0);
     let outcome =
