@@ -26,8 +26,13 @@ impl Member {
     /// # Panics
     /// If the response differs from the model's.
     pub async fn apply(&mut self, request: Entry) {
-        let expected = self.expected.model.apply(&request).expect("the request is valid");
-        let reply = self.send(request).await;
+        let reply = self.send(request.clone()).await;
+        self.compare_with_model(&request, reply);
+    }
+
+    /// Applies a request to the model, and asserts that the server has sent the same response.
+    fn compare_with_model(&mut self, request: &Entry, reply: Result<Reply, Status>) {
+        let expected = self.expected.model.apply(request).expect("the request is valid");
         let reply = reply.unwrap_or_else(|error| panic!("{error}; log:\n{}", self.server.log()));
         assert_eq!(reply, expected, "the response differs from the model's");
     }
@@ -164,26 +169,45 @@ impl Member {
     }
 
     /// Puts some keys with a lease.
-    async fn attach(&mut self, lease: i64, keys: u32) {
+    /// Attaches keys to a lease. Returns false if the lease has expired.
+    async fn try_attach(&mut self, lease: i64, keys: u32) -> bool {
         for number in 0..keys {
             let put = pb::PutRequest { key: key(number), lease, ..Default::default() };
-            self.apply(Entry { put: Some(put), ..Default::default() }).await;
+            let request = Entry { put: Some(put), ..Default::default() };
+            let reply = self.send(request.clone()).await;
+            if matches!(&reply, Err(error) if error.message() == api::Error::LeaseNotFound.text()) {
+                return false;
+            }
+            self.compare_with_model(&request, reply);
         }
+        true
     }
 
     pub(crate) async fn revoke_leases(&mut self) {
         for keys in [0, 2] {
             let id = self.grant(LONG_TTL).await;
-            self.attach(id, keys).await;
+            assert!(self.try_attach(id, keys).await, "the lease has expired early");
             let revoke = pb::LeaseRevokeRequest { id };
             self.apply(Entry { lease_revoke: Some(revoke), ..Default::default() }).await;
         }
     }
 
     pub(crate) async fn expire_lease(&mut self) {
-        let id = self.grant(1).await;
-        let keys = self.random.below(3);
-        self.attach(id, keys).await;
+        let deadline = Instant::now() + TIMEOUT;
+        // On a busy machine, a lease may expire before its keys are attached.
+        loop {
+            let id = self.grant(1).await;
+            let keys = self.random.below(3);
+            let is_attached = self.try_attach(id, keys).await;
+            self.wait_for_expiry(id).await;
+            if is_attached {
+                return;
+            }
+            assert!(Instant::now() < deadline, "each lease expires before its keys are attached");
+        }
+    }
+
+    async fn wait_for_expiry(&mut self, id: i64) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let request = self.request(pb::LeaseTimeToLiveRequest { id, keys: false });

@@ -1,12 +1,8 @@
 //! Controls the fail points of a server that was built with them, through the HTTP interface of etcd's `gofail`.
 
-use crate::Server;
+use crate::{Server, TIMEOUT};
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
-
-/// The time limit for a response.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Server {
     /// Returns true if the server runs and has fail points.

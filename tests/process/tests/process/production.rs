@@ -1,10 +1,10 @@
 //! The steps of `docs/production.md`. Each host is an address of the loopback network, with the usual ports.
 
 use client::{Config, Tls};
-use quorate_process::{Program, TIMEOUT, subject};
+use quorate_process::{Program, TIMEOUT, free_address, subject};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::task::block_in_place;
@@ -24,13 +24,14 @@ impl Drop for Site {
 
 impl Site {
     fn new() -> Self {
-        static SITES: AtomicU8 = AtomicU8::new(100);
         let folder = tempfile::tempdir().expect("the directory can be created");
         for name in ["quorate", "quoratectl", "quorateutl"] {
             std::os::unix::fs::symlink(subject().path, folder.path().join(name))
                 .expect("the link can be created");
         }
-        let network = format!("127.{}.{}", SITES.fetch_add(1, Relaxed), std::process::id() % 256);
+        // Concurrent tests need different addresses, because the ports are fixed. No other test has this number.
+        let [high, low] = free_address().port().to_be_bytes();
+        let network = format!("127.{high}.{low}");
         Self { folder, network, members: Vec::new() }
     }
 
@@ -194,11 +195,11 @@ async fn a_rotation_of_the_key_fails_no_call_on_a_new_connection() {
         let started = Instant::now();
         let (is_done, current) = (&is_done, &current);
         let load = scope.spawn(move || {
-            let hosts = (1..=3)
-                .cycle()
-                .take_while(|_| !is_done.load(Relaxed) && started.elapsed() < TIMEOUT * 3);
+            let hosts = (1..=3).cycle().enumerate().take_while(|&(sent, _)| {
+                (sent <= 10 || !is_done.load(Relaxed)) && started.elapsed() < TIMEOUT * 3
+            });
             hosts
-                .map(|host| runtime.block_on(put(&current.canonicalize().unwrap(), host)))
+                .map(|(_, host)| runtime.block_on(put(&current.canonicalize().unwrap(), host)))
                 .collect::<Result<Vec<_>, _>>()
         });
         for (step, finding) in

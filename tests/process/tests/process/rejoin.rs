@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::{JoinHandle, block_in_place};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time between two checks of a condition.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
@@ -75,7 +75,7 @@ pub(crate) async fn wait_for_log(member: &Server, text: &str) {
     }
 }
 
-/// Writes keys until the test ends. All acknowledged writes must survive.
+/// Writes keys until the test ends and more than ten are acknowledged. All acknowledged writes must survive.
 struct Writer {
     stop: Arc<AtomicBool>,
     task: JoinHandle<Vec<String>>,
@@ -88,7 +88,7 @@ impl Writer {
         let task = tokio::spawn(async move {
             let mut acknowledged = Vec::new();
             for number in 0.. {
-                if stopped.load(Ordering::Relaxed) {
+                if stopped.load(Ordering::Relaxed) && acknowledged.len() > 10 {
                     break;
                 }
                 let key = format!("written/{number:06}");
@@ -105,7 +105,8 @@ impl Writer {
     /// Stops, and checks that the members have all acknowledged writes. Returns their number.
     async fn check(self, members: &[Server]) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        let acknowledged = self.task.await.expect("the writer does not panic");
+        let joined = timeout(TIMEOUT, self.task).await.expect("enough writes succeed");
+        let acknowledged = joined.expect("the writer does not panic");
         let found =
             client(members).get("written/").prefix().await.expect("the cluster has a quorum");
         let found: Vec<&str> = found.kvs.iter().map(|kv| kv.key_str().expect("text")).collect();

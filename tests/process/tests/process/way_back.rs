@@ -5,19 +5,24 @@ use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use client::{Client, Config};
-use quorate_process::{Cluster, Options, Program, Server, subject, users};
+use quorate_process::{Cluster, Options, Program, Server, TIMEOUT, subject, users};
 use std::time::Duration;
 use testkit::eventually;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const HOLD: &str = "--hold-cluster-version";
 
+/// Returns a client for calls that are repeated or may fail.
 fn root(members: &[Server]) -> Client {
+    root_with_timeout(members, Duration::from_secs(3))
+}
+
+fn root_with_timeout(members: &[Server], call_timeout: Duration) -> Client {
     let urls = members.iter().map(|member| format!("http://{}", member.client_address()));
     Config::new(urls)
         .user("root", users::ROOT_PASSWORD)
-        .timeout(Duration::from_secs(3))
+        .timeout(call_timeout)
         .connect()
         .expect("the settings are valid")
 }
@@ -106,14 +111,15 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
     wait_for_version(&cluster, &release[..3]).await;
     users::enable(&cluster.members[0]).await;
     let client = root(&cluster.members);
-    let lease = client.grant(3600).await.expect("the cluster works").id;
+    let granted = root_with_timeout(&cluster.members, TIMEOUT).grant(3600).await;
+    let lease = granted.expect("the cluster works").id;
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let load = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
-        for key in (0..)
-            .map(|number| format!("/load/{number}"))
-            .take_while(|_| stopped.try_recv().is_err())
-        {
+        for key in (0..).map(|number| format!("/load/{number}")) {
+            if acknowledged.len() > 100 && stopped.try_recv().is_ok() {
+                break;
+            }
             acknowledged.extend(client.put(&*key, "").lease(lease).await.map(|_| key));
             sleep(Duration::from_millis(20)).await;
         }
@@ -143,10 +149,10 @@ async fn go_to_quorate_and_back(release: &str, holds_version: bool, downgrades: 
         assert_equal_data(&cluster).await;
     }
     stop.send(()).expect("the load runs");
-    let (acknowledged, kept) = (
-        load.await.expect("the load has ended"),
-        root(&cluster.members).time_to_live(lease, true).await.expect("the cluster works").keys,
-    );
+    let joined = timeout(TIMEOUT, load).await.expect("enough puts succeed");
+    let acknowledged = joined.expect("the load has ended");
+    let client = root_with_timeout(&cluster.members, TIMEOUT);
+    let kept = client.time_to_live(lease, true).await.expect("the cluster works").keys;
     assert!(
         acknowledged.len() > 100
             && acknowledged.iter().all(|key| kept.iter().any(|kept| kept == key.as_bytes()))
