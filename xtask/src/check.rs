@@ -1,6 +1,6 @@
 //! `check`: all checks for a change, fastest first. It changes no files; `fix` does.
 
-use crate::{api, root, shell, test, tidy};
+use crate::{api, root, shell, tidy};
 use anyhow::{Context as _, Result};
 use std::fs;
 use std::process::Command;
@@ -14,10 +14,12 @@ pub fn run(tests: bool) -> Result<()> {
     clippy(&["--workspace", "--all-targets", "--features=xtask/tools"])?;
     // Only the crates that these features change are compiled again.
     clippy(&["--workspace", "--features", "quorate/heap-profiles", "--bin", "quorate"])?;
+    // A program of another project does not have the features that our tests enable.
+    shell::run(shell::cargo(&["check", "--package=embedding"]))?;
     let mut doc = shell::cargo(&["doc", "--workspace", "--no-deps"]);
     doc.env("RUSTDOCFLAGS", "-D warnings");
     shell::run(doc)?;
-    if tests { test::run(&[]) } else { Ok(()) }
+    if tests { runner::run(&["--all".to_owned()]) } else { Ok(()) }
 }
 
 /// Runs ESLint and TypeScript's checker on the scripts of the console. First installs the versions of the lock file in

@@ -25,12 +25,12 @@ pub struct Long {
 pub const TESTS: &[Long] = &[
     Long {
         name: "clean-clone",
-        property: "a clean clone builds, starts a server, and passes ./test",
+        property: "a clean clone builds, starts a server, and passes ./test --all",
         duration: "1 h",
         steps: &[
             "rm -rf \"$STATE/clone\" && git clone --quiet . \"$STATE/clone\"",
             "cd \"$STATE/clone\" && scripts/smoke",
-            "cd \"$STATE/clone\" && ./test",
+            "cd \"$STATE/clone\" && unset QUORATE_LONG_TEST && ./test && ./test --all",
         ],
     },
     Long {

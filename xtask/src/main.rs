@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use runner::{peers, root, shell};
 use std::path::PathBuf;
 use std::process::ExitCode;
 #[cfg(feature = "tools")]
@@ -25,11 +26,9 @@ mod long;
 mod mutants;
 #[cfg(feature = "tools")]
 mod package;
-mod peers;
+mod protoc;
 #[cfg(feature = "tools")]
 mod release;
-mod shell;
-mod test;
 mod tidy;
 #[cfg(feature = "tools")]
 mod tools;
@@ -65,15 +64,12 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the tests, and print their figures
+    /// Run the tests, like ./test
     Test {
-        /// `--quick` for the short tests, or arguments for `cargo test`; without any, all tests run
+        /// `--all`, or arguments of `cargo test`; without any, the short tier runs
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run a test program for `cargo test`, and end it if it hangs
-    #[command(hide = true)]
-    TestRunner { program: String, args: Vec<String> },
     /// Check the rules of the repository that no compiler checks
     Tidy,
     /// List the tests that take too long for `./test`, or run one of them
@@ -147,14 +143,7 @@ struct Unparsed {
 }
 
 fn main() -> ExitCode {
-    match run(Args::parse().command) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            let code = error.downcast_ref::<shell::Failed>().map_or(1, |failed| failed.code);
-            ExitCode::from(code)
-        }
-    }
+    shell::exit_code(run(Args::parse().command))
 }
 
 fn run(command: Command) -> Result<()> {
@@ -163,10 +152,9 @@ fn run(command: Command) -> Result<()> {
         Command::Fix => fix::run(),
         Command::Codegen { check: false } => codegen::run(),
         Command::Codegen { check: true } => codegen::check(),
-        Command::Test { args } => test::run(&args),
-        Command::TestRunner { program, args } => test::time_limit::run_for_cargo(&program, &args),
+        Command::Test { args } => runner::run(&args),
         Command::Peers => peers::run(),
-        Command::Protoc { args } => peers::client::protoc(&args),
+        Command::Protoc { args } => protoc::run(&args),
         Command::Tidy => tidy::run(),
         Command::Long { name: None, .. } => {
             long::list();
@@ -199,10 +187,4 @@ fn run_tool() -> Result<()> {
     use std::os::unix::process::CommandExt as _;
     let mut cargo = shell::cargo(&["run", "--quiet", "--package=xtask", "--features=tools", "--"]);
     Err(cargo.args(std::env::args_os().skip(1)).current_dir(".").exec().into())
-}
-
-/// Returns the root of the checkout from which this program was built.
-fn root() -> PathBuf {
-    let package = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    package.parent().expect("the package is in the workspace directory").to_path_buf()
 }

@@ -1,4 +1,4 @@
-//! Compares instruction counts with their budget, for `counts.rs`. It is also a test program, so that `./test` runs its
+//! Compares instruction counts with their budget, for `counts.rs`. It is also a test program, so that `./test --all` runs its
 //! tests.
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 

@@ -4,6 +4,10 @@
 //! may be added.
 
 #![allow(deprecated, reason = "programs can still use the old names")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "our rules for channels do not apply to other projects"
+)]
 
 mod config;
 mod member;

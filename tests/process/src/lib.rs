@@ -7,6 +7,7 @@
 //!
 //! Tests do not access the internals of a server, so all of them run with any program that accepts etcd's flags.
 
+mod archive;
 mod calm_load;
 mod cluster;
 mod consistency_load;
@@ -28,6 +29,7 @@ pub mod users;
 mod watchers;
 mod whitespace;
 
+pub use archive::unpack_archive;
 pub use cluster::{Cluster, MemberFault, equal_hashes, equal_hashes_at, status, wait_for_status};
 pub use consistency_load::ConsistencyLoad;
 pub use files::raise_open_files;

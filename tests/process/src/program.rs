@@ -147,7 +147,7 @@ mod tests {
     /// If this etcd is not installed, all tests that compare Quorate with it are skipped.
     #[test]
     fn the_compatible_release_is_installed_for_tests() {
-        let installed = std::fs::read_to_string(root().join("xtask/src/peers.rs"));
+        let installed = std::fs::read_to_string(root().join("tests/runner/src/peers.rs"));
         assert!(installed.expect("the file exists").contains(&format!("\"{VERSION}\"")));
     }
 }

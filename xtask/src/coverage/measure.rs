@@ -5,14 +5,16 @@
 
 use super::regions::{self, Counts};
 use super::tools;
-use crate::test::programs::{self, Built, Program};
-use crate::{peers, root, test};
+use crate::{peers, root};
 use anyhow::{Context as _, Result, ensure};
+use runner::Workspace;
+use runner::programs::{self, Built, Program};
+use runner::schedule::Queue;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::SystemTime;
 
 /// The compiler for packages of the workspace. Other packages have no counters.
@@ -55,14 +57,16 @@ fn build(home: &Path, packages: &[String]) -> Result<Built> {
         fs::set_permissions(&compiler, fs::Permissions::from_mode(0o755))?;
     }
     let packages: Vec<String> = packages.iter().map(|name| format!("quorate-{name}")).collect();
-    let mut arguments: Vec<&str> = test::PACKAGES.to_vec();
+    let mut arguments: Vec<&str> =
+        vec!["--workspace", "--exclude=quorate-beside-lmdb", "--exclude=xtask"];
     if !packages.is_empty() {
         // Tests of many packages start the server.
         arguments = vec!["--package", "quorate"];
         let others = packages.iter().filter(|name| *name != "quorate-quorate");
         arguments.extend(others.flat_map(|name| ["--package", name.as_str()]));
     }
-    programs::build_with(&arguments, |cargo| {
+    programs::build(|cargo| {
+        cargo.args(arguments);
         cargo.env("CARGO_TARGET_DIR", home).env("RUSTC_WORKSPACE_WRAPPER", compiler);
     })
 }
@@ -88,32 +92,33 @@ fn run_tests(home: &Path, built: &Built, resume: bool) -> Result<()> {
     };
     let tests: Vec<Program> = built.tests.iter().filter(must_run).cloned().collect();
     println!("running {} of {} test programs", tests.len(), built.tests.len());
-    let prepare = |command: &mut Command| {
-        test::prepare(command, None);
-        command.args(SKIP_ARGUMENTS).env("QUORATE_BIN", &server).env_remove("QUORATE_SUBJECT");
-        let folder = profile_directory(home, Path::new(command.get_program()));
+    let (workspace, filters) = (Workspace::read()?, SKIP_ARGUMENTS.map(str::to_owned));
+    let mut failures = Vec::new();
+    for test in &tests {
+        let folder = profile_directory(home, &test.path);
         // An interrupted run may have left profiles. LLVM would add the new counts to them.
         drop(fs::remove_dir_all(&folder));
-        // %m: one file for each program, with the sums of all its processes. %c: continuous mode.
-        command.env("LLVM_PROFILE_FILE", folder.join("%m%c.profraw"));
-    };
-    let result = programs::run(&tests, test::processors(), prepare, |test, _| {
-        let folder = profile_directory(home, &test.path);
+        let result = Queue::new(std::slice::from_ref(test), &workspace, &filters)?.run(|command| {
+            runner::prepare(command, Some(&server));
+            // %m: one file for each program, with the sums of all its processes. %c: continuous mode.
+            command
+                .env("LLVM_PROFILE_FILE", folder.join("%m%c.profraw"))
+                .env_remove("QUORATE_SUBJECT");
+        });
         // Programs without code of the workspace have no counters.
-        let Ok(files) = fs::read_dir(&folder) else { return Ok(()) };
+        let files = fs::read_dir(&folder).into_iter().flatten();
         let files: Vec<PathBuf> = files.map(|file| Ok(file?.path())).collect::<Result<_>>()?;
         if !files.is_empty() {
             merge(&files, &merged_profile(home, test))?;
+            fs::remove_dir_all(&folder)?;
         }
-        Ok(fs::remove_dir_all(&folder)?)
-    });
-    if let Err(error) = &result {
-        let failed_tests = error.to_string();
-        for test in tests.iter().filter(|test| failed_tests.contains(&test.to_string())) {
+        if let Err(error) = result {
             mark_for_next_run(&merged_profile(home, test))?;
+            failures.push(error.to_string());
         }
     }
-    result
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 /// Makes the next run of all tests include a test program again, by an old time of its profile.

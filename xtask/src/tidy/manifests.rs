@@ -11,8 +11,8 @@ const OWN_LINTS: [&str; 2] = ["tests/beside-lmdb/Cargo.toml", "tests/fuzz/Cargo.
 pub(super) fn check(file: &File) -> Vec<Violation> {
     let mut found = Vec::new();
     let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
-    // The manifest of a separate workspace inherits nothing.
-    if lines.contains(&"[workspace]") {
+    // The manifest of a separate workspace inherits nothing, and neither does the program that represents one.
+    if lines.contains(&"[workspace]") || file.path == "tests/embedding/Cargo.toml" {
         return found;
     }
     for key in INHERITED {

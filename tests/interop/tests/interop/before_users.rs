@@ -13,15 +13,13 @@ use process::users::{log_in, with_token};
 use process::{Options, Program, Server, TIMEOUT, subject};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 use tempfile::TempDir;
 
 fn unpack() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/before-users.tar.xz");
-    let unpacked = Command::new("tar").arg("-xJf").arg(data).current_dir(folder.path()).status();
-    assert!(unpacked.unwrap().success());
+    process::unpack_archive(&data, folder.path());
     folder
 }
 

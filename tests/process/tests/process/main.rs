@@ -16,7 +16,6 @@ mod connections;
 mod discovery;
 mod doctor;
 mod early_responses;
-mod embedding;
 mod force_new_cluster;
 mod frames;
 mod hash;

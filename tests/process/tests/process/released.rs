@@ -13,13 +13,12 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::mvccpb::KeyValue;
 use futures_util::StreamExt as _;
 use prost::Message as _;
-use quorate_process::{Options, Server, TIMEOUT, equal_hashes, subject};
+use quorate_process::{Options, Server, TIMEOUT, equal_hashes, subject, unpack_archive};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 use testkit::figures;
 use tokio::time::{Duration, sleep};
@@ -41,9 +40,7 @@ async fn directories_of_every_format_open_completely() {
         let files =
             format.read_dir().expect("the directory exists").flatten().map(|entry| entry.path());
         for archive in files.filter(|path| path.extension().is_some_and(|suffix| suffix == "xz")) {
-            let mut tar = Command::new("tar");
-            tar.arg("-xJf").arg(archive).current_dir(unpacked.path());
-            assert!(tar.status().expect("tar can be started").success(), "{tar:?}");
+            unpack_archive(&archive, unpacked.path());
         }
         let file = format.join("expected.json");
         let text = std::fs::read_to_string(&file).expect("the file exists");

@@ -188,14 +188,7 @@ async fn an_undo_takes_the_history_of_its_cluster_and_not_that_of_a_copy() {
 async fn a_released_backup_is_restored() {
     let backup = Backup::in_folder();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../released/backup-1.tar.xz");
-    assert!(
-        std::process::Command::new("tar")
-            .args(["-xf", archive])
-            .current_dir(&backup.folder)
-            .status()
-            .unwrap()
-            .success()
-    );
+    quorate_process::unpack_archive(archive.as_ref(), backup.folder.as_ref());
     assert_eq!(backup.verify().matches("timeline ").count(), 2);
     for (revision, flag) in [
         ("3", "--dry-run=false"),

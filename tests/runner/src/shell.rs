@@ -4,7 +4,7 @@ use crate::root;
 use anyhow::{Context, Result, ensure};
 use std::fmt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 /// The error for a program that has failed. This program exits with the same status.
 #[derive(Debug)]
@@ -21,6 +21,13 @@ impl fmt::Display for Failed {
 }
 
 impl std::error::Error for Failed {}
+
+/// Prints the error of this program, if any, and returns its exit status.
+pub fn exit_code(result: Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {error:#}");
+    ExitCode::from(error.downcast_ref::<Failed>().map_or(1, |failed| failed.code))
+}
 
 /// Returns a command that runs in the root of the checkout.
 pub fn command(program: &str, args: &[&str]) -> Command {

@@ -1,0 +1,3 @@
+//! Tests of programs that use Quorate as a library.
+
+mod embedding;

@@ -1,0 +1,22 @@
+//! The runner behind `./test`. It installs the programs that the selected tests need, builds the tests, and runs each in
+//! its own process. `TESTING.md` describes its use. `xtask` also builds on this library.
+
+mod declarations;
+pub mod peers;
+pub mod programs;
+mod report;
+mod run;
+pub mod schedule;
+mod selection;
+pub mod shell;
+mod time_limit;
+
+pub use declarations::Workspace;
+pub use run::{prepare, run};
+use std::path::{Path, PathBuf};
+
+/// Returns the root of the checkout from which this program was built.
+pub fn root() -> PathBuf {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    root.expect("the package is two directories below the root").to_path_buf()
+}

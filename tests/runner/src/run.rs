@@ -1,0 +1,230 @@
+//! The steps of a run: it installs programs, finishes all builds, runs the tests, and prints their figures.
+
+use crate::declarations::Workspace;
+use crate::programs::{self, Program};
+use crate::schedule::Queue;
+use crate::selection::{Selection, Tier, USAGE, matches};
+use crate::{peers, report, root, shell, time_limit};
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+use std::{env, fs, thread};
+
+/// With this package, all selections share one build (`tests/features`).
+const SAME_FEATURES: &str = "--package=quorate-features";
+
+/// Runs the tests that the arguments of `./test` select.
+pub fn run(args: &[String]) -> Result<()> {
+    if args == ["--help"] || args == ["-h"] {
+        println!("{USAGE}");
+        return Ok(());
+    }
+    let started = Instant::now();
+    let (selection, workspace) = (Selection::parse(args)?, Workspace::read()?);
+    let run = Run::new(&selection, &workspace)?;
+    let programs = run.install_and_build()?;
+    let build_time = started.elapsed().as_secs();
+    println!("built: {build_time} s");
+    if selection.no_run {
+        return Ok(());
+    }
+    let figures = workspace.target.join("figures");
+    if figures.exists() {
+        fs::remove_dir_all(&figures).context("removing the figures of the previous run")?;
+    }
+    let mut queue = run.queue(&programs)?;
+    let omitted = (selection.tier == Tier::Short).then(|| queue.keep_short_tier());
+    let doc_tests = run.doc_tests();
+    let tests = queue.run(|command| {
+        prepare(command, run.server.as_deref());
+        match selection.tier {
+            // A short test that looks for another program is in the wrong tier.
+            Tier::Short => command.env("QUORATE_QUICK", "1").env("QUORATE_REQUIRE_PROGRAMS", "1"),
+            Tier::Full => command.env_remove("QUORATE_QUICK"),
+        };
+    });
+    report::read_figures(&figures)?.iter().for_each(|line| println!("{line}"));
+    println!("elapsed: {} s, of which {build_time} s for the build", started.elapsed().as_secs());
+    if let Some(tests) = omitted {
+        run.print_full_tier(tests);
+    }
+    tests.and(doc_tests)
+}
+
+struct Run<'a> {
+    selection: &'a Selection,
+    workspace: &'a Workspace,
+    packages: Vec<&'a str>,
+    /// The server that this run builds. Without it, tests use the caller's, or make a release build.
+    server: Option<PathBuf>,
+}
+
+impl<'a> Run<'a> {
+    fn new(selection: &'a Selection, workspace: &'a Workspace) -> Result<Self> {
+        let packages = workspace.packages(selection);
+        for pattern in &selection.packages {
+            let exists = packages.iter().any(|name| matches(pattern, name));
+            let all = || workspace.packages(&Selection::default()).join(", ");
+            ensure!(exists, "-p {pattern} selects no tests; the packages with tests are {}", all());
+        }
+        let builds_server = workspace.needs(selection).server
+            && ["QUORATE_BIN", "QUORATE_SUBJECT"].iter().all(|name| env::var_os(name).is_none())
+            && !time_limit::is_long_test()
+            && !selection.options.iter().any(|option| option == "--release");
+        let server = builds_server.then(|| workspace.target.join("debug/quorate"));
+        Ok(Self { selection, workspace, packages, server })
+    }
+
+    /// Does both at once, because downloads leave the processors idle.
+    fn install_and_build(&self) -> Result<Vec<Program>> {
+        let needs = self.workspace.needs(self.selection);
+        if !needs.tools.is_empty() {
+            let mut install = shell::command("sh", &["scripts/prepare"]);
+            install.args(&needs.tools);
+            shell::run(install)?;
+        }
+        thread::scope(|scope| {
+            let peers = scope.spawn(|| peers::install(|group| needs.peers.contains(group)));
+            let built = self.build();
+            peers.join().expect("the installation does not panic").and(built)
+        })
+    }
+
+    fn build(&self) -> Result<Vec<Program>> {
+        let Selection { targets, options, .. } = self.selection;
+        let mut tests = Vec::new();
+        if targets == &["--doc"] {
+            return Ok(tests);
+        }
+        // The libraries of xtask have other features, and `cargo xtask` has built them.
+        let (mut xtask, others): (Vec<&str>, Vec<&str>) =
+            self.packages.iter().partition(|name| **name == "xtask");
+        if !others.is_empty() && !targets.is_empty() {
+            // Cargo rejects a target that none of the packages has.
+            xtask.clear();
+        }
+        for (packages, features) in [(others, SAME_FEATURES), (xtask, "--features=tools")] {
+            if !packages.is_empty() {
+                tests.append(
+                    &mut programs::build(|cargo| {
+                        cargo
+                            .args(package_options(&packages))
+                            .arg(features)
+                            .args(targets)
+                            .args(options);
+                    })?
+                    .tests,
+                );
+            }
+        }
+        if self.server.is_some() {
+            // `cargo build` would ignore the features that tests enable, such as fail points.
+            programs::build(|cargo| {
+                cargo.args(["--package=quorate", "--test=quorate", SAME_FEATURES]);
+            })?;
+        }
+        Ok(tests)
+    }
+
+    fn queue(&self, programs: &'a [Program]) -> Result<Queue<'a>> {
+        let filters = &self.selection.filters;
+        let mut queue = Queue::new(programs, self.workspace, filters)?;
+        if self.selection.has_whole_packages() {
+            queue.check_declarations(&self.packages)?;
+        }
+        ensure!(
+            programs.is_empty() || !queue.is_empty(),
+            "no test matches `{}`",
+            filters.join(" ")
+        );
+        let variable = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+        queue.tests_at_once =
+            self.selection.tests_at_once.or(variable).unwrap_or(usize::MAX).max(1);
+        Ok(queue)
+    }
+
+    /// Compiles and runs the examples in the documentation.
+    fn doc_tests(&self) -> Result<()> {
+        let mut packages = self.packages.clone();
+        packages.retain(|name| self.workspace.declarations[*name].has_doc_tests);
+        let is_selected =
+            self.selection.has_whole_packages() || self.selection.targets == ["--doc"];
+        if packages.is_empty() || !is_selected {
+            return Ok(());
+        }
+        let mut cargo =
+            shell::cargo(&["test", "--doc", "--quiet", "--no-fail-fast", SAME_FEATURES]);
+        cargo
+            .args(package_options(&packages))
+            .args(&self.selection.options)
+            .arg("--")
+            .args(&self.selection.filters);
+        prepare(&mut cargo, self.server.as_deref());
+        time_limit::run(&mut cargo).map(drop).context("an example in the documentation failed")
+    }
+
+    fn print_full_tier(&self, omitted_tests: usize) {
+        let all = Selection::default();
+        let (mut packages, needs) = (self.workspace.packages(&all), self.workspace.needs(&all));
+        packages.retain(|name| !self.packages.contains(name));
+        println!("\nThis was the short tier. `./test --all` adds:");
+        println!("- ten times as many seeds and cases in the long randomized tests;");
+        println!("- {omitted_tests} more tests with processes in the same packages;");
+        println!("- the tests of {}.", packages.join(", "));
+        println!(
+            "It installs {}.",
+            Vec::from_iter(needs.peers.into_iter().map(peers::description).chain(needs.tools))
+                .join(", ")
+        );
+    }
+}
+
+fn package_options(packages: &[&str]) -> Vec<String> {
+    packages.iter().map(|name| format!("--package={name}")).collect()
+}
+
+/// Sets the environment variables of a test that starts `server`.
+pub fn prepare(command: &mut Command, server: Option<&Path>) {
+    if env::var_os("QUORATE_RAFT_SCRIPTS").is_none()
+        && let Some(scripts) = shared_scripts()
+    {
+        command.env("QUORATE_RAFT_SCRIPTS", scripts);
+    }
+    command.envs(server.map(|server| ("QUORATE_BIN", server)));
+}
+
+/// Returns etcd's raft scripts, if they are next to the checkout.
+fn shared_scripts() -> Option<PathBuf> {
+    let scripts = root().join("../shared/conformance/raft");
+    scripts.is_dir().then_some(scripts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn all_selections_have_the_same_features() {
+        let workspace = Workspace::read().unwrap();
+        let features = |line: &str| {
+            let mut packages = workspace.packages(&Selection::from_line(line).unwrap());
+            packages.retain(|name| *name != "xtask");
+            let mut tree =
+                shell::cargo(&["tree", "--prefix=none", "--format={p} {f}", SAME_FEATURES]);
+            tree.args(package_options(&packages));
+            BTreeSet::from_iter(
+                shell::read(tree).unwrap().lines().map(|line| line.replace(" (*)", "")),
+            )
+        };
+        let all = features("--all");
+        for line in ["", "-p quorate-go", "-p quorate-process"] {
+            let differing = &features(line) - &all;
+            assert!(
+                differing.is_empty(),
+                "`./test {line}` compiles these again; add their other features to tests/features: {differing:#?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Runs tests from one queue, each in its own process.
+//!
+//! Each test reserves a share of the processors, by its declared load, and starts when that share is free. So servers
+//! get the processor time to meet their timeouts. A failure stops no other test, and no test is repeated.
+
+use crate::declarations::{Load, Workspace};
+use crate::programs::Program;
+use crate::report::{self, Finished};
+use crate::selection::matches;
+use crate::time_limit;
+use anyhow::{Result, ensure};
+use std::io::{Read as _, Seek as _};
+use std::process::Command;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The number of waiting tests that share a processor.
+const SHARES_PER_PROCESSOR: usize = 4;
+
+const PROGRESS_PERIOD: Duration = Duration::from_secs(15);
+
+/// Tests in the order of their start.
+pub struct Queue<'a> {
+    workspace: &'a Workspace,
+    tests: Vec<Test<'a>>,
+    /// Whether tests print to the terminal.
+    shows_output: bool,
+    /// A limit in addition to that of the load.
+    pub(crate) tests_at_once: usize,
+}
+
+struct Test<'a> {
+    program: &'a Program,
+    name: String,
+    load: Load,
+}
+
+impl<'a> Queue<'a> {
+    /// Lists the tests of `programs` that `filters`, which are arguments of the test harness, select.
+    pub fn new(
+        programs: &'a [Program],
+        workspace: &'a Workspace,
+        filters: &[String],
+    ) -> Result<Self> {
+        let declaration = |program: &Program| &workspace.declarations[&program.package_name];
+        let mut tests = Vec::new();
+        for program in programs {
+            for name in program.list(filters)? {
+                tests.push(Test { program, load: declaration(program).load(&name), name });
+            }
+        }
+        // Most ordinary tests are very short, so they keep the processors busy while the last clusters run.
+        tests.sort_by_key(|test| {
+            let is_filler = test.load == Load::Busy && !declaration(test.program).is_cluster;
+            (test.load == Load::Alone, is_filler, test.load)
+        });
+        let shows_output = filters
+            .iter()
+            .any(|word| ["--nocapture", "--no-capture", "--show-output"].contains(&word.as_str()));
+        Ok(Self { workspace, tests, shows_output, tests_at_once: usize::MAX })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tests.is_empty()
+    }
+
+    /// Checks that each name in the manifests of `packages` has a test, so that a renamed test keeps its tier and load.
+    pub(crate) fn check_declarations(&self, packages: &[&str]) -> Result<()> {
+        for &package in packages {
+            for pattern in self.workspace.declarations[package].patterns() {
+                let is_named = |test: &Test<'_>| {
+                    test.program.package_name == package && matches(pattern, &test.name)
+                };
+                ensure!(
+                    self.tests.iter().any(is_named),
+                    "the manifest of {package} names {pattern}, but there is no such test"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the tests that only the full tier has, and returns their number.
+    pub(crate) fn keep_short_tier(&mut self) -> usize {
+        let (all, declarations) = (self.tests.len(), &self.workspace.declarations);
+        self.tests.retain(|test| declarations[&test.program.package_name].is_short(&test.name));
+        all - self.tests.len()
+    }
+
+    /// Runs the tests, and prints the failed and the slowest ones. `prepare` can change the commands.
+    pub fn run(&self, prepare: impl Fn(&mut Command) + Sync) -> Result<()> {
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        println!("running {} tests on {processors} processors", self.tests.len());
+        let loads = Vec::from_iter(self.tests.iter().map(|test| test.load));
+        let (mut finished, mut last_progress) = (Vec::new(), Instant::now());
+        let run = |index: usize| self.run_test(&self.tests[index], &prepare);
+        run_within_capacity(&loads, processors, self.tests_at_once, run, |test| {
+            if let Some(output) = &test.failure {
+                println!("FAILED: {}\n{output}", test.label);
+            } else if last_progress.elapsed() > PROGRESS_PERIOD {
+                println!("{} of {}: {}", finished.len() + 1, loads.len(), test.label);
+                last_progress = Instant::now();
+            }
+            finished.push(test);
+        });
+        report::summarize(finished, &self.workspace.target.join("test-times.txt"))
+    }
+
+    fn run_test(&self, test: &Test<'_>, prepare: impl Fn(&mut Command)) -> Finished {
+        let label = format!("-p {} {}", test.program.package_name, test.name);
+        let mut command = test.program.command();
+        if test.program.benchmark.is_none() {
+            command.args(["--exact", &test.name]).args(self.shows_output.then_some("--no-capture"));
+        }
+        prepare(&mut command);
+        let (started, mut output) = (Instant::now(), Vec::new());
+        let result = match self.shows_output {
+            true => time_limit::run(&mut command),
+            false => run_captured(&mut command, &mut output),
+        };
+        let output = String::from_utf8_lossy(&output);
+        let failure = result.as_ref().err().map(|error| format!("{output}error: {error:#}\n"));
+        let processor_time = result.unwrap_or_default();
+        Finished { label, load: test.load, duration: started.elapsed(), processor_time, failure }
+    }
+}
+
+/// Like [`time_limit::run`]. The output goes to a file, because a process that the test leaves would keep a pipe open.
+fn run_captured(command: &mut Command, output: &mut Vec<u8>) -> Result<Duration> {
+    let mut file = tempfile::tempfile()?;
+    let result = time_limit::run(command.stdout(file.try_clone()?).stderr(file.try_clone()?));
+    file.rewind()?;
+    file.read_to_end(output)?;
+    result
+}
+
+/// Calls `run` with each index of `loads` in turn, on a thread, as soon as the processors have the capacity.
+fn run_within_capacity<T: Send>(
+    loads: &[Load],
+    processors: usize,
+    at_once: usize,
+    run: impl Fn(usize) -> T + Sync,
+    mut finish: impl FnMut(T),
+) {
+    let capacity = processors * SHARES_PER_PROCESSOR;
+    let (sender, results) = mpsc::sync_channel(capacity);
+    thread::scope(|scope| {
+        let (mut reserved, mut running) = (0, 0);
+        for (index, load) in loads.iter().enumerate() {
+            let shares = match load {
+                Load::Waiting => 1,
+                Load::Busy => SHARES_PER_PROCESSOR,
+                Load::Alone => capacity,
+            };
+            while reserved + shares > capacity || running == at_once {
+                let (released, result) = results.recv().expect("this thread has a sender");
+                (reserved, running) = (reserved - released, running - 1);
+                finish(result);
+            }
+            (reserved, running) = (reserved + shares, running + 1);
+            let (sender, run) = (sender.clone(), &run);
+            scope.spawn(move || sender.send((shares, run(index))));
+        }
+        drop(sender);
+        results.iter().for_each(|(_, result)| finish(result));
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::path::Path;
+    use std::sync::Mutex;
+
+    fn workspace(target: &Path) -> Workspace {
+        let package = |name: &str, tests| json!({"name": name, "metadata": {"tests": tests}});
+        let packages = [
+            json!({"name": "plain", "metadata": null}),
+            package("slow", json!({"short": []})),
+            package("mixed", json!({"group": "cluster"})),
+            package(
+                "servers",
+                json!({"group": "cluster", "alone": ["a"], "busy": ["b*"], "short": ["a", "c"]}),
+            ),
+        ];
+        Workspace::parse(&json!({"target_directory": target, "packages": packages}).to_string())
+            .unwrap()
+    }
+
+    fn order(is_short: bool) -> String {
+        let tests = [
+            ("plain", "p"),
+            ("slow", "s"),
+            ("mixed", "m"),
+            ("servers", "a"),
+            ("servers", "b1"),
+            ("servers", "c"),
+        ];
+        let programs = tests.map(|(package, name)| Program::stub(package, name));
+        let workspace = workspace(Path::new(""));
+        let mut queue = Queue::new(&programs, &workspace, &[]).unwrap();
+        queue.check_declarations(&["servers"]).unwrap();
+        if is_short {
+            assert_eq!(queue.keep_short_tier(), 3);
+        }
+        Vec::from_iter(queue.tests.iter().map(|test| format!("{} {:?}", test.name, test.load)))
+            .join(", ")
+    }
+
+    #[test]
+    fn every_test_is_in_one_group() {
+        assert_eq!(order(false), "b1 Busy, m Waiting, c Waiting, p Busy, s Busy, a Alone");
+    }
+
+    #[test]
+    fn a_quick_run_starts_only_the_clusters_that_manifests_name() {
+        assert_eq!(order(true), "c Waiting, p Busy, a Alone");
+    }
+
+    #[test]
+    fn a_name_without_a_test_is_an_error() {
+        let (programs, workspace) = ([Program::stub("plain", "a")], workspace(Path::new("")));
+        let queue = Queue::new(&programs, &workspace, &[]).unwrap();
+        let error = queue.check_declarations(&["servers"]).unwrap_err().to_string();
+        assert!(error.contains("the manifest of servers names a, but"), "{error}");
+    }
+
+    #[test]
+    fn a_failed_program_does_not_stop_the_others() {
+        let target = tempfile::tempdir().unwrap();
+        let run = |names: [&str; 3]| {
+            let programs = names.map(|name| Program::stub("plain", name));
+            Queue::new(&programs, &workspace(target.path()), &[])?.run(|_| {})
+        };
+        let error = run(["false", "env", "false"]).unwrap_err().to_string();
+        assert_eq!(error.matches("./test -p plain false").count(), 2, "{error}");
+        assert!(!error.contains("env"), "{error}");
+        run(["true", "env", "true"]).unwrap();
+    }
+
+    #[test]
+    fn the_load_is_at_most_linear_in_the_number_of_processors() {
+        let loads =
+            [&[Load::Waiting; 80][..], &[Load::Busy; 20], &[Load::Alone]].concat().repeat(2);
+        for processors in [1, 2, 16] {
+            let (running, mut finished) = (Mutex::new(Vec::new()), Vec::new());
+            let run = |index: usize| {
+                running.lock().unwrap().push(index);
+                // Too many tests get the time to start.
+                thread::park_timeout(Duration::from_millis(2));
+                let mut running = running.lock().unwrap();
+                let together = Vec::from_iter(running.iter().map(|&other| loads[other]));
+                running.retain(|&other| other != index);
+                together
+            };
+            run_within_capacity(&loads, processors, usize::MAX, run, |together| {
+                finished.push(together)
+            });
+            assert_eq!(finished.len(), loads.len());
+            for together in finished {
+                let count = |load| together.iter().filter(|&&other| other == load).count();
+                let used = count(Load::Busy) + count(Load::Waiting).div_ceil(SHARES_PER_PROCESSOR);
+                assert!(used <= processors, "{together:?}");
+                assert!(count(Load::Alone) == 0 || together.len() == 1, "{together:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_test_starts_when_an_earlier_one_ends() {
+        // The first test ends only after the third has started in place of the second.
+        let (sender, started) = mpsc::sync_channel(1);
+        let started = Mutex::new(started);
+        let run = |index| match index {
+            0 => started.lock().unwrap().recv_timeout(Duration::from_secs(60)).is_ok(),
+            1 => true,
+            _ => sender.send(()).is_ok(),
+        };
+        run_within_capacity(&[Load::Busy; 3], 2, usize::MAX, run, |passed| assert!(passed));
+    }
+}
