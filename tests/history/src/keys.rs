@@ -168,7 +168,6 @@ impl Member {
         id
     }
 
-    /// Puts some keys with a lease.
     /// Attaches keys to a lease. Returns false if the lease has expired.
     async fn try_attach(&mut self, lease: i64, keys: u32) -> bool {
         for number in 0..keys {

@@ -18,7 +18,7 @@ use vfs::MemFs;
 
 const KEYS: usize = 100;
 /// Transactions; more on a busy machine, until each thread has done its work at least once.
-const TXNS: i64 = 3000;
+const TXNS: u32 = 3000;
 /// The writer stops waiting for the other threads once it has exceeded both this number and `testkit::TIMEOUT`.
 const TXNS_MAX: i64 = 100_000;
 
@@ -182,8 +182,11 @@ fn readers_see_complete_transactions_during_compactions() {
         let mut random = Rng::new(1);
         let started = Instant::now();
         let is_overdue = |txns: i64| txns >= TXNS_MAX && started.elapsed() > testkit::TIMEOUT;
-        let is_done = |txns| txns >= TXNS && (is_overdue(txns) || shared.is_enough());
-        while shared.is_running() && !is_done(txns) {
+        let txns_min = i64::from(testkit::quick::count(TXNS));
+        let is_done = |txns, compactions| {
+            txns >= txns_min && (is_overdue(txns) || (compactions > 0 && shared.is_enough()))
+        };
+        while shared.is_running() && !is_done(txns, compactions) {
             write(&mut member);
             if txns % 50 == 49 {
                 let back = random.between(0, 40);

@@ -90,7 +90,7 @@ async fn a_listener_on_all_addresses_leaves_out_an_ipv6_port_in_use() {
         let endpoint = Endpoint::Tcp(format!("{host}:{port}"));
         Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await
     };
-    let Ok(ipv6) = bind("[::1]").await else { return };
+    let Ok(ipv6) = bind("[::1]").await else { return testkit::installed::report_skipped("IPv6") };
     let all = bind("0.0.0.0").await.expect("the port is free for IPv4");
     for (host, listener) in [("[::1]", &ipv6), ("127.0.0.1", &all)] {
         let address = Address::parse(&format!("http://{host}:{port}")).expect("a URL");
@@ -110,9 +110,10 @@ async fn a_listener_can_use_an_ipv4_address_in_the_notation_of_ipv6() {
         let endpoint = Endpoint::Tcp(authority.to_owned());
         Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await
     };
-    if bind("[::1]:0").await.is_ok() {
-        bind("[::ffff:127.0.0.1]:0").await.expect("a free port");
+    if bind("[::1]:0").await.is_err() {
+        return testkit::installed::report_skipped("IPv6");
     }
+    bind("[::ffff:127.0.0.1]:0").await.expect("a free port");
 }
 
 fn at(endpoint: &Endpoint, listener: &Listener) -> Endpoint {

@@ -113,9 +113,10 @@ async fn an_expired_lease_deletes_its_keys() {
     assert_eq!(server.try_lease_renew(8), None);
     let times = server.lease_times(7, true).await.expect("it leads").expect("it is there");
     assert_eq!(times.keys, ["leased"]);
-    while !server.leases().await.expect("it runs").is_empty() {
-        tokio::task::yield_now().await;
-    }
+    testkit::eventually("the lease expires", async || {
+        server.leases().await.expect("it runs").is_empty()
+    })
+    .await;
     assert_eq!(all(&server).await, [("other".to_owned(), "y".to_owned())]);
     assert_eq!(server.lease_times(7, true).await, Ok(None));
     let result = server.lease_renew(7).await;

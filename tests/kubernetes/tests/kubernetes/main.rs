@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use testkit::figures;
 use tokio::task::{JoinHandle, block_in_place};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The oldest release that the chart supports, and the newest one whose schemas are installed.
 const RELEASES: [&str; 4] = ["1.27", "1.28", "1.29", "1.30"];
@@ -273,7 +273,7 @@ impl Load {
         let task = tokio::spawn(async move {
             let mut acknowledged = BTreeSet::new();
             for number in 0_u64.. {
-                if stopping.load(Ordering::Relaxed) {
+                if stopping.load(Ordering::Relaxed) && acknowledged.len() > 100 {
                     break;
                 }
                 let key = format!("load/{number}");
@@ -286,10 +286,13 @@ impl Load {
         Self { is_stopping, task }
     }
 
-    /// Stops the client, and returns the keys whose put was acknowledged.
+    /// Stops the client once it has written enough, and returns the keys whose put was acknowledged.
     async fn stop(self) -> BTreeSet<String> {
         self.is_stopping.store(true, Ordering::Relaxed);
-        self.task.await.expect("the client does not panic")
+        timeout(TIMEOUT, self.task)
+            .await
+            .expect("enough puts succeed")
+            .expect("the client does not panic")
     }
 }
 
