@@ -76,7 +76,7 @@ pub const TESTS: &[Long] = &[
         name: "planted-bugs",
         property: "the simulator and the tests of permissions find every bug in tests/planted",
         duration: "5 min",
-        steps: &["CARGO_PROFILE_TEST_OPT_LEVEL=1 cargo xtask mutants --known"],
+        steps: &["cargo xtask mutants --known"],
     },
     Long {
         name: "simulated-servers",

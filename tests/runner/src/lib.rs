@@ -12,7 +12,7 @@ pub mod shell;
 mod time_limit;
 
 pub use declarations::Workspace;
-pub use run::{prepare, run};
+pub use run::{SAME_FEATURES, prepare, run};
 use std::path::{Path, PathBuf};
 
 /// Returns the root of the checkout from which this program was built.

@@ -11,8 +11,8 @@ use std::process::Command;
 use std::time::Instant;
 use std::{env, fs, thread};
 
-/// With this package, all selections share one build (`tests/features`).
-const SAME_FEATURES: &str = "--package=quorate-features";
+/// The option of cargo with which all selections share one build (`tests/features`).
+pub const SAME_FEATURES: &str = "--package=quorate-features";
 
 /// Runs the tests that the arguments of `./test` select.
 pub fn run(args: &[String]) -> Result<()> {

@@ -89,7 +89,7 @@ impl Tree {
             }
         }
         // Unlike `--test=*`, this skips tests that need a feature.
-        let mut arguments = vec!["--tests".to_owned()];
+        let mut arguments = vec!["--tests".to_owned(), runner::SAME_FEATURES.to_owned()];
         arguments.extend(packages.iter().map(|package| format!("--package={package}")));
         // `--keep-going` finds the errors in several crates at once.
         let build = ["build", "--profile=test", "--keep-going"];
