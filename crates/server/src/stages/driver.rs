@@ -568,7 +568,7 @@ impl Driver {
         self.record_leader();
         if is_new {
             self.service.had_contact(self.ticks);
-            self.read_index.context().into_iter().for_each(|context| self.raw.read_index(context));
+            self.read_index.repeat().into_iter().for_each(|context| self.raw.read_index(context));
         }
     }
 

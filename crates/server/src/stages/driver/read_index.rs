@@ -1,6 +1,10 @@
 //! Linearizable reads: all waiting reads share one request for the read index. Reads that arrive while this request is
 //! in progress wait for the next one. They must not join it, because the leader may have determined the index before
 //! they arrived, and that index could miss a write that they must see.
+//!
+//! Invariant: no two messages have the same context. A leader that runs etcd before 3.7 matches responses to heartbeats by
+//! this context. It would take a late response for one to the repeated request, and serve all earlier reads without a
+//! quorum (etcd#20418).
 
 use bytes::Bytes;
 use std::mem;
@@ -25,13 +29,14 @@ pub(super) struct ReadIndex {
 
 #[derive(Debug)]
 struct Request {
-    /// The id of the first read, which is also the context that identifies the request. Compat: a leader that runs etcd
+    /// The id of the first read, with which each context of this request starts. Compat: a leader that runs etcd
     /// before 3.7 drops a request while it processes one with the same context, even from another member. So each
     /// context must be unique in the cluster. The ids of reads are, because they include a part of the member's id
     /// (`requests/ids.rs`).
     id: u64,
     /// Ticks since the request was first sent.
     ticks: u32,
+    repetitions: u32,
     /// The ids of the reads that share this request.
     reads: Vec<u64>,
 }
@@ -53,8 +58,9 @@ impl ReadIndex {
             return None;
         }
         let reads = mem::take(&mut self.waiting);
-        self.request = Some(Request { id: reads[0], ticks: 0, reads });
-        self.context()
+        let request =
+            self.request.insert(Request { id: reads[0], ticks: 0, repetitions: 0, reads });
+        Some(read_context(request.id))
     }
 
     /// Returns true if any read is pending: in the request in progress, or waiting for the next request.
@@ -62,12 +68,14 @@ impl ReadIndex {
         self.request.is_some() || !self.waiting.is_empty()
     }
 
-    /// Returns the context of the request that is in progress.
-    pub(super) fn context(&self) -> Option<Bytes> {
-        self.request.as_ref().map(|request| read_context(request.id))
+    /// Returns a new context with which to repeat the request that is in progress.
+    pub(super) fn repeat(&mut self) -> Option<Bytes> {
+        let request = self.request.as_mut()?;
+        request.repetitions += 1;
+        Some([&request.id.to_be_bytes()[..], &request.repetitions.to_be_bytes()].concat().into())
     }
 
-    /// Counts a tick. Returns the context of the request in progress if it is time to send that request again, because
+    /// Counts a tick. Returns a context for the request in progress if it is time to send that request again, because
     /// the network may have lost it.
     pub(super) fn tick(&mut self) -> Option<Bytes> {
         let (timeout_ticks, retry_ticks) = (self.timeout_ticks, self.retry_ticks);
@@ -76,18 +84,20 @@ impl ReadIndex {
         self.request.take_if(|request| request.ticks >= timeout_ticks);
         let request = self.request.as_mut()?;
         request.ticks += 1;
-        (request.ticks % retry_ticks == 0).then(|| read_context(request.id))
+        if request.ticks % retry_ticks == 0 { self.repeat() } else { None }
     }
 
     /// Ends the request in progress and returns its reads. Returns `None` and changes nothing if `context` belongs to
-    /// another request, as in a late response.
+    /// another request, as in a late response. The response to any repetition counts, because a round trip can take longer
+    /// than [`READ_RETRY`].
     pub(super) fn complete(&mut self, context: &Bytes) -> Option<Vec<u64>> {
-        let request = self.request.take_if(|request| read_context(request.id) == context);
+        let request =
+            self.request.take_if(|request| context.starts_with(&request.id.to_be_bytes()));
         request.map(|request| request.reads)
     }
 }
 
-/// Returns the context that identifies a request and its response.
+/// Returns the first context of a request.
 pub(super) fn read_context(request_id: u64) -> Bytes {
     Bytes::copy_from_slice(&request_id.to_be_bytes())
 }

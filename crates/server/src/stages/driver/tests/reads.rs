@@ -7,11 +7,12 @@
 use super::*;
 use crate::stages::driver::read_index::read_context;
 
-/// Returns the context of each `MsgReadIndex` in `out`. The context is the id of a read that waits for the response.
+/// Returns the id of the read with which the context of each `MsgReadIndex` in `out` starts.
 fn requested(out: &Outbox) -> Vec<u64> {
     let requests =
         out.to_peers.iter().filter(|message| message.r#type() == MessageType::MsgReadIndex);
-    let context = |message: &Message| message.entries[0].data().try_into().map(u64::from_be_bytes);
+    let context =
+        |message: &Message| message.entries[0].data()[..8].try_into().map(u64::from_be_bytes);
     requests.map(|message| context(message).expect("the context has eight bytes")).collect()
 }
 
@@ -116,5 +117,22 @@ fn a_read_asks_each_new_leader_for_its_index() {
             (Vec::from_iter(requests.map(Message::to)), out.replies.len()),
             (vec![leader], 0)
         );
+    }
+}
+
+#[test]
+fn each_repetition_has_a_new_context_and_the_response_to_any_completes_the_read() {
+    for answered in 0..3 {
+        let (mut driver, append) = follower();
+        step(&mut driver, append(10, 0, 10));
+        let inputs =
+            std::iter::once(Input::Read(7)).chain((0..10).flat_map(|_| [heartbeat(), Input::Tick]));
+        let sent = inputs.flat_map(|input| step(&mut driver, input).to_peers);
+        let requests = sent.filter(|message| message.r#type() == MessageType::MsgReadIndex);
+        let contexts = Vec::from_iter(requests.map(|request| request.entries));
+        assert!(matches!(&contexts[..], [a, b, c] if a != b && b != c && a != c), "{contexts:?}");
+        let (index, entries) = (Some(10), contexts[answered].clone());
+        let response = Message { index, entries, ..from_leader(MessageType::MsgReadIndexResp) };
+        assert_eq!(step(&mut driver, Input::Step(Box::new(response))).replies.len(), 1);
     }
 }
