@@ -123,6 +123,8 @@ enum Attempt {
     OnlyInTerm(u64),
     /// The last attempt is lost, and raft has not accepted the next one.
     Lost,
+    /// The proposal is applied, and its result is held back.
+    Applied,
 }
 
 #[derive(Default)]
@@ -262,12 +264,24 @@ impl Waiters {
         }
     }
 
+    /// Records that proposals are applied, although they get their results later. Without a result, they would count as
+    /// lost after a change of the leader, and be applied again.
+    pub(crate) fn applied(&self, ids: impl Iterator<Item = u64>) {
+        let mut state = self.lock();
+        for id in ids {
+            state.by_id.entry(id).and_modify(|request| request.attempt = Attempt::Applied);
+        }
+    }
+
     /// Records that a snapshot may contain the accepted proposals, so that none is repeated. Those of terms before
     /// `present_term` fail with an unknown outcome. The others can still get a result.
     pub(crate) fn snapshot_installed(&self, now: Duration, present_term: u64) {
         self.fail_as_unknown(now, |_, request| matches!(request.attempt, Attempt::OnlyInTerm(term) if term < present_term));
-        for request in
-            self.lock().by_id.values_mut().filter(|request| request.attempt != Attempt::Lost)
+        for request in self
+            .lock()
+            .by_id
+            .values_mut()
+            .filter(|request| matches!(request.attempt, Attempt::OnlyInTerm(_)))
         {
             request.attempt = Attempt::AnyTime;
         }

@@ -209,6 +209,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>) {
         let shared = Arc::clone(&self.shared);
         shared.rejected_for_space.set_file_bytes(shared.file_bytes());
+        shared.waiters.applied(rejected.iter().map(|(id, _)| *id));
         let respond = move || shared.waiters.complete(|| shared.now(), rejected);
         // Queue the callback. `tasks/space.rs` calls it after it has tried to activate the NOSPACE alarm.
         self.shared.rejected_for_space.add(Box::new(respond));
