@@ -15,6 +15,7 @@ use crate::boot::initial_members::InitialMembers;
 use crate::boot::intent::Intent;
 use crate::boot::join::JoinedCluster;
 use crate::boot::recover;
+use crate::boot::restored;
 use crate::boot::without_log;
 use crate::data_dir::Dirs;
 use crate::data_dir::install;
@@ -152,6 +153,7 @@ impl Files {
     /// Opens the store, and the log from a snapshot that the store includes.
     pub(super) fn read(config: &Config, dirs: &Dirs) -> Result<Self, Fatal> {
         prepare(dirs)?;
+        restored::check_own_log(config, dirs)?;
         let files = open_log_and_store(config, dirs, u64::MAX)?;
         let (store_end, snapshot) = (files.store_end(), files.snapshot_index());
         if store_end >= snapshot {

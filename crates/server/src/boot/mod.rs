@@ -20,5 +20,6 @@ pub(crate) mod network;
 pub(crate) mod opening;
 pub(crate) mod peer_urls;
 mod recover;
+mod restored;
 mod table;
 pub(crate) mod without_log;

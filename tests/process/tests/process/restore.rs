@@ -87,3 +87,42 @@ async fn a_restored_directory_that_is_copied_over_old_data_is_refused() {
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(log.contains("copy the restored directory again"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_beside_an_old_log_is_refused_until_that_log_is_replaced() {
+    let Some(mut server) = server_with_backup().await else { return };
+    let (data, log) = (server.data_dir(), server.folder().join("log"));
+    let copy_log = || {
+        let copied = Command::new("cp").arg("-a").args([&data.join("member/wal"), &log]).status();
+        assert!(copied.unwrap().success());
+    };
+    server.stop();
+    copy_log();
+    server.add_flag(&format!("--wal-dir={}", log.display()));
+    let (name, url) = (server.name(), server.peer_url());
+    let restore = format!(
+        "etcdutl snapshot restore backup --data-dir={} --name={name} --initial-cluster={name}={url} \
+         --initial-advertise-peer-urls={url}",
+        data.display()
+    );
+    // In the second round, the old log is from a restore too.
+    for round in 0..2 {
+        server.delete_data();
+        run(&server, &restore);
+        // A service manager tries again.
+        for _ in 0..2 {
+            server.spawn();
+            assert!(!server.becomes_ready(), "round {round}");
+            assert!(server.log().contains("is from before that restore"), "{}", server.log());
+            server.wait_for_exit();
+        }
+        fs::remove_dir_all(&log).unwrap();
+        copy_log();
+        // The unused log in the data directory prevents no start.
+        for _ in 0..2 {
+            server.restart();
+            fill(&server, 10, 20).await;
+            server.stop();
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The first start after a restore, which must use the log that this restore has written.
+//!
+//! A restore with the same flags has the same ids, and numbers its entries from the start again. So the log of the earlier
+//! cluster would seem to continue the restored data, and its writes would be applied to it.
+
+use super::etcd_directory;
+use crate::data_dir::{Dirs, Layout, store};
+use crate::{Config, Fatal};
+use raftpb::wal::Snapshot;
+use std::path::Path;
+
+/// Rejects an earlier log beside restored data on which no member has run yet.
+pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+    // Each start writes this file.
+    if dirs.exists(&dirs.history)? {
+        return Ok(());
+    }
+    let Ok(newest) = dirs.snapshotter().load() else { return Ok(()) };
+    let restore =
+        Snapshot { index: Some(newest.index()), term: Some(newest.term()), conf_state: None };
+    let default_log = Layout::new(&config.data_dir, None).wal;
+    if !wal::is_from_restore(&restore)
+        || !is_other_log(dirs, &default_log, &restore)
+        || applied_index(dirs)? != Some(restore.index())
+    {
+        return Ok(());
+    }
+    let (member, log) = (dirs.member.display(), dirs.wal.display());
+    let reason = format!(
+        "{member} was restored from a backup, but the log in {log} is from before that restore, and its writes would \
+         change the restored keys. Move both directories away, and restore again with the --data-dir and --wal-dir of \
+         this server"
+    );
+    Err(Fatal::Config { field: "wal-dir", reason })
+}
+
+fn is_other_log(dirs: &Dirs, default_log: &Path, restore: &Snapshot) -> bool {
+    let is_restore =
+        |record: &Snapshot| wal::is_from_restore(record) && record.index() == restore.index();
+    let is_unused = |log: &Path| {
+        wal::read_all(&*dirs.fs, log, restore).is_ok_and(|contents| contents.entries.is_empty())
+    };
+    let lacks_restore = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)
+        .is_ok_and(|records| !records.iter().any(is_restore));
+    // The log of an earlier restore has the same record. The unused log of this restore then shows the difference.
+    lacks_restore || (default_log != dirs.wal && is_unused(default_log) && !is_unused(&dirs.wal))
+}
+
+/// Returns the last entry in the store, or else in the database. etcd and early releases run without the file `history`.
+fn applied_index(dirs: &Dirs) -> Result<Option<u64>, Fatal> {
+    if dirs.has_store() {
+        return Ok(Some(store::open(dirs)?.store.consistent_index()));
+    }
+    Ok(etcd_directory::database_with_data(dirs)?.map(|database| database.index))
+}
