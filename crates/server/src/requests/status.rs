@@ -232,8 +232,9 @@ impl Server {
     /// the member stops first.
     ///
     /// A new member of an existing cluster must not respond as if the store were empty, so it waits until it has
-    /// received the data. A restarted member that has served clients before only applies its log again, and needs no
-    /// other member for that, unless it must enable authentication first.
+    /// received the data. A restarted member that has served clients before applies its log again, and catches up with its
+    /// leader. If it finds none within three election timeouts, it needs no other member, unless it must enable
+    /// authentication first.
     ///
     /// Compat: etcd does not respond to clients before [`Server::ready`]. A member of Quorate responds earlier, so that
     /// even the last remaining member of a cluster can provide a backup after a restart.
@@ -253,10 +254,15 @@ impl Server {
                 && has_started(&shared.cluster())
                 && (shared.config.root_password_file.is_none() || self.is_auth_enabled())
         };
-        tokio::select! {
-            ready = self.ready() => ready,
+        let caught_up = async {
             // The sender lives as long as this handle.
-            _ = applied.wait_for(served_before) => true,
+            drop(applied.wait_for(served_before).await);
+            shared.catch_up().await;
+        };
+        tokio::select! {
+            biased;
+            ready = self.ready() => ready,
+            () = caught_up => true,
         }
     }
 

@@ -9,7 +9,7 @@ use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use futures_util::StreamExt as _;
 use quorate_process::proxy::{Fault, Proxy, RequestKind, Rule};
-use quorate_process::{Options, Server, TIMEOUT, fill, subject};
+use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, fill, subject};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -163,4 +163,20 @@ async fn applied_entries_are_not_kept_in_memory_after_a_restart() {
         hashes.push(hash.expect("the hash is computed").into_inner().hash);
     }
     assert_eq!(hashes[0], hashes[1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_member_catches_up_before_its_first_serializable_read() {
+    let options = Options::without_sync().with_rare_elections();
+    let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    cluster.members[follower].stop();
+    put(&cluster.members[leader], "missed").await;
+    cluster.set_fault(follower, Some(MemberFault::Delayed(Duration::from_millis(200))));
+    cluster.members[follower].spawn();
+    let read = pb::RangeRequest { key: "missed".into(), serializable: true, ..Default::default() };
+    let attempt =
+        async || KvClient::new(cluster.members[follower].channel()).range(read.clone()).await;
+    assert_eq!(testkit::eventually("the member responds", attempt).await.into_inner().count, 1);
 }
