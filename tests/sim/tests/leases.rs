@@ -3,7 +3,7 @@
 //! The members are whole servers on a simulated clock and disk. Messages arrive immediately, because `servers.rs` tests
 //! network and disk failures.
 
-use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
+use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
 use server::simulated::{Disk, Member, Stage};
 use server::{Config, RequestResult, Waiter};
 use std::collections::BTreeMap;
@@ -37,6 +37,7 @@ struct Node {
     member: Option<Member>,
     /// The time at which the member starts again, in milliseconds.
     restart_at: u64,
+    store_hangs: bool,
 }
 
 struct Cluster {
@@ -67,6 +68,7 @@ impl Cluster {
             fs: MemFs::new(),
             member: None,
             restart_at: 0,
+            store_hangs: false,
         };
         Self { nodes: (0..size).map(node).collect(), clock: Arc::new(AtomicU64::new(1000)) }
     }
@@ -91,7 +93,9 @@ impl Cluster {
             }
             if let Some(member) = &mut node.member {
                 member.tick();
-                member.run(Stage::Store).expect("the disk has no faults");
+                if !node.store_hangs {
+                    member.run(Stage::Store).expect("the disk has no faults");
+                }
             }
         }
         self.settle();
@@ -101,9 +105,11 @@ impl Cluster {
     fn settle(&mut self) {
         for _ in 0..EXCHANGES_MAX {
             let mut messages = Vec::new();
-            for member in self.nodes.iter_mut().filter_map(|node| node.member.as_mut()) {
+            for Node { member, store_hangs, .. } in &mut self.nodes {
+                let Some(member) = member else { continue };
+                let can_run = |stage: &Stage| !*store_hangs || *stage != Stage::Snapshot;
                 while let Some(stage) =
-                    Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage))
+                    Stage::WOKEN.into_iter().filter(can_run).find(|stage| member.has_work(*stage))
                 {
                     member.run(stage).expect("the disk has no faults");
                 }
@@ -230,4 +236,28 @@ fn a_lease_expires_although_the_leader_often_restarts_or_changes() {
             }
         }
     }
+}
+
+/// A renewal that waited would delay the later ones of its stream, until their leases expire.
+#[test]
+fn a_late_renewal_does_not_wait_for_a_store_that_hangs() {
+    let mut cluster = Cluster::start(1);
+    cluster.grant(60);
+    let granted_at = cluster.now();
+    cluster.nodes[0].store_hangs = true;
+    let put = PutRequest { key: "large".into(), value: vec![1; 1 << 20].into(), ..<_>::default() };
+    let writes_wait = (0..200).any(|_| {
+        let (waiter, result) = waiter();
+        cluster
+            .member(0)
+            .submit(InternalRaftRequest { put: Some(put.clone()), ..<_>::default() }, waiter);
+        cluster.tick();
+        result.try_recv().is_err()
+    });
+    assert!(writes_wait, "there is no backlog");
+    // After half of its time, the lease has a checkpoint, which the renewal must remove.
+    while cluster.now() < granted_at + 45_000 {
+        cluster.tick();
+    }
+    assert!(cluster.renew());
 }

@@ -127,8 +127,19 @@ impl Shared {
         // A checkpoint of 0 seconds removes the earlier one.
         let removals = ids.into_iter().map(|id| (id, 0));
         let (waiter, result) = waiter();
-        self.submit(checkpoints(removals), waiter);
-        result_of(result).await.map(drop)
+        let request = checkpoints(removals);
+        // Like a revocation, this does not wait for a backlog. The later renewals of the client's stream wait for it, so
+        // the revocations of their leases would overtake them.
+        self.submit_as_leader(request.clone(), waiter);
+        match result_of(result).await {
+            Err(Error::Api(api::Error::NotLeader | api::Error::TimeoutDueToLeaderFail)) => {
+                // An ordinary proposal waits for the next leader. A second removal does no harm.
+                let (waiter, result) = self::waiter();
+                self.submit(request, waiter);
+                result_of(result).await.map(drop)
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Returns an error unless it is certain that this member was still the leader when this function was called. If it
