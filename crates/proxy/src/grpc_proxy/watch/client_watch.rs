@@ -11,7 +11,7 @@ use client::pb::{Event, ResponseHeader, WatchResponse};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 
@@ -97,6 +97,11 @@ impl ProgressRequest {
         let (min_revision, generation_at_request) =
             (AtomicI64::new(i64::MAX), *progress_generation.generation());
         ProgressRequest { progress_generation, generation_at_request, min_revision, sender }
+    }
+
+    /// Prevents the response, because a group cannot report a revision. Those of the other groups could be too high.
+    pub(super) fn suppress(&self) {
+        self.min_revision.store(0, Ordering::Relaxed);
     }
 }
 

@@ -111,6 +111,8 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
             revision = async { check.as_mut().expect("it was started").await }, if check.is_some() => {
                 check = None;
                 group.finish_check(&watches, &range, revision);
+                // Requests that have waited for these watchers are repeated at once.
+                group.next_progress_request = Instant::now();
                 continue;
             }
             () = sleep_until(group.next_progress_request), if !group.progress_requests.is_empty() => {
@@ -208,9 +210,7 @@ impl Group {
         let is_same_client = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
         let client_indices: Vec<usize> = (0..requests.len()).filter(is_same_client).collect();
         if client_indices.len() >= PENDING_PROGRESS_MAX {
-            // The response to a request has its `min_revision`, the lowest revision that a group has reported. Without
-            // a report of this group, that revision could be too high. So set 0, which suppresses the response.
-            requests.remove(client_indices[0]).min_revision.store(0, Ordering::Relaxed);
+            requests.remove(client_indices[0]).suppress();
         }
         requests.push(progress);
     }
@@ -247,9 +247,8 @@ impl Group {
                 let is_same_client =
                     |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
                 if self.separate.values().any(is_same_client) {
-                    // A watch of this client lags behind. etcd does not respond to a progress request in this case, so
-                    // set 0, which suppresses the response.
-                    progress.min_revision.store(0, Ordering::Relaxed);
+                    // A watch of this client lags behind. etcd does not respond to a progress request in this case.
+                    progress.suppress();
                 }
                 self.add_progress_request(progress);
                 self.request_progress(shared_watch);
@@ -303,7 +302,7 @@ impl Group {
             let (number, sender) = (watch.number, watch.sender.clone());
             // The client's pending progress requests must get no response, because this watcher now lacks events.
             // A new generation suppresses all these responses, also for requests that this group does not have.
-            // `min_revision = 0` would only affect a single request.
+            // `suppress` would only affect a single request.
             watch.progress_generation.increment();
             // The watcher returns to the shared watch when it has advanced by at least one revision, and has reached
             // the start of `history`.
@@ -330,10 +329,7 @@ impl Group {
                     watch.send(&response, &bytes);
                 }
             }
-            for progress in self.progress_requests.drain(..) {
-                progress.min_revision.fetch_min(revision, Ordering::Relaxed);
-            }
-            return;
+            return self.report_progress(revision);
         };
         self.last_revision = self.last_revision.max(last);
         let bytes = response.encode_to_vec();
@@ -357,8 +353,22 @@ impl Group {
         }
     }
 
+    /// Completes the progress requests of the clients whose watchers are all at `revision`. The others are repeated: a
+    /// watcher that has not joined yet can lack earlier events, and one that starts later would be moved backwards.
+    fn report_progress(&mut self, revision: i64) {
+        let later = self.shared.values().filter(|watch| watch.next_revision > revision + 1);
+        let not_ready = Vec::from_iter(later.chain(&self.unchecked).chain(&self.checking));
+        let is_ready = |progress: &mut Arc<ProgressRequest>| {
+            !not_ready.iter().any(|watch| watch.sender.same_channel(&progress.sender))
+        };
+        for progress in self.progress_requests.extract_if(.., is_ready) {
+            progress.min_revision.fetch_min(revision, Ordering::Relaxed);
+        }
+    }
+
     /// Notifies the watchers that the watch has failed, and ends the group.
     fn fail(self, watches: &Watches, range: &WatchRange, error: &Error) {
+        self.progress_requests.iter().for_each(|progress| progress.suppress());
         let mut waiting = [self.unchecked, self.checking].into_iter().flatten().collect::<Vec<_>>();
         {
             // While `groups` is locked, no watcher can join a group.
@@ -367,8 +377,10 @@ impl Group {
             // The tasks of the separate watches notify their clients.
             self.failure.send_replace(Some(error.clone()));
             for command in self.commands.close() {
-                if let Command::Join(watch) | Command::Return(watch) = command {
-                    waiting.push(watch);
+                match command {
+                    Command::Join(watch) | Command::Return(watch) => waiting.push(watch),
+                    Command::Progress(progress) => progress.suppress(),
+                    Command::Leave(_) => {}
                 }
             }
         }
@@ -516,5 +528,22 @@ mod tests {
             group.share_or_separate(&watches, &range, watch, can_share);
             assert_eq!(group.is_empty(), !is_connected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_group_prevents_the_progress_response_of_the_others() {
+        let server = FakeServer::default();
+        let client = Config::in_process(move || server.open()).connect().expect("valid settings");
+        let range = WatchRange { key: "a".into(), end: Bytes::new(), prev_kv: false };
+        let (sender, mut frames) = channel(2);
+        let [mut failing, mut other] = [(); 2].map(|()| Group::new(Commands::default()));
+        let [pending, queued] =
+            [(); 2].map(|()| Arc::new(ProgressRequest::new(<_>::default(), sender.clone())));
+        other.progress_requests = vec![Arc::clone(&pending), Arc::clone(&queued)];
+        other.report_progress(9);
+        failing.add_progress_request(pending);
+        drop(failing.commands.push(Command::Progress(queued)));
+        failing.fail(&Watches::new(client, "", Arc::default()), &range, &Error::Compacted(5));
+        assert!(frames.try_recv().is_err());
     }
 }

@@ -183,7 +183,11 @@ impl StreamWatches {
         let progress = ProgressRequest::new(self.progress_generation.clone(), self.sender.clone());
         let progress = Arc::new(progress);
         for membership in self.memberships.values() {
-            drop(membership.commands.push(Command::Progress(Arc::clone(&progress))));
+            let has_failed =
+                membership.commands.push(Command::Progress(Arc::clone(&progress))).is_some();
+            if has_failed {
+                progress.suppress();
+            }
         }
         if self.memberships.is_empty() {
             // Without watches, the client has received all events, so the latest revision is the response. The header

@@ -6,6 +6,7 @@
 //! A *separate watch* is a watch at a member for a single client. The proxy starts one if the client's queue is full,
 //! or if the client needs events that are older than the history of the shared watch.
 
+mod progress;
 mod reused_ids;
 
 use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
