@@ -39,6 +39,7 @@ mod repairs;
 mod scrub;
 mod starts;
 mod task_set;
+mod tasks;
 #[cfg(test)]
 pub(crate) mod testing;
 

@@ -8,6 +8,7 @@
 use super::membership::Membership;
 use crate::rng::mix;
 use api::etcdserverpb::InternalRaftRequest;
+use api::etcdserverpb::alarm_request::AlarmAction;
 use api::mvccpb::KeyValue;
 use apply::Reply;
 use checks::{Model, Outcome};
@@ -26,6 +27,8 @@ pub(crate) struct History {
     states: Vec<State>,
     /// The number of users after the last entry.
     users: usize,
+    /// The members with a NOSPACE alarm after the last entry.
+    pub(crate) alarms: BTreeSet<u64>,
     /// The members, each with the index of the entry since which they are valid.
     memberships: Vec<(u64, Membership)>,
     learners_max: usize,
@@ -78,6 +81,7 @@ impl History {
             entries: Vec::new(),
             states: vec![state],
             users: 0,
+            alarms: BTreeSet::new(),
             memberships: vec![(0, Membership::default())],
             learners_max,
             submitted: BTreeMap::new(),
@@ -142,6 +146,16 @@ impl History {
         }
         let previous_revision = self.model.revision;
         let outcome = match &content {
+            Proposal::Request(request) if let Some(alarm) = &request.alarm => {
+                match alarm.action() {
+                    AlarmAction::Activate => self.alarms.insert(alarm.member_id),
+                    _ => self.alarms.remove(&alarm.member_id),
+                };
+                Ok(Reply::Done)
+            }
+            Proposal::Request(request) if !self.alarms.is_empty() && needs_space(request) => {
+                Err(api::Error::NoSpace)
+            }
             Proposal::Request(request) => {
                 if let Some(names) = &request.cluster_member_attr_set {
                     self.update_members(index, |members| members.set_attributes(names));
@@ -247,6 +261,12 @@ impl History {
         }
         Ok(())
     }
+}
+
+fn needs_space(request: &InternalRaftRequest) -> bool {
+    request.put.is_some()
+        || request.lease_grant.is_some()
+        || request.txn.as_ref().is_some_and(|txn| apply::txn_cost(txn) > 0)
 }
 
 /// Returns the id and the content of the request in an entry.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 impl World {
     pub(crate) fn send(&mut self, n: u64, message: Message) {
         let Some(to) = self.numbers.get(&message.to()).copied() else { return };
+        self.check_read_context(n, &message);
         if let Some(surroundings) = &mut self.surroundings {
             let arrival = surroundings.transfer((n, to), &message, self.now);
             return self.schedule(arrival - self.now, Event::Deliver(Box::new(message)));
@@ -36,6 +37,21 @@ impl World {
         }
     }
 
+    /// A leader that runs etcd before 3.7 matches responses to heartbeats by the context of a read. If a context returns, a
+    /// late response confirms a leadership that may have ended.
+    fn check_read_context(&mut self, n: u64, message: &Message) {
+        if message.r#type() == MessageType::MsgReadIndex
+            && message.from() == self.id_of(n)
+            && !self.returned_reads.contains(message.entries[0].data())
+            && !self.read_contexts.insert((n, message.entries[0].data().to_vec()))
+        {
+            self.check(
+                "each request for the read index has a new context",
+                Err(format!("{n}: {message:?}")),
+            );
+        }
+    }
+
     fn report_unreachable(&mut self, n: u64, message: &Message) {
         let to = message.to();
         if let Some(member) = self.process(n) {
@@ -46,6 +62,10 @@ impl World {
 
     pub(crate) fn deliver(&mut self, message: Message) {
         let Some(n) = self.numbers.get(&message.to()).copied() else { return };
+        if message.r#type() == MessageType::MsgReadIndex && message.from() == message.to() {
+            // A follower has forwarded the request back to its sender, which may forward it too.
+            self.returned_reads.insert(message.entries[0].data().to_vec());
+        }
         if self.trace.is_enabled()
             && message.r#type() != MessageType::MsgHeartbeat
             && message.r#type() != MessageType::MsgHeartbeatResp

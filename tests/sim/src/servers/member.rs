@@ -20,6 +20,8 @@ pub(crate) struct Host {
     pub(crate) woken: BTreeSet<Stage>,
     /// The time until which the disk does not respond.
     pub(crate) stalled_until: Millis,
+    /// The time until which the store writes nothing, although the log works.
+    pub(crate) store_hangs_until: Millis,
     /// The time until which the process does not run.
     pub(crate) paused_until: Millis,
     /// The last index whose entry was compared with the other members.
@@ -50,6 +52,7 @@ impl Host {
             incarnation: 0,
             woken: BTreeSet::new(),
             stalled_until: 0,
+            store_hangs_until: 0,
             paused_until: 0,
             compared: 0,
             seen_applied: 0,
@@ -71,7 +74,11 @@ impl Host {
         clock: &Arc<AtomicU64>,
         join_info: Option<JoinResponse>,
     ) -> Result<Member, server::Fatal> {
-        let disk = Disk {
+        Member::start(self.config.clone(), &self.disk(plan), Arc::clone(clock), join_info)
+    }
+
+    pub(crate) fn disk(&self, plan: &Plan) -> Disk {
+        Disk {
             fs: Arc::new(self.fs.clone()),
             wal: wal::Options { segment_bytes: plan.log_bytes, sync: true },
             store: backend::Options {
@@ -80,7 +87,6 @@ impl Host {
                 commit_part_bytes: plan.segment_bytes,
                 rewrite_percent: 30,
             },
-        };
-        Member::start(self.config.clone(), &disk, Arc::clone(clock), join_info)
+        }
     }
 }

@@ -26,6 +26,7 @@ mod progress;
 mod recovery;
 mod requests;
 mod responses;
+mod storage;
 mod surroundings;
 mod watchers;
 mod watches;
@@ -70,4 +71,10 @@ pub fn run_all_with_backup(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_in_surroundings(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<progress::InSurroundings>(seeds)
+}
+
+/// Like [`run_all`] with quotas, stores that hang, and logs in a separate directory.
+#[must_use]
+pub fn run_all_on_other_storage(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<storage::OnOtherStorage>(seeds)
 }

@@ -46,6 +46,9 @@ impl World {
         for n in self.hosts.keys().copied().collect::<Vec<_>>() {
             self.start(n);
         }
+        if !self.history.alarms.is_empty() {
+            return self.disarm_alarms();
+        }
         let client = self.plan.clients - 1;
         let seq = self.clients[client].seq;
         if self.clients[client].pending.is_some() {

@@ -91,6 +91,12 @@ impl World {
         let index = match (result, outcome) {
             (Ok(reply), Some((index, Ok(expected)))) if reply == *expected => *index,
             (Err(Error::Api(error)), Some((index, Err(expected)))) if error == *expected => *index,
+            // Compat: the write that crosses the quota is applied, although it fails.
+            (Err(Error::Api(Api::NoSpace)), Some((index, Ok(_))))
+                if self.plan.quota_bytes.is_some() =>
+            {
+                *index
+            }
             (Err(Error::Api(Api::TimeoutDueToLeaderFail)), _) => {
                 self.coverage.hit(Point::WritesLostWithLeader);
                 0

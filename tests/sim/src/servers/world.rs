@@ -109,6 +109,10 @@ pub(crate) struct World {
     pub(crate) written_members: BTreeSet<u64>,
     /// The requests that a member has received for its own removal: the number of the member, by request id.
     pub(crate) own_removals: BTreeMap<u64, u64>,
+    /// The contexts of all requests for the read index, with the numbers of their members.
+    pub(crate) read_contexts: BTreeSet<(u64, Vec<u8>)>,
+    /// Those that have returned to their member.
+    pub(crate) returned_reads: BTreeSet<Vec<u8>>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -177,6 +181,8 @@ impl World {
             phase: Phase::Faults,
             written_members: BTreeSet::new(),
             own_removals: BTreeMap::new(),
+            read_contexts: BTreeSet::new(),
+            returned_reads: BTreeSet::new(),
             violation: None,
             plan,
         };
@@ -394,9 +400,13 @@ impl World {
 
     fn run_stage(&mut self, n: u64, incarnation: u64, stage: Stage) {
         let Some(host) = self.hosts.get_mut(&n) else { return };
-        let uses_disk = matches!(stage, Stage::Log | Stage::Snapshot | Stage::Store);
-        if uses_disk && host.stalled_until > self.now {
-            let delay = host.stalled_until - self.now;
+        let stalled_until = match stage {
+            Stage::Log => host.stalled_until,
+            Stage::Snapshot | Stage::Store => host.stalled_until.max(host.store_hangs_until),
+            _ => 0,
+        };
+        if stalled_until > self.now {
+            let delay = stalled_until - self.now;
             return self.schedule(delay, Event::Step(n, incarnation, stage));
         }
         host.woken.remove(&stage);

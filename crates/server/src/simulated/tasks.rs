@@ -1,0 +1,44 @@
+//! Tasks that only some simulations start. They run in [`super::Stage::Renewals`].
+
+use super::Member;
+use crate::requests::no_space::is_active;
+use crate::requests::propose::{result_of, waiter};
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+
+impl Member {
+    /// Starts the wait of a restarted member. The result is the applied index with which it begins to serve clients, or
+    /// `None` if it has found no leader.
+    pub fn catch_up(&mut self) -> Receiver<Option<u64>> {
+        let (shared, (sender, result)) = (Arc::clone(self.shared()), sync_channel(1));
+        self.renewals.spawn(async move {
+            shared.catch_up().await;
+            let has_leader = *shared.raft.lead.borrow() != raft::NONE;
+            // The run may be over.
+            let _ = sender.send(has_leader.then(|| shared.applied_index()));
+        });
+        result
+    }
+
+    /// Raises the NOSPACE alarm whenever a write crosses the quota, and then responds to that write. The task of a server
+    /// (`tasks/space.rs`) needs a runtime.
+    pub fn raise_space_alarms(&mut self) {
+        let shared = Arc::clone(self.shared());
+        self.renewals.spawn(async move {
+            loop {
+                shared.rejected_for_space.added().await;
+                if !is_active(&shared) {
+                    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+                    let alarm = Some(AlarmRequest { action, member_id: shared.id, alarm });
+                    let (waiter, result) = waiter();
+                    shared.submit(InternalRaftRequest { alarm, ..<_>::default() }, waiter);
+                    // After a failure, the next write tries again.
+                    let _ = result_of(result).await;
+                }
+                shared.rejected_for_space.respond_to_all();
+            }
+        });
+    }
+}
