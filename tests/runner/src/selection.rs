@@ -70,7 +70,7 @@ impl Selection {
                 "--quick" => {
                     bail!("--quick takes no other arguments; remove it to select packages or tests")
                 }
-                "--all" | "--no-fail-fast" => {}
+                "--all" | "--no-fail-fast" | "--quiet" | "-q" => {}
                 "--workspace" => selection.packages.push("*".to_owned()),
                 "--clusters" => selection.only_clusters = true,
                 "--no-run" => selection.no_run = true,
