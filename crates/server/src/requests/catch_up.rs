@@ -9,30 +9,28 @@ use crate::shared::Shared;
 /// A member serves its own data after this many election timeouts without a leader. An election takes up to two.
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
-impl Shared {
-    /// Waits until this member has applied all writes that were acknowledged before the call, or finds no leader.
-    pub(crate) async fn catch_up(&self) {
-        let mut lead = self.raft.lead.subscribe();
-        loop {
-            let deadline = self.now() + LEADERLESS_TIMEOUTS * self.config.election_timeout();
-            tokio::select! {
-                biased;
-                // The sender lives as long as the member.
-                _ = lead.wait_for(|lead| *lead != raft::NONE) => {}
-                () = self.sleep_until(deadline) => return,
-            }
-            let (waiter, read) = waiter();
-            self.submit_linearizable_read(waiter);
-            let is_current = tokio::select! {
-                biased;
-                read = result_of(read) => read.is_ok(),
-                _ = lead.wait_for(|lead| *lead == raft::NONE) => false,
-            };
-            if is_current {
-                return;
-            }
-            // A full queue rejects the read at once.
-            self.sleep_until(self.now() + self.config.heartbeat_interval).await;
+/// Waits until this member has applied all writes that were acknowledged before the call, or finds no leader.
+pub(crate) async fn catch_up(shared: &Shared) {
+    let mut lead = shared.raft.lead.subscribe();
+    loop {
+        let deadline = shared.now() + LEADERLESS_TIMEOUTS * shared.config.election_timeout();
+        tokio::select! {
+            biased;
+            // The sender lives as long as the member.
+            _ = lead.wait_for(|lead| *lead != raft::NONE) => {}
+            () = shared.sleep_until(deadline) => return,
         }
+        let (waiter, read) = waiter();
+        shared.submit_linearizable_read(waiter);
+        let is_current = tokio::select! {
+            biased;
+            read = result_of(read) => read.is_ok(),
+            _ = lead.wait_for(|lead| *lead == raft::NONE) => false,
+        };
+        if is_current {
+            return;
+        }
+        // A full queue rejects the read at once.
+        shared.sleep_until(shared.now() + shared.config.heartbeat_interval).await;
     }
 }

@@ -6,7 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod apply_lag;
 mod automatic_changes;
-mod catch_up;
+pub(crate) mod catch_up;
 pub(crate) mod change_observer;
 pub(crate) mod deferred_reads;
 pub(crate) mod downgrade;

@@ -2,6 +2,7 @@
 
 use crate::boot::join::was_active;
 use crate::metrics::Metrics;
+use crate::requests::catch_up::catch_up;
 use crate::stages::inputs::ApplyRequest;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -257,7 +258,7 @@ impl Server {
         let caught_up = async {
             // The sender lives as long as this handle.
             drop(applied.wait_for(served_before).await);
-            shared.catch_up().await;
+            catch_up(shared).await;
         };
         tokio::select! {
             biased;

@@ -1,6 +1,7 @@
 //! Tasks that only some simulations start. They run in [`super::Stage::Renewals`].
 
 use super::Member;
+use crate::requests::catch_up::catch_up;
 use crate::requests::no_space::is_active;
 use crate::requests::propose::{result_of, waiter};
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -14,7 +15,7 @@ impl Member {
     pub fn catch_up(&mut self) -> Receiver<Option<u64>> {
         let (shared, (sender, result)) = (Arc::clone(self.shared()), sync_channel(1));
         self.renewals.spawn(async move {
-            shared.catch_up().await;
+            catch_up(&shared).await;
             let has_leader = *shared.raft.lead.borrow() != raft::NONE;
             // The run may be over.
             let _ = sender.send(has_leader.then(|| shared.applied_index()));
