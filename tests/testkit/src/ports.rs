@@ -24,8 +24,10 @@ const STRIDE: u64 = 219;
 
 /// Ports in the data directories of `tests/released` and `tests/interop/data`. They stay free for the members of these
 /// directories, which must use their previous ports.
-const PORTS_IN_DATA: [u16; 11] =
-    [23_762, 24_646, 25_038, 26_942, 27_746, 29_229, 29_640, 29_641, 29_642, 29_644, 31_818];
+const PORTS_IN_DATA: [u16; 14] = [
+    23_762, 24_646, 25_038, 26_942, 27_746, 29_229, 29_640, 29_641, 29_642, 29_644, 29_651, 29_652,
+    29_653, 31_818,
+];
 
 /// Returns an unused loopback address. This process returns the same address again only after all other ports.
 ///
@@ -94,6 +96,18 @@ mod tests {
         let all: BTreeSet<_> = (0..100).map(|_| free_address()).collect();
         assert_eq!(all.len(), 100);
         assert!(all.iter().all(|address| PORTS.contains(&address.port())));
+    }
+
+    #[test]
+    fn the_ports_of_released_data_stay_free() {
+        let formats = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../released"));
+        let files = formats.unwrap().map(|format| format.unwrap().path().join("expected.json"));
+        let text: String = files.flat_map(std::fs::read_to_string).collect();
+        let urls = text.split('"').filter_map(|word| word.strip_prefix("http://127.0.0.1:"));
+        let mut ports: Vec<u16> = urls.map(|port| port.parse().unwrap()).collect();
+        assert!(!ports.is_empty());
+        ports.retain(|port| PORTS.contains(port) && !PORTS_IN_DATA.contains(port));
+        assert!(ports.is_empty(), "add {ports:?} to PORTS_IN_DATA");
     }
 
     #[test]
