@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::Error;
 use client::pb::event::EventType;
 use client::pb::{Event, ResponseHeader, WatchResponse};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -63,16 +63,26 @@ pub(super) enum Phase {
 /// the client gets no response: the response could report a revision whose events the new or lagging watch has not sent
 /// yet. Clones share the counter.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ProgressGeneration(Arc<Mutex<u64>>);
+pub(super) struct ProgressGeneration(Arc<Mutex<StreamPosition>>);
+
+#[derive(Debug, Default)]
+struct StreamPosition {
+    generation: u64,
+    /// The highest revision that a watch has passed. After a lower progress, a client that reconnects would receive events
+    /// again.
+    passed: i64,
+}
 
 impl ProgressGeneration {
-    fn generation(&self) -> MutexGuard<'_, u64> {
-        self.0.lock()
-    }
-
     /// Increases the counter for a watch that starts, or that falls behind its group.
     pub(super) fn increment(&self) {
-        *self.generation() += 1;
+        self.0.lock().generation += 1;
+    }
+
+    /// Records that a watch needs no more events up to `revision`.
+    pub(super) fn pass(&self, revision: i64) {
+        let mut position = self.0.lock();
+        position.passed = position.passed.max(revision);
     }
 }
 
@@ -95,7 +105,7 @@ impl ProgressRequest {
         sender: Sender<Bytes>,
     ) -> ProgressRequest {
         let (min_revision, generation_at_request) =
-            (AtomicI64::new(i64::MAX), *progress_generation.generation());
+            (AtomicI64::new(i64::MAX), progress_generation.0.lock().generation);
         ProgressRequest { progress_generation, generation_at_request, min_revision, sender }
     }
 
@@ -109,8 +119,10 @@ impl Drop for ProgressRequest {
     fn drop(&mut self) {
         let revision = *self.min_revision.get_mut();
         // Keeps the lock, so that no watch starts before the response is in the queue.
-        let generation = self.progress_generation.generation();
-        if revision > 0 && revision < i64::MAX && *generation == self.generation_at_request {
+        let position = self.progress_generation.0.lock();
+        if (position.passed.max(1)..i64::MAX).contains(&revision)
+            && position.generation == self.generation_at_request
+        {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
             // If the queue is full, the response is dropped. The client has to repeat its request.
@@ -176,6 +188,7 @@ impl ClientWatch {
             EventType::Delete => !self.no_delete,
         };
         let last = response.events.iter().filter_map(revision_of).max().unwrap_or_default();
+        self.progress_generation.pass(last);
         let wants_all = response.events.iter().all(|event| is_new(event) && is_wanted(event));
         let sent = match bytes {
             Some(bytes) if wants_all => self.send(response, bytes),

@@ -362,6 +362,11 @@ impl Group {
             !not_ready.iter().any(|watch| watch.sender.same_channel(&progress.sender))
         };
         for progress in self.progress_requests.extract_if(.., is_ready) {
+            for watch in
+                self.shared.values().filter(|watch| watch.sender.same_channel(&progress.sender))
+            {
+                watch.progress_generation.pass(watch.next_revision - 1);
+            }
             progress.min_revision.fetch_min(revision, Ordering::Relaxed);
         }
     }

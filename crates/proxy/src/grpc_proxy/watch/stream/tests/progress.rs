@@ -29,3 +29,19 @@ async fn progress_never_moves_the_start_of_a_watch_backwards() {
     let revision = server.put("b", "2");
     assert_eq!(client.next().await.header.unwrap_or_default().revision, revision);
 }
+
+/// One group has reported its revision, and sends a later event while another group still holds the request.
+#[tokio::test(start_paused = true)]
+async fn progress_never_follows_a_later_event() {
+    let server = FakeServer::default();
+    let mut client = TestClient::new(&watches(&server), 100);
+    client.watch(1, 0).await;
+    assert!(client.next().await.created);
+    let StreamWatches { progress_generation, sender, .. } = &client.stream;
+    let held = ProgressRequest::new(progress_generation.clone(), sender.clone());
+    held.min_revision.store(server.put("a", "1") - 1, Ordering::Relaxed);
+    assert_eq!(client.next().await.events.len(), 1);
+    drop(held);
+    server.put("a", "2");
+    assert_eq!(client.next().await.events.len(), 1);
+}
