@@ -11,16 +11,21 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 impl World {
-    pub(crate) fn send(&mut self, n: u64, message: Message) {
+    pub(crate) fn send(&mut self, n: u64, mut message: Message) {
         let Some(to) = self.numbers.get(&message.to()).copied() else { return };
         self.check_read_context(n, &message);
+        if self.plan.older_etcd.contains(&n) || self.plan.older_etcd.contains(&to) {
+            super::older_etcd::remove_hints(&mut message);
+        }
         if let Some(surroundings) = &mut self.surroundings {
             let arrival = surroundings.transfer((n, to), &message, self.now);
             return self.schedule(arrival - self.now, Event::Deliver(Box::new(message)));
         }
         let mut network_faults = self.plan.network_faults;
-        if message.r#type() == MessageType::MsgProp {
-            // A stream never duplicates a message, and a duplicate proposal would be applied twice.
+        let is_read_at_etcd =
+            message.r#type() == MessageType::MsgReadIndex && !self.plan.older_etcd.is_empty();
+        if message.r#type() == MessageType::MsgProp || is_read_at_etcd {
+            // A stream never duplicates a message. A proposal would be applied twice, and a context would return.
             network_faults.duplicated = 0;
         }
         let delays = self.network.delays((n, to), &network_faults, &mut self.rng);
@@ -71,6 +76,9 @@ impl World {
             && message.r#type() != MessageType::MsgHeartbeatResp
         {
             self.trace.note(self.now, format_args!("{}", raft::describe_message(&message)));
+        }
+        if self.plan.older_etcd.contains(&n) && self.handle_as_older_etcd(n, &message) {
+            return;
         }
         if let Some(member) = self.process(n) {
             member.receive(message);

@@ -31,6 +31,7 @@ pub(crate) struct Host {
     /// The applied index at which the configuration was last checked.
     pub(crate) seen_configured: u64,
     pub(crate) was_leader: bool,
+    pub(crate) pending_reads: Vec<PendingRead>,
     /// Whether the member has exited after its removal, or the operator has switched it off.
     pub(crate) is_retired: bool,
     /// Whether the member is not restarted after a crash.
@@ -41,6 +42,13 @@ pub(crate) struct Host {
     pub(crate) has_joined: bool,
     /// Whether a sync of the disk will fail.
     pub(crate) will_fail: bool,
+}
+
+/// A request for the read index that waits for a quorum (`older_etcd.rs`).
+pub(crate) struct PendingRead {
+    pub(crate) context: bytes::Bytes,
+    pub(crate) response: raftpb::Message,
+    pub(crate) confirmed_by: BTreeSet<u64>,
 }
 
 impl Host {
@@ -58,6 +66,7 @@ impl Host {
             seen_applied: 0,
             seen_configured: 0,
             was_leader: false,
+            pending_reads: Vec::new(),
             is_retired: false,
             stays_down: false,
             installed: false,

@@ -21,6 +21,7 @@ mod links;
 mod member;
 mod members;
 mod membership;
+mod older_etcd;
 mod plan;
 mod progress;
 mod recovery;
@@ -73,7 +74,7 @@ pub fn run_all_in_surroundings(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<progress::InSurroundings>(seeds)
 }
 
-/// Like [`run_all`] with quotas, stores that hang, and logs in a separate directory.
+/// Like [`run_all`] with quotas, stores that hang, rare settings, and members of older etcd.
 #[must_use]
 pub fn run_all_on_other_storage(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<storage::OnOtherStorage>(seeds)

@@ -48,8 +48,10 @@ pub(crate) enum Fault {
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) backup: Option<backup::Settings>,
-    pub(crate) quota_bytes: Option<u64>,
-    pub(crate) has_log_directory: bool,
+    /// The settings for which the plan has no field.
+    pub(crate) settings: Config,
+    /// The members that behave like etcd before 3.7.
+    pub(crate) older_etcd: Vec<u64>,
     pub(crate) members: u64,
     /// The duration of a raft tick.
     pub(crate) tick: Millis,
@@ -105,8 +107,8 @@ impl Plan {
             pre_vote: rng.coin(),
             snapshot_count: rng.pick(&[5, 12, 30, 60]),
             backup: None,
-            quota_bytes: None,
-            has_log_directory: false,
+            settings: Config { quota_bytes: None, ..Config::default() },
+            older_etcd: Vec::new(),
             catch_up: rng.pick(&[0, 3, 10]),
             log_bytes: rng.pick(&[2048, 4096, 20_000]),
             segment_bytes: rng.pick(&[1500, 4000, 20_000]),
@@ -142,13 +144,11 @@ impl Plan {
             max_snapshots: 2,
             max_wals: 1,
             backup: self.backup.clone(),
-            quota_bytes: self.quota_bytes,
-            wal_dir: self.has_log_directory.then(|| "/log".into()),
             max_learners: self.learners_max,
             strict_reconfig_check: self.strict,
             compaction_batch: self.compaction_batch,
             compaction_pause: Duration::from_millis(self.compaction_pause),
-            ..Config::default()
+            ..self.settings.clone()
         }
     }
 }

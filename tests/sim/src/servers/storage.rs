@@ -1,5 +1,6 @@
 //! The world with faults, on other storage: small quotas with their alarms, stores that hang while their logs work, and logs
-//! in a separate directory. It also checks the state with which a restarted member begins to serve.
+//! in a separate directory. It also draws rare settings and members of older etcd, and checks
+//! the state with which a restarted member begins to serve.
 
 use super::coverage::Coverage;
 use super::faults::CrashKind;
@@ -11,7 +12,7 @@ use crate::seeds::Simulated;
 use crate::world::Outcome;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
-use server::Fatal;
+use server::{Config, Fatal};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
@@ -39,11 +40,19 @@ impl Simulated for OnOtherStorage {
 
     fn new(seed: u64, traced: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = Plan {
+        let usual = Config::default();
+        let settings = Config {
             quota_bytes: rng.pick(&[None, Some(500), Some(5000)]),
-            has_log_directory: rng.coin(),
-            ..Plan::random(&mut rng)
+            wal_dir: rng.coin().then(|| "/log".into()),
+            memory_budget: rng.pick(&[usual.memory_budget, 4000]),
+            store_sync_records: rng.pick(&[usual.store_sync_records, 1]),
+            lease_checkpoints: rng.coin(),
+            audit_leases: rng.coin(),
+            recheck_watches: rng.coin(),
+            ..usual
         };
+        let older_etcd = (1..=rng.pick(&[0, 0, 1, 2])).collect();
+        let plan = Plan { settings, older_etcd, ..Plan::random(&mut rng) };
         Self { world: World::with_plan(plan, rng, traced), starts: BTreeMap::new() }
     }
 
@@ -125,7 +134,7 @@ impl World {
 
     /// Restarts the members without a quota, so that the recovery can write.
     fn lift_quota(&mut self) {
-        if self.plan.quota_bytes.take().is_some() {
+        if self.plan.settings.quota_bytes.take().is_some() {
             self.hosts.values_mut().for_each(|host| host.config.quota_bytes = None);
             self.running().into_iter().for_each(|n| self.crash(n, CrashKind::Kill));
         }
@@ -134,7 +143,7 @@ impl World {
     /// Restores a backup of the first member into a new data directory, and forgets to empty the directory of its log.
     fn restore_beside_old_log(&mut self) {
         let Some(host) =
-            self.hosts.get_mut(&1).filter(|host| self.plan.has_log_directory && !host.will_fail)
+            self.hosts.get_mut(&1).filter(|host| host.config.wal_dir.is_some() && !host.will_fail)
         else {
             return;
         };
