@@ -1,15 +1,18 @@
 #!/usr/bin/env python3
-"""Runs two PostgreSQL servers under Patroni, and kills the primary repeatedly.
+"""Runs two PostgreSQL servers under Patroni, through failovers or through restarts of the members.
 
-    python3 -m venv <venv> && <venv>/bin/pip install "patroni[etcd3]" "psycopg[binary]"
-    <venv>/bin/python tests/interop/patroni.py <program> [<kills>] [<first port>]
+    scripts/prepare patroni
+    /usr/bin/python3 tests/interop/patroni.py [--restarts] <program> [<rounds>] [<first port>]
 
-<program> is target/release/quorate, or an etcd. It runs as a cluster of three members. `pg_config` locates the
-programs of PostgreSQL; root runs them as the user `postgres`. At every second kill, the leader of the cluster is
-killed too. The script prints the duration of each failover. It fails if two primaries accept writes at the same time,
-or if a write is lost that both servers had.
+<program> is target/release/quorate, or an etcd. It runs as a cluster of three members. `patroni` must be in the folder
+of the interpreter. `pg_config` locates the programs of PostgreSQL; root runs them as the user `postgres`.
+
+Each round kills the primary, and every second one the leader of the cluster too. The script prints the duration of each
+failover. With --restarts, each round changes the primary and then restarts all members in turn, which the new primary
+must survive. The script also fails if two primaries accept writes at the same time, or if a write is lost that both had.
 """
 
+import argparse
 import json
 import os
 import pathlib
@@ -82,6 +85,14 @@ class Member:
             return False
         return status.get("leader") == status["header"]["member_id"]
 
+    def serves(self):
+        """Uses the weakest check that operators use, so that Patroni moves to a member that has just started."""
+        return get(self.client, "/health?serializable=true")[0] == 200
+
+    def stop(self):
+        self.process.terminate()
+        self.process.wait()
+
     def kill(self):
         self.process.kill()
         self.process.wait()
@@ -141,6 +152,10 @@ class Node:
         os.kill(int(postmaster), signal.SIGKILL)
         self.process.wait()
 
+    def switch_over(self, to):
+        body = json.dumps({"leader": self.folder.name, "candidate": to.folder.name}).encode()
+        urllib.request.urlopen(f"http://{HOST}:{self.api}/switchover", body, timeout=PATIENCE).close()
+
     def connect(self):
         return psycopg.connect(host=HOST, port=self.sql, user="postgres", connect_timeout=2, autocommit=True)
 
@@ -172,10 +187,57 @@ class Writer(threading.Thread):
             time.sleep(0.02)
 
 
+def kill_primaries(kills, members, nodes):
+    took = {False: [], True: []}
+    for kill in range(kills):
+        primary, other = sorted(nodes, key=lambda node: not node.leads())
+        leader = next((m for m in members if m.leads()), None) if kill % 2 else None
+        began = time.monotonic()
+        primary.kill()
+        if leader:
+            leader.kill()
+        wait("a new primary", other.leads)
+        took[bool(leader)].append(time.monotonic() - began)
+        if leader:
+            leader.start()
+        primary.start()
+        wait("a replica again", primary.follows)
+        print(f"kill {kill + 1}: {took[bool(leader)][-1]:.1f} s", flush=True)
+    for with_leader, name in [(False, "primary killed"), (True, "the members' leader too")]:
+        if took[with_leader]:
+            median, most = statistics.median(took[with_leader]), max(took[with_leader])
+            print(f"{name}: a new primary after {median:.1f} s, at most {most:.1f} s")
+
+
+def restart_members(rounds, members, nodes):
+    for number in range(rounds):
+        former, primary = sorted(nodes, key=lambda node: not node.leads())
+        order = members[number % 3:] + members[:number % 3]
+        # The first member misses the change, so that its store names the former primary.
+        order[0].stop()
+        former.switch_over(primary)
+        wait("a new primary", primary.leads)
+        wait("a replica again", former.follows)
+        # A demotion restarts PostgreSQL, and so closes this connection.
+        with primary.connect() as connection:
+            for member in order:
+                member.stop()
+                member.start()
+                wait("a member that serves", member.serves)
+            time.sleep(3 * LOOP_WAIT)
+            if connection.execute("SELECT pg_is_in_recovery()").fetchone()[0] or not primary.leads() or former.leads():
+                sys.exit(f"round {number + 1}: the primary has changed")
+        print(f"round {number + 1}: {primary.folder.name} is still the primary", flush=True)
+
+
 def main():
-    program = str(pathlib.Path(sys.argv[1]).resolve())
-    kills = int(sys.argv[2]) if len(sys.argv) > 2 else 20
-    port = int(sys.argv[3]) if len(sys.argv) > 3 else 24600
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--restarts", action="store_true")
+    parser.add_argument("program", type=pathlib.Path)
+    parser.add_argument("rounds", type=int, nargs="?", default=20)
+    parser.add_argument("port", type=int, nargs="?", default=24600)
+    arguments = parser.parse_args()
+    program, port = str(arguments.program.resolve()), arguments.port
     folder = tempfile.mkdtemp(prefix="patroni-")
     os.chmod(folder, 0o755)
     members = [Member(program, folder, port, number) for number in range(3)]
@@ -190,29 +252,11 @@ def main():
         primary.connect().execute("CREATE TABLE numbers (number bigint)")
         writer = Writer(nodes)
         writer.start()
-        took = {False: [], True: []}
-        for kill in range(kills):
-            primary, other = sorted(nodes, key=lambda node: not node.leads())
-            leader = next((m for m in members if m.leads()), None) if kill % 2 else None
-            began = time.monotonic()
-            primary.kill()
-            if leader:
-                leader.kill()
-            wait("a new primary", other.leads)
-            took[bool(leader)].append(time.monotonic() - began)
-            if leader:
-                leader.start()
-            primary.start()
-            wait("a replica again", primary.follows)
-            print(f"kill {kill + 1}: {took[bool(leader)][-1]:.1f} s", flush=True)
+        (restart_members if arguments.restarts else kill_primaries)(arguments.rounds, members, nodes)
         writer.ends = True
         writer.join()
         primary = next(node for node in nodes if node.leads())
         kept, last = primary.connect().execute("SELECT count(DISTINCT number), max(number) FROM numbers").fetchone()
-        for with_leader, name in [(False, "primary killed"), (True, "the members' leader too")]:
-            if took[with_leader]:
-                median, most = statistics.median(took[with_leader]), max(took[with_leader])
-                print(f"{name}: a new primary after {median:.1f} s, at most {most:.1f} s")
         print(f"{writer.written} rows written, {kept} there, two primaries at once: {writer.both} times")
         if writer.both or kept < writer.written:
             sys.exit("failed")

@@ -102,6 +102,14 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-storage",
+        property: "20,000 simulated clusters with quotas, hanging stores and members of older etcd give no wrong answer",
+        duration: "5 min",
+        steps: &[
+            "QUORATE_SEEDS=0..20000 cargo test --profile simulation -p quorate-sim --test storage -- --nocapture",
+        ],
+    },
+    Long {
         name: "simulated-mishaps",
         property: "20,000 simulated clusters with lost disks, clones and restores: no histories are merged",
         duration: "15 min",
@@ -204,6 +212,15 @@ pub const TESTS: &[Long] = &[
             "QUORATE_KUBERNETES=1.29.4 cargo xtask test -p quorate-kubernetes control_plane::",
             "cargo xtask test -p quorate-kubernetes --test long replacement::",
             "cargo xtask test -p quorate-kubernetes --test long full_store::",
+        ],
+    },
+    Long {
+        name: "patroni",
+        property: "Patroni keeps each new primary of PostgreSQL through ten rolling restarts of the members",
+        duration: "4 min",
+        steps: &[
+            "scripts/prepare patroni && cargo build --release -p quorate",
+            "/usr/bin/python3 tests/interop/patroni.py --restarts target/release/quorate 10",
         ],
     },
     Long {
