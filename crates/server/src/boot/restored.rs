@@ -11,6 +11,7 @@ use std::path::Path;
 
 /// Rejects an earlier log beside restored data on which no member has run yet.
 pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+    check_second_log(config, dirs)?;
     // Each start writes this file.
     if dirs.exists(&dirs.history)? {
         return Ok(());
@@ -30,6 +31,38 @@ pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
         "{member} was restored from a backup, but the log in {log} is from before that restore, and its writes would \
          change the restored keys. Move both directories away, and restore again with the --data-dir and --wal-dir of \
          this server"
+    );
+    Err(Fatal::Config { field: "wal-dir", reason })
+}
+
+/// Rejects a `--wal-dir` that does not continue the log with which the member has run without that flag.
+fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+    let default_log = Layout::new(&config.data_dir, None).wal;
+    if default_log == dirs.wal {
+        return Ok(());
+    }
+    let Ok(newest) = dirs.snapshotter().load() else { return Ok(()) };
+    let start =
+        Snapshot { index: Some(newest.index()), term: Some(newest.term()), conf_state: None };
+    let Ok(own) = wal::read_all(&*dirs.fs, &default_log, &start) else { return Ok(()) };
+    let committed =
+        Vec::from_iter(own.entries.iter().filter(|entry| entry.index() <= own.hard_state.commit()));
+    let lacks_start = || {
+        wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)
+            .is_ok_and(|records| records.iter().all(|record| record.index() != start.index()))
+    };
+    let differs = || {
+        wal::read_all(&*dirs.fs, &dirs.wal, &start).is_ok_and(|other| {
+            committed.iter().zip(&other.entries).any(|(own, other)| own.data() != other.data())
+        })
+    };
+    if committed.is_empty() || !(lacks_start() || differs()) {
+        return Ok(());
+    }
+    let (own, other) = (default_log.display(), dirs.wal.display());
+    let reason = format!(
+        "this member has run with the log in {own}, and the log in {other} has other writes. Start without --wal-dir, or \
+         replace the files in {other} with those in {own}"
     );
     Err(Fatal::Config { field: "wal-dir", reason })
 }

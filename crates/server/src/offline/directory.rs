@@ -195,7 +195,9 @@ pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) ->
         };
         if names.iter().any(|name| name != PARTIAL && name != LOST_AND_FOUND) {
             let dir = dir.display();
-            let reason = format!("{field} \"{dir}\" is not empty: use a new or empty directory");
+            let reason = format!(
+                "{field} \"{dir}\" is not empty: use a new or empty directory, and start the server with that one"
+            );
             return Err(Fatal::Config { field, reason });
         }
     }

@@ -105,8 +105,8 @@ async fn a_restore_beside_an_old_log_is_refused_until_that_log_is_replaced() {
          --initial-advertise-peer-urls={url}",
         data.display()
     );
-    // In the second round, the old log is from a restore too.
-    for round in 0..2 {
+    // After the first round, the old log is from a restore too.
+    for round in 0..3 {
         server.delete_data();
         run(&server, &restore);
         // A service manager tries again.
@@ -116,9 +116,20 @@ async fn a_restore_beside_an_old_log_is_refused_until_that_log_is_replaced() {
             assert!(server.log().contains("is from before that restore"), "{}", server.log());
             server.wait_for_exit();
         }
+        // The operator tries the restored data by hand.
+        let flag = server.take_flag("--wal-dir").unwrap();
+        if round < 2 {
+            server.restart();
+            fill(&server, 3, 20).await;
+            server.stop();
+        }
+        server.add_flag(&format!("--wal-dir={flag}"));
+        server.spawn();
+        assert!(!server.becomes_ready(), "round {round}");
+        server.wait_for_exit();
         fs::remove_dir_all(&log).unwrap();
         copy_log();
-        // The unused log in the data directory prevents no start.
+        // The earlier log in the data directory prevents no start.
         for _ in 0..2 {
             server.restart();
             fill(&server, 10, 20).await;
