@@ -22,7 +22,7 @@ pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let default_log = Layout::new(&config.data_dir, None).wal;
     if !wal::is_from_restore(&restore)
         || !is_other_log(dirs, &default_log, &restore)
-        || applied_index(dirs)? != Some(restore.index())
+        || restored_index(dirs, &default_log)? != Some(restore.index())
     {
         return Ok(());
     }
@@ -80,9 +80,14 @@ fn is_other_log(dirs: &Dirs, default_log: &Path, restore: &Snapshot) -> bool {
 }
 
 /// Returns the last entry in the store, or else in the database. etcd and early releases run without the file `history`.
-fn applied_index(dirs: &Dirs) -> Result<Option<u64>, Fatal> {
+fn restored_index(dirs: &Dirs, default_log: &Path) -> Result<Option<u64>, Fatal> {
     if dirs.has_store() {
-        return Ok(Some(store::open(dirs)?.store.consistent_index()));
+        let store = store::open(dirs)?.store;
+        // A new cluster can also make a snapshot in term 1, and crash before its log has the record. It has no keys then.
+        let has_second_log = default_log != dirs.wal && wal::exists(&*dirs.fs, default_log)?;
+        return Ok(
+            (has_second_log || store.last_revision().main > 1).then(|| store.consistent_index())
+        );
     }
     Ok(etcd_directory::database_with_data(dirs)?.map(|database| database.index))
 }
