@@ -16,20 +16,18 @@
 //! - proposals that arrive without a leader wait for one, and no request enters the log twice (`proposals.rs`).
 
 mod ack_coalescing;
+mod apply_queue;
 mod backlog;
 mod commit_coalescing;
 mod disk_stall;
 mod fast_election;
-mod hint_exchange;
 mod hints;
-mod idle;
 mod io;
 mod late_sync;
 mod leader_choice;
 mod leader_removal;
 mod links;
 mod log_compaction;
-mod lost_leader;
 mod lost_proposals;
 mod message_filters;
 #[cfg(any(test, feature = "stages"))]
@@ -43,18 +41,19 @@ mod read_index;
 mod recent_times;
 mod removal_sync;
 mod service;
-mod slow_votes;
+mod supervision;
 mod waiting_request;
 
 pub(crate) use self::io::{Applied, Input, LogPositions, Outbox, RaftState};
 pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
+use self::apply_queue::ApplyQueue;
 use self::backlog::Backlog;
 use self::commit_coalescing::CommitCoalescing;
 use self::disk_stall::DiskStall;
+use self::fast_election::FastElection;
 use self::late_sync::LateSync;
-use self::lost_leader::FastElection;
 use self::lost_proposals::LostProposals;
 use self::message_filters::{take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
@@ -71,7 +70,7 @@ use apply::Reply;
 use bytes::Bytes;
 use raft::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, RawNode, StateType};
 use raftpb::{ConfChange, MembershipChange, Message, MessageType};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 limits::limit! {
@@ -101,8 +100,6 @@ pub(crate) struct Driver {
     waiting_forwards: VecDeque<(u64, Message)>,
     proposal_groups: ProposalGroups,
     read_index: ReadIndex,
-    /// The ids of confirmed reads, by the index that must be applied before they complete.
-    confirmed_reads: BTreeMap<u64, Vec<u64>>,
     /// The request timeout, in ticks.
     request_ticks: u32,
     /// Index of the last applied entry.
@@ -116,16 +113,13 @@ pub(crate) struct Driver {
     /// Appends that wait for space in the log stage, or that `late_sync` delays. They are never merged, because an
     /// append can replace entries of the previous one.
     waiting_appends: VecDeque<Message>,
-    /// Batches and snapshots for which the apply stage has no space.
-    waiting_applies: VecDeque<Message>,
     appends_max: usize,
-    applies_max: usize,
+    applies: ApplyQueue,
     /// Briefly delays the appends, and their acknowledgements, of a follower that the quorum does not need.
     late_sync: LateSync,
     ack_coalescing: AckCoalescing,
     disk_stall: DiskStall,
     peer_activity: PeerActivity,
-    outstanding_applies: usize,
     /// While the apply stage installs a snapshot: its index, and the responses of later appends that are complete. Raft
     /// must receive these responses after the response to the snapshot: otherwise it would assume that its log ends
     /// with the snapshot.
@@ -135,8 +129,6 @@ pub(crate) struct Driver {
     /// The id of the leader in raft's last soft state, or `raft::NONE`.
     lead: u64,
     fast_election: FastElection,
-    /// The votes for this member that have arrived too late since it last knew a leader (`slow_votes.rs`).
-    late_votes: u64,
     lost_proposals: LostProposals,
     /// The last member that has promised to check the terms of proposals, and the term of that promise.
     checks_terms: (u64, u64),
@@ -172,27 +164,23 @@ impl Driver {
             waiting_forwards: VecDeque::new(),
             proposal_groups: ProposalGroups::default(),
             read_index: ReadIndex::new(request_ticks, ticks(read_index::READ_RETRY.get()).max(1)),
-            confirmed_reads: BTreeMap::new(),
             request_ticks,
             applied,
             backlog: Backlog::default(),
             local_reads_from: None,
             commit_coalescing,
             waiting_appends: VecDeque::new(),
-            waiting_applies: VecDeque::new(),
             appends_max: APPENDS_MAX.get(),
             late_sync: LateSync::default(),
-            applies_max: APPLIES_MAX.get(),
+            applies: ApplyQueue::new(APPLIES_MAX.get()),
             ack_coalescing: AckCoalescing::default(),
             disk_stall: DiskStall::new(config.heartbeat_interval),
             peer_activity,
-            outstanding_applies: 0,
             installing: None,
             log_retention,
             memory_budget: config.memory_budget,
             lead: raft::NONE,
-            fast_election: FastElection::default(),
-            late_votes: 0,
+            fast_election: FastElection::new(id),
             lost_proposals: LostProposals::default(),
             checks_terms: (raft::NONE, 0),
             applied_term: 0,
@@ -267,23 +255,8 @@ impl Driver {
         {
             out.appends.push(append);
         }
-        while self.outstanding_applies < self.applies_max
-            && let Some(apply) =
-                self.waiting_applies.pop_front_if(|apply| self.removal_sync.can_apply(apply))
-        {
-            self.outstanding_applies += 1;
-            out.applies.push(apply);
-        }
-    }
-
-    /// Adds a batch of committed entries for the apply stage. If another batch already waits, both become one.
-    fn add_batch(&mut self, batch: Message) {
-        match self.waiting_applies.back_mut().filter(|last| last.snapshot.is_none()) {
-            Some(last) => {
-                last.entries.extend(batch.entries);
-                last.responses.extend(batch.responses);
-            }
-            None => self.waiting_applies.push_back(batch),
+        while let Some(work) = self.applies.pop_if(|work| self.removal_sync.can_apply(work)) {
+            out.applies.push(work);
         }
     }
 
@@ -294,7 +267,7 @@ impl Driver {
 
     /// Returns the number of batches that were put into an `Outbox`, and that the apply stage has not completed.
     pub(crate) fn outstanding_applies(&self) -> usize {
-        self.outstanding_applies
+        self.applies.outstanding
     }
 
     /// Returns true if this member has no peers and commits entries alone.
@@ -354,17 +327,26 @@ impl Driver {
                 self.ack_coalescing
                     .message_received(&message, self.raw.basic_status().hard_state.commit());
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
-                self.count_late_vote(&message);
                 self.read_hints(&message);
-                if self.order_election(&message) {
+                if self.fast_election.order_election(&mut self.raw, &message) {
                     self.step_raft(*message);
                 }
             }
             Input::Appended(message) => self.handle_appended(*message, out),
             Input::Applied(applied) => self.handle_applied(applied, out),
-            Input::Compact { snapshot, keep } => self.compact(*snapshot, keep),
+            Input::Compact { snapshot, keep } => {
+                let Self { raw, log_retention, memory_budget, ticks, .. } = self;
+                log_compaction::compact(
+                    raw,
+                    log_retention,
+                    *snapshot,
+                    keep,
+                    *memory_budget,
+                    *ticks,
+                );
+            }
             Input::Unreachable(id) => self.raw.report_unreachable(id),
-            Input::PeerExited(id) => self.peer_exited(id),
+            Input::PeerExited(id) => self.fast_election.peer_exited(&mut self.raw, id),
             Input::SnapshotSent { to, status } => {
                 self.log_retention.transfer_ended(to, self.ticks);
                 self.raw.report_snapshot(to, status);
@@ -375,27 +357,6 @@ impl Driver {
     /// Returns the tick at which a request that arrives now times out.
     fn deadline_tick(&self) -> u64 {
         self.ticks + u64::from(self.request_ticks)
-    }
-
-    fn tick(&mut self, out: &mut Outbox) {
-        self.ticks += 1;
-        self.tick_raft(out);
-        self.fail_lost_proposals(out);
-        self.check_disk_stall(out);
-        self.check_placement(out);
-        let RaftState { leads, committed, .. } = self.raft_state();
-        if leads {
-            self.service.had_contact(self.ticks);
-        }
-        self.service.saw_commit(committed);
-        self.service.tick(self.ticks, self.applied);
-        self.flush_commit();
-        self.check_backlog(committed, out);
-        self.drop_expired(out);
-        if let Some(context) = self.read_index.tick() {
-            out.read_index_retries += 1;
-            self.raw.read_index(context);
-        }
     }
 
     /// Queues an append for a commit index that is not written yet. Does nothing while other appends wait.
@@ -426,7 +387,7 @@ impl Driver {
             // This snapshot supersedes one that is still being installed, and the responses that wait for that one.
             self.installing = Some((snapshot.index(), Vec::new()));
             out.to_peers.extend(take_votes(&mut message.responses, self.id));
-            self.waiting_applies.push_back(message);
+            self.applies.push(message);
         } else {
             self.deliver_or_defer(message.responses, out);
         }
@@ -453,7 +414,7 @@ impl Driver {
     }
 
     fn handle_applied(&mut self, applied: Applied, out: &mut Outbox) {
-        self.outstanding_applies -= 1;
+        self.applies.outstanding -= 1;
         self.applied = applied.index;
         self.service.applied_entries(self.ticks);
         // While `installing` is set, this can be a snapshot that a later one has superseded.
@@ -477,9 +438,7 @@ impl Driver {
         if self.lead == raft::NONE {
             self.campaign_if_single_voter();
         }
-        let waiting = self.confirmed_reads.split_off(&(self.applied + 1));
-        let complete = std::mem::replace(&mut self.confirmed_reads, waiting);
-        out.replies.extend(complete.into_values().flatten().map(read_reply));
+        out.replies.extend(self.read_index.take_applied(self.applied).map(read_reply));
         self.fail_lost_proposals(out);
     }
 
@@ -522,7 +481,7 @@ impl Driver {
             if state.index <= self.applied {
                 out.replies.extend(reads.into_iter().map(read_reply));
             } else {
-                self.confirmed_reads.entry(state.index).or_default().extend(reads);
+                self.read_index.wait_for(state.index, reads);
             }
         }
         for message in without_outdated_commits(ready.messages) {
@@ -531,7 +490,7 @@ impl Driver {
                     Some(append) => self.waiting_appends.push_back(append),
                     None => self.release_skipped_responses(out),
                 },
-                LOCAL_APPLY_THREAD => self.add_batch(message),
+                LOCAL_APPLY_THREAD => self.applies.push(message),
                 to => {
                     if let Some(snapshot) = &message.snapshot {
                         self.log_retention.transfer_started(to, snapshot.index(), self.ticks);
@@ -560,9 +519,7 @@ impl Driver {
     fn leader_changed(&mut self, lead: u64) {
         let is_new = lead != self.lead && lead != raft::NONE;
         if lead == self.id && is_new {
-            // A voter is silent from its vote until the first heartbeat, which takes long if another one has a slow disk.
-            self.peer_activity.restart(self.ticks);
-            self.fast_election.has_lost_peer = false;
+            self.fast_election.won(&mut self.peer_activity);
         }
         self.lead = lead;
         self.record_leader();

@@ -7,9 +7,17 @@
 //!
 //! All of this is safe even if the leader is alive, because a pre-vote without a majority disturbs no member (raft thesis
 //! 9.6). Without `--pre-vote`, there is no fast election.
+//!
+//! An election needs two syncs in a row: of the candidate's own vote, and then of the votes of the others
+//! (`docs/decisions/0003-*.md`). If the election timer expired during them, each election would be replaced by the next.
+//!
+//! - Without a leader, the timer stands still while this member waits for its own log. It could neither vote nor campaign
+//!   in that time anyway.
+//! - Each vote that arrives after its election has ended slows down the timer of the next candidacy. Silence does not, so
+//!   lost messages delay no election.
 
-use super::lost_leader::Loss;
-use super::{Driver, Outbox};
+use super::io::{Node, Outbox};
+use super::peer_activity::PeerActivity;
 use raft::{NONE, StateType};
 use raftpb::{Message, MessageType};
 use std::cmp::Reverse;
@@ -17,45 +25,88 @@ use std::cmp::Reverse;
 /// Ticks for which a member yields after a request of a higher one, which repeats it once a tick.
 const YIELD_TICKS: u64 = 2;
 
-impl Driver {
+/// A candidate waits for at most this many further election timeouts.
+const LATE_VOTES_MAX: u64 = 9;
+
+#[derive(Debug, Default)]
+pub(super) struct FastElection {
+    id: u64,
+    ticks: u64,
+    /// The votes for this member that have arrived too late since it last knew a leader.
+    late_votes: u64,
+    /// Set until a leader is known.
+    loss: Option<Loss>,
+    /// The last term whose leader has returned. Its port may be closed by a firewall, so this no longer counts.
+    false_alarm_term: u64,
+    /// True if a peer became inactive in the last tick.
+    has_lost_peer: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Loss {
+    leader: u64,
+    term: u64,
+    /// The tick at which the fast election ends.
+    end: u64,
+    yields_until: u64,
+}
+
+impl FastElection {
+    pub(super) fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    /// A voter is silent from its vote until the first heartbeat, which takes long if another one has a slow disk.
+    pub(super) fn won(&mut self, peers: &mut PeerActivity) {
+        peers.restart(self.ticks);
+        self.has_lost_peer = false;
+    }
+
     /// Advances raft's clock, and acts on the silence of the leader or of its followers.
-    pub(super) fn tick_raft(&mut self, out: &mut Outbox) {
-        let leader = self.raw.basic_status().soft_state.lead;
-        if self.should_tick_raft() {
-            self.raw.tick();
+    pub(super) fn tick_raft(
+        &mut self,
+        raw: &mut Node,
+        peers: &mut PeerActivity,
+        is_writing: bool,
+        out: &mut Outbox,
+    ) {
+        self.ticks += 1;
+        let leader = raw.basic_status().soft_state.lead;
+        if self.should_tick_raft(raw, is_writing) {
+            raw.tick();
         }
         // The first tick can follow a message at once, so a full timeout needs one more tick.
-        let had_lost_peer = std::mem::take(&mut self.fast_election.has_lost_peer);
-        let is_lost = match self.raw.basic_status().soft_state.lead {
+        let had_lost_peer = std::mem::take(&mut self.has_lost_peer);
+        let is_lost = match raw.basic_status().soft_state.lead {
             NONE => leader != NONE,
-            _ if leader == self.id => had_lost_peer && !self.hears_majority(),
-            _ => self.raw.ticks_without_leader() > self.raw.election_ticks(),
+            _ if leader == self.id => had_lost_peer && !self.hears_majority(raw, peers),
+            _ => raw.ticks_without_leader() > raw.election_ticks(),
         };
-        for inactive in self.peer_activity.take_inactive(self.ticks) {
+        for inactive in peers.take_inactive(self.ticks) {
             // Raft ignores this unless the member leads.
-            self.raw.report_unreachable(inactive);
-            self.fast_election.has_lost_peer = true;
+            raw.report_unreachable(inactive);
+            self.has_lost_peer = true;
         }
         if is_lost {
-            self.give_up(leader);
+            self.give_up(raw, leader);
         }
-        match self.running_election() {
-            Some(loss) if loss.leader == self.id => self.report_resignation(loss.term, out),
-            _ => self.request_pre_votes(),
+        match self.running_election(raw) {
+            Some(loss) if loss.leader == self.id => self.report_resignation(raw, loss.term, out),
+            _ => self.request_pre_votes(raw),
         }
     }
 
-    fn hears_majority(&self) -> bool {
-        let voters = self.raw.status().config.voters.ids();
-        voters.iter().filter(|id| **id == self.id || self.peer_activity.is_active(**id)).count()
+    fn hears_majority(&self, raw: &Node, peers: &PeerActivity) -> bool {
+        let voters = raw.status().config.voters.ids();
+        voters.iter().filter(|id| **id == self.id || peers.is_active(**id)).count()
             > voters.len() / 2
     }
 
     /// Members of etcd before 3.6 ignore the message. Later ones forget the leader, and so can vote.
-    fn report_resignation(&self, term: u64, out: &mut Outbox) {
+    fn report_resignation(&self, raw: &Node, term: u64, out: &mut Outbox) {
         let (r#type, from, term) =
             (Some(MessageType::MsgForgetLeader.into()), Some(self.id), Some(term));
-        let others = self.raw.status().config.voters.ids().into_iter().filter(|id| *id != self.id);
+        let others = raw.status().config.voters.ids().into_iter().filter(|id| *id != self.id);
         out.to_peers.extend(others.map(|id| Message {
             r#type,
             from,
@@ -66,90 +117,122 @@ impl Driver {
     }
 
     /// Handles the report that the peer port of a member is closed.
-    pub(super) fn peer_exited(&mut self, id: u64) {
-        let basic = self.raw.basic_status();
+    pub(super) fn peer_exited(&mut self, raw: &mut Node, id: u64) {
+        let basic = raw.basic_status();
         if basic.soft_state.lead == id
             && id != self.id
-            && basic.hard_state.term() != self.fast_election.false_alarm_term
+            && basic.hard_state.term() != self.false_alarm_term
         {
             tracing::info!(
                 leader = format_args!("{id:x}"),
                 "the leader's peer port is closed; electing a new leader"
             );
-            self.give_up(id);
-            self.request_pre_votes();
+            self.give_up(raw, id);
+            self.request_pre_votes(raw);
         }
     }
 
     /// Inspects the message of a peer. Returns false if raft must not receive it.
-    pub(super) fn order_election(&mut self, message: &Message) -> bool {
+    pub(super) fn order_election(&mut self, raw: &mut Node, message: &Message) -> bool {
+        self.count_late_vote(raw, message);
         match message.r#type() {
             MessageType::MsgForgetLeader => {
-                let basic = self.raw.basic_status();
+                let basic = raw.basic_status();
                 if message.from() != NONE
                     && (message.from(), message.term())
                         == (basic.soft_state.lead, basic.hard_state.term())
                 {
-                    self.give_up(message.from());
-                    self.request_pre_votes();
+                    self.give_up(raw, message.from());
+                    self.request_pre_votes(raw);
                 }
                 true
             }
-            MessageType::MsgPreVote => self.can_grant(message),
+            MessageType::MsgPreVote => self.can_grant(raw, message),
             MessageType::MsgPreVoteResp => {
                 message.reject()
-                    || self.running_election().is_none_or(|loss| loss.yields_until <= self.ticks)
+                    || self.running_election(raw).is_none_or(|loss| loss.yields_until <= self.ticks)
             }
             _ => true,
         }
     }
 
-    fn can_grant(&mut self, request: &Message) -> bool {
+    fn can_grant(&mut self, raw: &mut Node, request: &Message) -> bool {
         // The lost leader may be unable to receive votes.
         let is_rival =
             |loss: &Loss| request.term() == loss.term + 1 && request.from() != loss.leader;
-        let Some(loss) = self.running_election().filter(is_rival) else { return true };
-        let last = self.raw.last_index();
+        let Some(loss) = self.running_election(raw).filter(is_rival) else { return true };
+        let last = raw.last_index();
         if (Some(request.log_term()), request.index(), Reverse(request.from()))
-            > (self.raw.term(last), last, Reverse(self.id))
+            > (raw.term(last), last, Reverse(self.id))
         {
-            self.fast_election.loss = Some(Loss { yields_until: self.ticks + YIELD_TICKS, ..loss });
+            self.loss = Some(Loss { yields_until: self.ticks + YIELD_TICKS, ..loss });
             return true;
         }
         // The sender has ignored earlier requests, while it still had a leader.
-        self.request_pre_votes();
-        self.raw.basic_status().soft_state.state != StateType::PreCandidate
+        self.request_pre_votes(raw);
+        raw.basic_status().soft_state.state != StateType::PreCandidate
     }
 
-    pub(super) fn give_up(&mut self, leader: u64) {
-        if self.raw.has_pre_vote() {
-            self.raw.step_down();
-            self.raw.forget_leader();
+    pub(super) fn give_up(&mut self, raw: &mut Node, leader: u64) {
+        if raw.has_pre_vote() {
+            raw.step_down();
+            raw.forget_leader();
             let (term, end) = (
-                self.raw.basic_status().hard_state.term(),
-                self.ticks + u64::from(self.raw.election_ticks()),
+                raw.basic_status().hard_state.term(),
+                self.ticks + u64::from(raw.election_ticks()),
             );
-            self.fast_election.loss = Some(Loss { leader, term, end, yields_until: 0 });
+            self.loss = Some(Loss { leader, term, end, yields_until: 0 });
         }
     }
 
-    fn running_election(&self) -> Option<Loss> {
-        let (loss, basic) = (self.fast_election.loss?, self.raw.basic_status());
+    fn running_election(&self, raw: &Node) -> Option<Loss> {
+        let (loss, basic) = (self.loss?, raw.basic_status());
         (self.ticks < loss.end
             && (basic.soft_state.lead, basic.hard_state.term()) == (NONE, loss.term))
             .then_some(loss)
     }
 
-    fn request_pre_votes(&mut self) {
+    fn request_pre_votes(&mut self, raw: &mut Node) {
         let is_due = self
-            .running_election()
+            .running_election(raw)
             .is_some_and(|loss| loss.leader != self.id && loss.yields_until <= self.ticks);
         if is_due
-            && !self.raw.has_unstable_snapshot()
-            && self.raw.status().config.voters.ids().contains(&self.id)
+            && !raw.has_unstable_snapshot()
+            && raw.status().config.voters.ids().contains(&self.id)
         {
             // A member that cannot campaign grants the requests of the others.
-            let _ = self.raw.campaign();
+            let _ = raw.campaign();
         }
+    }
+
+    /// Returns true if raft's clock advances with the present tick.
+    fn should_tick_raft(&mut self, raw: &Node, is_writing: bool) -> bool {
+        let soft_state = raw.basic_status().soft_state;
+        if soft_state.lead != NONE {
+            self.late_votes = 0;
+            return true;
+        }
+        !is_writing
+            && (soft_state.state != StateType::Candidate
+                || self.ticks.is_multiple_of(self.late_votes + 1))
+    }
+
+    fn count_late_vote(&mut self, raw: &Node, message: &Message) {
+        if message.r#type() == MessageType::MsgVoteResp && !message.reject() {
+            let basic = raw.basic_status();
+            let is_in_time = basic.soft_state.state == StateType::Candidate
+                && message.term() == basic.hard_state.term();
+            if !is_in_time {
+                self.late_votes = LATE_VOTES_MAX.min(self.late_votes + 1);
+            }
+        }
+    }
+
+    /// Records that `term` has a leader. Returns true if it replaces a lost one.
+    pub(super) fn leader_found(&mut self, term: u64) -> bool {
+        if self.loss.take_if(|loss| loss.term == term).is_some() {
+            self.false_alarm_term = term;
+        }
+        self.loss.take().is_some()
     }
 }

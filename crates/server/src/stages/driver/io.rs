@@ -12,6 +12,8 @@ use raftpb::{ConfChange, Message, Snapshot};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+pub(super) type Node = raft::RawNode<crate::log_storage::LogStorage>;
+
 /// The log positions of another member and of the leader. They show, for example, whether a learner has caught up.
 ///
 /// - `None`: this member is not the leader.

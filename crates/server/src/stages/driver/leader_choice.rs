@@ -65,7 +65,7 @@ impl Driver {
             );
             out.gave_way = Some("the other members responded, but received no entries".to_owned());
             self.placement.unfit_until = self.now + HOLD;
-            self.give_up(self.id);
+            self.fast_election.give_up(&mut self.raw, self.id);
         } else {
             self.transfer_to_challenger(candidates, state.committed, out);
         }

@@ -1,6 +1,7 @@
 //! Removes entries from raft's log in memory, once a snapshot covers them.
 
-use super::Driver;
+use super::io::Node;
+use crate::stages::log_retention::LogRetention;
 use raftpb::Snapshot;
 
 limits::limit! {
@@ -14,47 +15,46 @@ limits::limit! {
     pub(super) const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
 }
 
-impl Driver {
-    /// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
-    /// allow: each limit yields an index up to which to remove, and the higher index wins. Entries that followers need
-    /// after receiving a snapshot also stay. Entry 1 is removed despite `keep`, so new members start with a snapshot.
-    pub(super) fn compact(&mut self, snapshot: Snapshot, keep: u64) {
-        let index = snapshot.index();
-        let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
-        let storage = self.raw.storage_mut();
-        let data = snapshot.data.unwrap_or_default();
-        // Fails if a newer snapshot has been received since. Then there are no entries to remove.
-        if storage.create_snapshot(index, conf_state, data).is_ok() {
-            let over_limits_to = storage
-                .compact_index_for_bytes(
-                    index,
-                    COMPACTED_LOG_BYTES_MAX.get().min(self.memory_budget / 4),
-                )
-                .max(index.saturating_sub(keep))
-                .max(1);
-            // Empty unless this member leads. Other members do not know which entries the others have.
-            let progress = self.raw.status().progress;
-            let matched_by_all = progress.values().map(|progress| progress.matched).min();
-            let acknowledged_to = self
-                .raw
-                .storage()
-                .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
-                .min(matched_by_all.unwrap_or_default());
-            let compact_to = over_limits_to.max(acknowledged_to);
-            let matched = |id| progress.get(&id).map(|progress| progress.matched);
-            let storage = self.raw.storage_mut();
-            let bytes = |from, to| storage.entries_bytes(from, to);
-            let needless_to =
-                self.log_retention.compactable_index(compact_to, self.ticks, matched, bytes);
-            storage.compact(needless_to);
-            let spill_to =
-                storage.compact_index_for_bytes(compact_to, UNSPILLED_LOG_BYTES_MAX.get());
-            if let Err(error) = storage.spill(spill_to) {
-                tracing::warn!(
-                    error = go::error_text(&error),
-                    "cannot keep the log for a slow follower on disk"
-                );
-            }
+/// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
+/// allow: each limit yields an index up to which to remove, and the higher index wins. Entries that followers need
+/// after receiving a snapshot also stay. Entry 1 is removed despite `keep`, so new members start with a snapshot.
+pub(super) fn compact(
+    raw: &mut Node,
+    retention: &mut LogRetention,
+    snapshot: Snapshot,
+    keep: u64,
+    memory_budget: u64,
+    ticks: u64,
+) {
+    let index = snapshot.index();
+    let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
+    let storage = raw.storage_mut();
+    let data = snapshot.data.unwrap_or_default();
+    // Fails if a newer snapshot has been received since. Then there are no entries to remove.
+    if storage.create_snapshot(index, conf_state, data).is_ok() {
+        let over_limits_to = storage
+            .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get().min(memory_budget / 4))
+            .max(index.saturating_sub(keep))
+            .max(1);
+        // Empty unless this member leads. Other members do not know which entries the others have.
+        let progress = raw.status().progress;
+        let matched_by_all = progress.values().map(|progress| progress.matched).min();
+        let acknowledged_to = raw
+            .storage()
+            .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
+            .min(matched_by_all.unwrap_or_default());
+        let compact_to = over_limits_to.max(acknowledged_to);
+        let matched = |id| progress.get(&id).map(|progress| progress.matched);
+        let storage = raw.storage_mut();
+        let bytes = |from, to| storage.entries_bytes(from, to);
+        let needless_to = retention.compactable_index(compact_to, ticks, matched, bytes);
+        storage.compact(needless_to);
+        let spill_to = storage.compact_index_for_bytes(compact_to, UNSPILLED_LOG_BYTES_MAX.get());
+        if let Err(error) = storage.spill(spill_to) {
+            tracing::warn!(
+                error = go::error_text(&error),
+                "cannot keep the log for a slow follower on disk"
+            );
         }
     }
 }

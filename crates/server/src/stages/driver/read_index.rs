@@ -7,6 +7,7 @@
 //! quorum (etcd#20418).
 
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub(super) struct ReadIndex {
     /// The ids of the reads that wait for the next request.
     waiting: Vec<u64>,
     request: Option<Request>,
+    /// The ids of confirmed reads, by the index that must be applied before they complete.
+    confirmed: BTreeMap<u64, Vec<u64>>,
     /// The timeout of the clients' requests, in ticks.
     timeout_ticks: u32,
     /// Ticks without a response after which a request is repeated, at least one.
@@ -43,7 +46,13 @@ struct Request {
 
 impl ReadIndex {
     pub(super) fn new(timeout_ticks: u32, retry_ticks: u32) -> Self {
-        Self { waiting: Vec::new(), request: None, timeout_ticks, retry_ticks }
+        Self {
+            waiting: Vec::new(),
+            request: None,
+            confirmed: BTreeMap::new(),
+            timeout_ticks,
+            retry_ticks,
+        }
     }
 
     /// Adds a read, by its id.
@@ -94,6 +103,14 @@ impl ReadIndex {
         let request =
             self.request.take_if(|request| context.starts_with(&request.id.to_be_bytes()));
         request.map(|request| request.reads)
+    }
+
+    pub(super) fn wait_for(&mut self, index: u64, reads: Vec<u64>) {
+        self.confirmed.entry(index).or_default().extend(reads);
+    }
+
+    pub(super) fn take_applied(&mut self, applied: u64) -> impl Iterator<Item = u64> {
+        self.confirmed.extract_if(..=applied, |_, _| true).flat_map(|(_, reads)| reads)
     }
 }
 
