@@ -35,7 +35,7 @@ pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     Err(Fatal::Config { field: "wal-dir", reason })
 }
 
-/// Rejects a `--wal-dir` that does not continue the log with which the member has run without that flag.
+/// Rejects a `--wal-dir` that does not continue the log with which a restored member has run without that flag.
 fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let default_log = Layout::new(&config.data_dir, None).wal;
     if default_log == dirs.wal {
@@ -56,7 +56,7 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
             committed.iter().zip(&other.entries).any(|(own, other)| own.data() != other.data())
         })
     };
-    if committed.is_empty() || !(lacks_start() || differs()) {
+    if !wal::is_from_restore(&start) || committed.is_empty() || !(lacks_start() || differs()) {
         return Ok(());
     }
     let (own, other) = (default_log.display(), dirs.wal.display());
