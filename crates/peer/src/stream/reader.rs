@@ -18,6 +18,7 @@ use hyper::{Request, StatusCode};
 use identity::format_id;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::error::Elapsed;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
@@ -120,12 +121,14 @@ async fn read(
     let mut buffer = BytesMut::new();
     let idle_timeout = peer.settings.read_timeout;
     loop {
-        let frame = match timeout(idle_timeout, connection.response.body_mut().frame()).await {
-            Err(_) => return format!("no data received for {idle_timeout:?}"),
-            Ok(None) => return "closed by the peer".to_owned(),
-            Ok(Some(Err(error))) => return error_text(&error),
-            Ok(Some(Ok(frame))) => frame,
-        };
+        let frame =
+            match timeout_while_running(idle_timeout, connection.response.body_mut().frame()).await
+            {
+                Err(_) => return format!("no data received for {idle_timeout:?}"),
+                Ok(None) => return "closed by the peer".to_owned(),
+                Ok(Some(Err(error))) => return error_text(&error),
+                Ok(Some(Ok(frame))) => frame,
+            };
         let Some(data) = frame.data_ref() else { continue };
         peer.report_traffic(Traffic::Received { bytes: data.len() as u64 });
         buffer.extend_from_slice(data);
@@ -141,6 +144,19 @@ async fn read(
     }
 }
 
+/// Like `timeout`, but the last tenth begins only when this process runs. After a pause, the peer can then show that its stream
+/// works. A stream that is closed loses the writes that were forwarded on it.
+async fn timeout_while_running<T>(
+    time: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    let mut work = std::pin::pin!(work);
+    match timeout(time - time / 10, &mut work).await {
+        Err(_) => timeout(time / 10, work).await,
+        done => done,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,6 +167,17 @@ mod tests {
     use testkit::Logs;
     use tokio::time::Instant;
     use tracing::Level;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_the_process_is_no_silence_of_the_peer() {
+        let (sender, data) = tokio::sync::oneshot::channel();
+        let pause = async {
+            tokio::time::advance(Duration::from_secs(20)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            sender.send(())
+        };
+        assert!(tokio::join!(timeout_while_running(Duration::from_secs(5), data), pause).0.is_ok());
+    }
 
     #[tokio::test]
     async fn a_cluster_id_mismatch_is_logged_with_both_ids() {
