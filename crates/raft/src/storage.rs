@@ -46,6 +46,18 @@ pub trait Storage {
         false
     }
 
+    /// Returns true if a read has failed, and the owner has yet to handle that. Until then, nothing is applied.
+    #[doc(hidden)]
+    fn has_read_failure(&self) -> bool {
+        false
+    }
+
+    /// Returns the first index from `low` on that may have a membership change, so that a campaign need not read the others.
+    #[doc(hidden)]
+    fn skip_normal_entries(&self, low: u64) -> u64 {
+        low
+    }
+
     /// Returns the term of the entry at `index`. The lowest valid index is `first_index - 1`, the last compacted entry.
     ///
     /// # Errors

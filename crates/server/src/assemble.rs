@@ -101,6 +101,7 @@ pub(crate) fn assemble<P: Peers>(
     let store = store.open(restored.flusher, restored.compactor);
     raw.storage_mut()
         .allow_spilling(Arc::clone(&shared.dirs.history_fs), shared.dirs.spilled_log());
+    raw.storage_mut().log_directory.clone_from(&shared.config.wal_dir);
     let driver =
         Driver::new(shared.id, raw, booted.applied, &shared.config).with_options(shared.options());
     let output_handler =

@@ -1,15 +1,17 @@
-//! The entries that raft reads. They are in memory, except for old ones that a leader keeps for a follower during a
-//! long transfer of its store. Those are *spilled* to a temporary file.
+//! The entries that raft reads. They are in memory, except for those that a leader keeps for a follower during a long transfer of
+//! its store, and those that wait for a slow store. These are *spilled* to a temporary file.
 //!
 //! Invariants:
-//! - The spilled entries directly precede those in memory. They are applied, so they never change.
-//! - The file is only a cache. If it cannot be read, the leader sends the follower another snapshot.
+//! - The spilled entries directly precede those in memory. They are committed, so they never change.
+//! - The file is only a cache. If it cannot be read, the leader sends the follower another snapshot. A member that has not
+//!   applied the entries, or has no snapshot, exits, and its next start reads them from the log.
 
+use crate::Fatal;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::{MemoryStorage, Storage, StorageError};
-use raftpb::{ConfState, Entry, HardState, Snapshot};
-use std::cell::Cell;
+use raftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -26,13 +28,24 @@ limits::limit! {
     const SPILL_FREE_BYTES_MIN: u64 = 1 << 30, random_min 1;
 }
 
+/// Bytes that a tick spills at most for a slow store, because raft waits for the writes.
+const TICK_SPILL_BYTES_MAX: u64 = 16 << 20;
+/// Each of those chunks becomes one batch for the apply stage.
+const BATCH_BYTES: u64 = 512 << 10;
+
 /// Raft's storage. It dereferences to the entries in memory.
 #[derive(Debug, Default)]
 pub(crate) struct LogStorage {
     memory: MemoryStorage,
     /// The disk and the path for the file. Without them, nothing is spilled.
     place: Option<(Arc<dyn Fs>, PathBuf)>,
+    /// The directory of the log, if it has its own disk. Entries that wait for the store go there, because its disk may hang.
+    pub log_directory: Option<PathBuf>,
     spilled: Option<Spilled>,
+    /// The last snapshot of this member's own store. Its entry may have left the memory before.
+    own_snapshot: Option<Snapshot>,
+    /// The last index of a chunk that could not be read, and the error.
+    read_failure: RefCell<Option<(u64, vfs::Error)>>,
     /// The bytes that were read from the file in this step of the driver.
     step_read_bytes: Cell<usize>,
 }
@@ -41,6 +54,7 @@ pub(crate) struct LogStorage {
 struct Spilled {
     /// The file has no name, so the end of the process frees its space.
     file: Box<dyn File>,
+    path: PathBuf,
     file_bytes: u64,
     /// The index and the term of the entry before the first chunk.
     start: (u64, u64),
@@ -55,6 +69,7 @@ struct Chunk {
     offset: u64,
     bytes: usize,
     crc: u32,
+    has_changes: bool,
 }
 
 impl LogStorage {
@@ -72,7 +87,50 @@ impl LogStorage {
 
     /// Replaces the whole log with a snapshot, unless the existing one is as new.
     pub(crate) fn apply_snapshot(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
-        self.memory.apply_snapshot(snapshot).inspect(|()| self.spilled = None)
+        self.memory
+            .apply_snapshot(snapshot)
+            .inspect(|()| (self.spilled, self.own_snapshot) = (None, None))
+    }
+
+    /// Records a snapshot of this member's store. Returns false if the existing one is as new.
+    pub(crate) fn record_snapshot(&mut self, mut snapshot: Snapshot) -> bool {
+        let index = snapshot.index();
+        let is_newer = self.snapshot().map_or(0, |last| last.index()) < index;
+        if is_newer {
+            snapshot.metadata.get_or_insert_default().term =
+                Some(self.term(index).expect("the store has applied this entry"));
+            self.own_snapshot = Some(snapshot);
+        }
+        is_newer
+    }
+
+    pub(crate) fn check_readable_after(&self, applied: u64) -> Result<(), Fatal> {
+        match self.read_failure.take() {
+            Some((last, source))
+                if last > applied || self.snapshot().is_ok_and(|snapshot| snapshot.is_empty()) =>
+            {
+                Err(Fatal::Disk { path: source.path.clone(), source })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn spilled_bytes_after(&self, index: u64) -> u64 {
+        self.spilled_chunk(index + 1)
+            .map_or(0, |(spilled, chunk)| spilled.file_bytes - chunk.offset)
+    }
+
+    /// Moves some of the durable committed entries up to `index` to the file.
+    pub(crate) fn spill_committed(&mut self, index: u64) {
+        if let (Ok(first), Ok(last)) = (self.memory.first_index(), self.memory.last_index())
+            && first <= index.min(last)
+            && let Ok([.., last]) =
+                self.memory.entries(first, index.min(last) + 1, TICK_SPILL_BYTES_MAX).as_deref()
+            && let Err(error) = self.spill_to(self.log_directory.clone(), last.index(), BATCH_BYTES)
+        {
+            // The member then takes no further entries, and has logged its slow store.
+            tracing::debug!(error = go::error_text(&error), "cannot keep waiting entries on disk");
+        }
     }
 
     /// Removes the entries up to `index`, except for those in a chunk with later ones.
@@ -89,7 +147,22 @@ impl LogStorage {
 
     /// Moves the applied entries up to `index` to the file. After an error, unwritten entries stay in memory.
     pub(crate) fn spill(&mut self, index: u64) -> io::Result<()> {
-        let Some((fs, path)) = &self.place else { return Ok(()) };
+        self.spill_to(None, index, SPILLED_CHUNK_BYTES.get())
+    }
+
+    /// `directory` replaces the usual one for a new file.
+    fn spill_to(
+        &mut self,
+        directory: Option<PathBuf>,
+        index: u64,
+        chunk_bytes: u64,
+    ) -> io::Result<()> {
+        let Some((fs, usual)) = &self.place else { return Ok(()) };
+        let path = &match (&self.spilled, directory.zip(usual.file_name())) {
+            (Some(spilled), _) => spilled.path.clone(),
+            (None, Some((directory, name))) => directory.join(name),
+            (None, None) => usual.clone(),
+        };
         while let Ok(first) = self.memory.first_index()
             && first <= index
         {
@@ -106,13 +179,14 @@ impl LogStorage {
                     fs.remove(path).map_err(io::Error::other)?;
                     self.spilled.insert(Spilled {
                         file,
+                        path: path.clone(),
                         file_bytes,
                         start,
                         chunks: VecDeque::new(),
                     })
                 }
             };
-            let entries = self.memory.entries(first, index + 1, SPILLED_CHUNK_BYTES.get());
+            let entries = self.memory.entries(first, index + 1, chunk_bytes);
             let last_index = spilled.push(&entries.map_err(io::Error::other)?)?;
             self.memory.compact(last_index).map_err(io::Error::other)?;
         }
@@ -136,7 +210,15 @@ impl Spilled {
         }
         self.file.write_at(&bytes, self.file_bytes).map_err(io::Error::other)?;
         let (offset, crc) = (self.file_bytes, crc32c::crc32c(&bytes));
-        self.chunks.push_back(Chunk { last_index, term, offset, bytes: bytes.len(), crc });
+        let has_changes = entries.iter().any(|entry| entry.r#type() != EntryType::EntryNormal);
+        self.chunks.push_back(Chunk {
+            last_index,
+            term,
+            offset,
+            bytes: bytes.len(),
+            crc,
+            has_changes,
+        });
         self.file_bytes += bytes.len() as u64;
         Ok(last_index)
     }
@@ -191,6 +273,8 @@ impl Storage for LogStorage {
                 error = go::error_text(&error),
                 "cannot keep the log for a slow follower on disk"
             );
+            let error = vfs::Error::new(vfs::Operation::Read, &spilled.path, error);
+            self.read_failure.replace(Some((chunk.last_index, error)));
             StorageError::Compacted
         })?;
         let mut size = 0;
@@ -204,6 +288,18 @@ impl Storage for LogStorage {
 
     fn defers_entries(&self, low: u64) -> bool {
         self.spilled_chunk(low).is_some() && self.step_read_bytes.get() >= STEP_READ_BYTES_MAX.get()
+    }
+
+    fn has_read_failure(&self) -> bool {
+        self.read_failure.borrow().is_some()
+    }
+
+    fn skip_normal_entries(&self, mut low: u64) -> u64 {
+        while let Some((_, chunk)) = self.spilled_chunk(low).filter(|(_, chunk)| !chunk.has_changes)
+        {
+            low = chunk.last_index + 1;
+        }
+        low
     }
 
     #[inline]
@@ -228,7 +324,13 @@ impl Storage for LogStorage {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
-        self.memory.snapshot()
+        let snapshot = self.own_snapshot.clone().map_or_else(|| self.memory.snapshot(), Ok)?;
+        // Entries can be spilled, and become unreadable, before the first snapshot.
+        if snapshot.is_empty() && self.has_read_failure() {
+            Err(StorageError::SnapshotTemporarilyUnavailable)
+        } else {
+            Ok(snapshot)
+        }
     }
 }
 

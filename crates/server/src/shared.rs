@@ -187,11 +187,14 @@ pub(crate) struct PublishedRaftState {
     /// Whether the member has a leader, and is not cut off.
     pub can_serve: AtomicBool,
     pub is_cut_off: AtomicBool,
-    /// Notified when one of these two flags changes.
+    pub is_behind: AtomicBool,
+    pub has_backlog: AtomicBool,
+    pub waits_for_progress: AtomicBool,
+    /// Notified when one of these flags changes.
     pub service_changed: Notify,
     /// [`RaftState::waits_since`] in milliseconds, or 0.
     pub waits_since: AtomicU64,
-    /// [`RaftState::successor`], or 0.
+    /// The voter to which this member would transfer its leadership, or 0.
     pub successor: AtomicU64,
     /// When and why this member last gave way to another leader by itself.
     pub gave_way: Mutex<Option<(Duration, String)>>,
@@ -207,9 +210,14 @@ impl PublishedRaftState {
     pub(crate) fn set_service(&self, state: RaftState) {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
         self.waits_since.store(state.waits_since.map_or(0, millis), Ordering::Relaxed);
-        self.successor.store(state.successor.unwrap_or_default(), Ordering::Relaxed);
         let can_serve = state.lead != raft::NONE && !state.is_cut_off;
-        for (flag, value) in [(&self.is_cut_off, state.is_cut_off), (&self.can_serve, can_serve)] {
+        for (flag, value) in [
+            (&self.is_cut_off, state.is_cut_off),
+            (&self.can_serve, can_serve),
+            (&self.is_behind, state.is_behind),
+            (&self.has_backlog, state.has_backlog),
+            (&self.waits_for_progress, state.waits_for_progress),
+        ] {
             if flag.load(Ordering::Relaxed) != value {
                 flag.store(value, Ordering::Release);
                 self.service_changed.notify_waiters();

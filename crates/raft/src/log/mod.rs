@@ -202,7 +202,13 @@ impl<S: Storage> RaftLog<S> {
         }
         let high = self.appliable_index_max(allow_unstable) + 1;
         let size_max = self.applying_size_max - self.applying_size;
-        self.slice(self.applying + 1, high, size_max)
+        self.unapplied(self.applying + 1, high, size_max)
+    }
+
+    /// Returns no entries if the storage cannot read them.
+    fn unapplied(&self, low: u64, high: u64, size_max: u64) -> Vec<Entry> {
+        self.slice(low, high, size_max)
+            .or_else(|| self.storage.has_read_failure().then(Vec::new))
             .expect("entries that are not applied are not compacted")
     }
 
@@ -211,6 +217,7 @@ impl<S: Storage> RaftLog<S> {
         !self.applying_paused
             && self.unstable.snapshot.is_none()
             && self.applying < self.appliable_index_max(allow_unstable)
+            && !self.storage.has_read_failure()
     }
 
     fn appliable_index_max(&self, allow_unstable: bool) -> u64 {
@@ -299,20 +306,18 @@ impl<S: Storage> RaftLog<S> {
         Some(entries)
     }
 
-    /// Returns true if any committed entry that is not yet applied matches `predicate`.
+    /// Returns true if any committed entry that is not yet applied matches `predicate`, which must reject normal entries.
     ///
     /// # Panics
     /// If such an entry is compacted, which is the case while a received snapshot is not yet applied.
     pub(crate) fn any_unapplied(&self, predicate: impl Fn(&Entry) -> bool) -> bool {
-        let mut low = self.applied + 1;
+        let mut low = self.storage.skip_normal_entries(self.applied + 1);
         while low <= self.committed {
-            let page = self
-                .slice(low, self.committed + 1, self.applying_size_max)
-                .expect("entries that are not applied are not compacted");
-            if page.iter().any(&predicate) {
+            let page = self.unapplied(low, self.committed + 1, self.applying_size_max);
+            if page.is_empty() || page.iter().any(&predicate) {
                 return true;
             }
-            low += page.len() as u64;
+            low = self.storage.skip_normal_entries(low + page.len() as u64);
         }
         false
     }

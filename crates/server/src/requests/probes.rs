@@ -80,7 +80,7 @@ impl Server {
         match applied {
             Ok(Ok(())) if becomes_true(deadline, is_synced).await => Ok(()),
             Ok(Ok(())) => Err("its disk has not synced a new entry"),
-            _ => Err("it has not applied a new entry"),
+            _ => Err(self.known_cause().unwrap_or("it has not applied a new entry")),
         }
     }
 

@@ -36,6 +36,43 @@ impl Server {
         self.shared.raft.is_cut_off.load(Ordering::Acquire)
     }
 
+    /// Waits until this member is cut off although the leader is known to serve.
+    #[doc(hidden)]
+    pub async fn fell_behind(&self) {
+        self.wait_until_set(&self.shared.raft.is_behind).await;
+    }
+
+    /// Returns the reason why clients should use another member, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unready_reason(&self) -> Option<String> {
+        let stall = self.stalled_for().map(|time| time.as_secs());
+        Some(match stall {
+            None if !self.is_cut_off() => return None,
+            _ if let Some(cause) = self.known_cause() => cause.to_owned(),
+            Some(seconds) => {
+                format!("the disk or the entries have made no progress for {seconds} s")
+            }
+            None => "it has no leader that hears it, or applies no entries".to_owned(),
+        })
+    }
+
+    /// Returns the cause for which writes fail here, if the driver knows it.
+    pub(crate) fn known_cause(&self) -> Option<&'static str> {
+        let raft = &self.shared.raft;
+        match [&raft.has_backlog, &raft.waits_for_progress].map(|flag| flag.load(Ordering::Acquire))
+        {
+            [true, false] => Some("its store is slower than the writes"),
+            [true, true] => Some(
+                "its store is slower than the writes; the last change of the leader has not helped, and is not repeated",
+            ),
+            [false, true] => Some(
+                "its entries are not committed; the last change of the leader has not helped, and is not repeated",
+            ),
+            [false, false] => None,
+        }
+    }
+
     /// Returns the time for which the disk has hung or the entries have not advanced, if it is long.
     #[doc(hidden)]
     #[must_use]

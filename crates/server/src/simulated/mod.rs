@@ -56,6 +56,8 @@ pub use members::{Change, JoinResponse};
 #[cfg(test)]
 pub(crate) use starts::Isolated;
 pub use starts::{Disk, Launch, Starting};
+#[cfg(debug_assertions)]
+pub use tasks::limit_backlog;
 
 /// A unit of a member's work that the caller schedules. It is not the trait `Stage` of the module `stages`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

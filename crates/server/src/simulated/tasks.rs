@@ -43,3 +43,10 @@ impl Member {
         });
     }
 }
+
+/// Lowers the limit of a backlog for the members on this thread, so that a simulation needs little data.
+#[cfg(debug_assertions)]
+#[must_use]
+pub fn limit_backlog(bytes: u64) -> limits::LimitGuard {
+    crate::stages::driver::backlog::BACKLOG_BYTES_MAX.set(bytes)
+}

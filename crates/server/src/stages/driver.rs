@@ -17,26 +17,22 @@
 
 mod ack_coalescing;
 mod apply_queue;
-mod backlog;
+pub(crate) mod backlog;
 mod commit_coalescing;
-mod disk_stall;
 mod fast_election;
 mod hints;
 mod io;
 mod late_sync;
-mod leader_choice;
 mod leader_removal;
-mod links;
+mod leadership;
 mod log_compaction;
 mod lost_proposals;
 mod message_filters;
 #[cfg(any(test, feature = "stages"))]
 mod observed;
 mod peer_activity;
-mod placement;
 mod proposal_groups;
 mod proposals;
-mod ranking;
 mod read_index;
 mod recent_times;
 mod removal_sync;
@@ -44,20 +40,19 @@ mod service;
 mod supervision;
 mod waiting_request;
 
-pub(crate) use self::io::{Applied, Input, LogPositions, Outbox, RaftState};
+pub(crate) use self::io::{Applied, Condition, Input, LogPositions, Outbox, RaftState};
 pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
 use self::apply_queue::ApplyQueue;
 use self::backlog::Backlog;
 use self::commit_coalescing::CommitCoalescing;
-use self::disk_stall::DiskStall;
 use self::fast_election::FastElection;
 use self::late_sync::LateSync;
+use self::leadership::Leadership;
 use self::lost_proposals::LostProposals;
 use self::message_filters::{take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
-use self::placement::Placement;
 use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
@@ -104,7 +99,8 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    pub(super) backlog: Backlog,
+    backlog: Backlog,
+    pub(super) condition: Condition,
     /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
     /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.
@@ -118,7 +114,6 @@ pub(crate) struct Driver {
     /// Briefly delays the appends, and their acknowledgements, of a follower that the quorum does not need.
     late_sync: LateSync,
     ack_coalescing: AckCoalescing,
-    disk_stall: DiskStall,
     peer_activity: PeerActivity,
     /// While the apply stage installs a snapshot: its index, and the responses of later appends that are complete. Raft
     /// must receive these responses after the response to the snapshot: otherwise it would assume that its log ends
@@ -134,9 +129,7 @@ pub(crate) struct Driver {
     checks_terms: (u64, u64),
     /// The term of the last applied entry.
     applied_term: u64,
-    placement: Placement,
-    /// The best successor of this leader at the last tick.
-    successor: Option<u64>,
+    leadership: Leadership,
     service: Service,
     ticks: u64,
     /// The time since the member started, as of the last call of `set_time`.
@@ -152,7 +145,7 @@ impl Driver {
         let log_retention = LogRetention::new(raw.election_ticks());
         let peer_activity = PeerActivity::new(raw.election_ticks());
         let removal_sync = RemovalSync::new(&raw.all_entries(), applied);
-        let service = Service::new(config, raw.election_ticks());
+        let service = Service::new(raw.election_ticks());
         let mut driver = Self {
             id,
             raw,
@@ -167,6 +160,7 @@ impl Driver {
             request_ticks,
             applied,
             backlog: Backlog::default(),
+            condition: Condition::default(),
             local_reads_from: None,
             commit_coalescing,
             waiting_appends: VecDeque::new(),
@@ -174,7 +168,6 @@ impl Driver {
             late_sync: LateSync::default(),
             applies: ApplyQueue::new(APPLIES_MAX.get()),
             ack_coalescing: AckCoalescing::default(),
-            disk_stall: DiskStall::new(config.heartbeat_interval),
             peer_activity,
             installing: None,
             log_retention,
@@ -184,8 +177,7 @@ impl Driver {
             lost_proposals: LostProposals::default(),
             checks_terms: (raft::NONE, 0),
             applied_term: 0,
-            placement: Placement::new(config),
-            successor: None,
+            leadership: Leadership::new(id, config),
             service,
             ticks: 0,
             now: Duration::ZERO,
@@ -195,7 +187,7 @@ impl Driver {
     }
 
     pub(crate) fn with_options(mut self, options: &crate::Options) -> Self {
-        self.placement.set_options(options);
+        self.leadership.set_options(options);
         self
     }
 
@@ -204,9 +196,9 @@ impl Driver {
         self.now = now;
     }
 
-    /// Sets whether the member has damage or stops, and so should not become the leader.
-    pub(crate) fn set_impaired(&mut self, is_impaired: bool) {
-        self.placement.is_impaired = is_impaired;
+    /// Returns the error if an entry that is not applied cannot be read back.
+    pub(crate) fn check_storage(&self) -> Result<(), crate::Fatal> {
+        self.raw.storage().check_readable_after(self.applied)
     }
 
     /// Returns the time at which the next step has work, even without inputs.
@@ -230,6 +222,7 @@ impl Driver {
         let sync = self.removal_sync.step(&self.raw, &mut self.commit_coalescing, out);
         self.waiting_appends.extend(sync);
         self.submit_waiting(out);
+        debug_assert!(self.outstanding_appends() <= self.appends_max);
         self.add_hints(out);
         let last_index = (self.lead != raft::NONE).then(|| self.raw.last_index());
         self.service.stepped(self.outstanding_appends() > 0, self.applied, last_index, self.now);
@@ -255,7 +248,11 @@ impl Driver {
         {
             out.appends.push(append);
         }
-        while let Some(work) = self.applies.pop_if(|work| self.removal_sync.can_apply(work)) {
+        // A snapshot replaces the store, so the work before it must not wait for that store.
+        let is_paused = self.backlog.pauses_applies && self.installing.is_none();
+        while !is_paused
+            && let Some(work) = self.applies.pop_if(|work| self.removal_sync.can_apply(work))
+        {
             out.applies.push(work);
         }
     }
@@ -288,7 +285,9 @@ impl Driver {
             has_local_reads: self.local_reads_from.is_some_and(|from| from <= self.applied),
             is_cut_off: self.service.is_cut_off(self.ticks) && !self.raw.is_only_member(),
             waits_since: self.service.waits_since(),
-            successor: self.successor,
+            is_behind: self.service.is_behind(),
+            has_backlog: self.backlog.exists,
+            waits_for_progress: self.lead == self.id && self.leadership.waits_for_progress(),
         }
     }
 
@@ -307,12 +306,12 @@ impl Driver {
                 // The receiver may have been dropped.
                 let _ = reply.send(self.log_positions(id));
             }
-            Input::TransferLead { to } => self.raw.transfer_leader(to),
+            Input::TransferLead { to } => self.hand_over(to),
             Input::MoveLeader { to } => {
-                self.placement.hold(self.now);
-                self.raw.transfer_leader(to);
+                self.leadership.hold(self.now);
+                self.hand_over(to);
             }
-            Input::RoundTrip { peer, took } => self.placement.links.record(peer, took, self.now),
+            Input::RoundTrip { peer, took } => self.leadership.probe_returned(peer, took, self.now),
             Input::Read(id) => self.read_index.add(id),
             Input::Status { reply } => {
                 // The receiver may have been dropped.
@@ -373,7 +372,7 @@ impl Driver {
     }
 
     fn handle_appended(&mut self, mut message: Message, out: &mut Outbox) {
-        self.disk_stall.append_completed();
+        self.leadership.append_completed();
         self.service.append_completed(self.now);
         self.commit_coalescing.append_completed();
         self.removal_sync.append_completed(&message, out);
@@ -490,12 +489,15 @@ impl Driver {
                     Some(append) => self.waiting_appends.push_back(append),
                     None => self.release_skipped_responses(out),
                 },
-                LOCAL_APPLY_THREAD => self.applies.push(message),
+                LOCAL_APPLY_THREAD => {
+                    debug_assert!(self.installing.is_none(), "no entry overtakes a snapshot");
+                    self.applies.push(message);
+                }
                 to => {
                     if let Some(snapshot) = &message.snapshot {
                         self.log_retention.transfer_started(to, snapshot.index(), self.ticks);
                     }
-                    out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.exists));
+                    out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.is_full));
                 }
             }
         }
@@ -535,7 +537,7 @@ impl Driver {
             if message.to() == self.id {
                 self.step_raft(message);
             } else {
-                out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.exists));
+                out.to_peers.extend(self.ack_coalescing.filter(message, self.backlog.is_full));
             }
         }
     }

@@ -218,6 +218,7 @@ impl<O: OutputHandler> DriverLoop<O> {
         let Self { driver, output_handler, batch, out } = self;
         driver.set_time(output_handler.now());
         output_handler.step(driver, batch, out);
+        driver.check_storage()?;
         let (mut appends, mut applies) =
             (std::mem::take(&mut out.appends), std::mem::take(&mut out.applies));
         let state = driver.raft_state();

@@ -67,11 +67,11 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             driver.drop_waiting_proposals(|id| self.shared.waiters.is_abandoned(id));
         }
         if inputs.iter().any(|input| matches!(input, Input::Tick)) {
-            driver.set_impaired(
-                *self.shared.life.stopping.borrow()
+            driver.condition = super::driver::Condition {
+                is_impaired: *self.shared.life.stopping.borrow()
                     || !self.shared.repairs.status().damage.is_empty(),
-            );
-            driver.backlog.unwritten_bytes = self.shared.usage().overlay_bytes;
+                unwritten_bytes: self.shared.usage().overlay_bytes,
+            };
         }
         driver.step(inputs, out);
         self.gate.after_step(&self.shared, &driver.raw, out);
@@ -113,6 +113,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             self.shared.metrics.stages.proposed(last_id, now);
         }
         published.set_service(state);
+        if let Some(successor) = out.successor.take() {
+            published.successor.store(successor, Ordering::Relaxed);
+        }
         if let Some(reason) = out.gave_way.take() {
             *lock(&published.gave_way) = Some((self.shared.now(), reason));
         }

@@ -2,7 +2,7 @@
 //! and are sometimes interrupted.
 
 use super::coverage::Point;
-use super::world::{Event, World};
+use super::world::{Event, Phase, World};
 use bolt::PageBytes;
 use raft::SnapshotStatus;
 use raftpb::{Message, MessageType};
@@ -109,7 +109,8 @@ impl World {
         let is_lost =
             self.network.delays((n, to), &self.plan.network_faults, &mut self.rng).is_empty();
         let is_interrupted = is_lost || (self.has_faults() && self.rng.per_mille(150));
-        let delay = self.rng.between(2, 150);
+        let delay = self.rng.between(2, 150)
+            + if self.phase < Phase::Recovery { self.plan.transfer } else { 0 };
         self.schedule(
             delay,
             Event::DatabaseArrives(Box::new(message), Arc::new(bytes), is_interrupted),

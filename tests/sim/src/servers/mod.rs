@@ -22,6 +22,7 @@ mod member;
 mod members;
 mod membership;
 mod older_etcd;
+mod outages;
 mod plan;
 mod progress;
 mod recovery;
@@ -78,4 +79,10 @@ pub fn run_all_in_surroundings(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_on_other_storage(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<storage::OnOtherStorage>(seeds)
+}
+
+/// Runs clusters that must serve despite slow snapshots, members that are down, and a store that hangs.
+#[must_use]
+pub fn run_all_with_outages(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<outages::WithOutages>(seeds)
 }

@@ -52,6 +52,8 @@ pub(crate) struct Plan {
     pub(crate) settings: Config,
     /// The members that behave like etcd before 3.7.
     pub(crate) older_etcd: Vec<u64>,
+    /// The additional time for the transfer of a snapshot, until the recovery.
+    pub(crate) transfer: Millis,
     pub(crate) members: u64,
     /// The duration of a raft tick.
     pub(crate) tick: Millis,
@@ -109,6 +111,7 @@ impl Plan {
             backup: None,
             settings: Config { quota_bytes: None, ..Config::default() },
             older_etcd: Vec::new(),
+            transfer: 0,
             catch_up: rng.pick(&[0, 3, 10]),
             log_bytes: rng.pick(&[2048, 4096, 20_000]),
             segment_bytes: rng.pick(&[1500, 4000, 20_000]),

@@ -213,22 +213,11 @@ impl InSurroundings {
         }
     }
 
-    /// The result is true if the write was applied.
     fn submit(&mut self, request: &InternalRaftRequest) -> Receiver<bool> {
-        let (world, (sender, response)) = (&mut self.world, sync_channel(1));
+        let world = &mut self.world;
         let running = world.running();
         let n = world.rng.pick(&running);
-        let waiter: server::Waiter = Box::new(move |outcome| {
-            let is_applied =
-                matches!(outcome.answer, Ok(_) | Err(server::Error::Api(api::Error::LeaseExist)));
-            // The run may be over.
-            let _ = sender.send(is_applied);
-        });
-        let id = world.process(n).expect("the member runs").submit(request.clone(), waiter);
-        world.trace.note(world.now, format_args!("a write with a deadline is sent to {n}"));
-        world.history.submitted(id, Proposal::Request(Box::new(request.clone())));
-        world.wake(n);
-        response
+        world.submit_write(n, request)
     }
 
     /// Runs the world for a tick. Renews the lease after a third of its time, as etcd's client does, until that succeeds.
@@ -255,6 +244,24 @@ impl InSurroundings {
             world.wake(leader);
         }
         Ok(())
+    }
+}
+
+impl World {
+    /// The result is true if the write was applied.
+    pub(crate) fn submit_write(&mut self, n: u64, request: &InternalRaftRequest) -> Receiver<bool> {
+        let (sender, response) = sync_channel(1);
+        let waiter: server::Waiter = Box::new(move |outcome| {
+            let is_applied =
+                matches!(outcome.answer, Ok(_) | Err(server::Error::Api(api::Error::LeaseExist)));
+            // The run may be over.
+            let _ = sender.send(is_applied);
+        });
+        let id = self.process(n).expect("the member runs").submit(request.clone(), waiter);
+        self.trace.note(self.now, format_args!("a write with a deadline is sent to {n}"));
+        self.history.submitted(id, Proposal::Request(Box::new(request.clone())));
+        self.wake(n);
+        response
     }
 }
 

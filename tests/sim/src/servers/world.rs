@@ -406,7 +406,8 @@ impl World {
             _ => 0,
         };
         if stalled_until > self.now {
-            let delay = stalled_until - self.now;
+            // The fault can end earlier.
+            let delay = (stalled_until - self.now).min(5000);
             return self.schedule(delay, Event::Step(n, incarnation, stage));
         }
         host.woken.remove(&stage);

@@ -9,7 +9,7 @@
 //! acknowledgement only if it does not know which entries the follower has (raft's state `Probe`). In that case, the
 //! leader waits for at most one more tick.
 //!
-//! A follower with a backlog also delays first acknowledgements (`backlog.rs`).
+//! A follower whose memory is full also delays first acknowledgements (`backlog.rs`).
 
 use raftpb::{Message, MessageType};
 
@@ -35,12 +35,12 @@ impl AckCoalescing {
     }
 
     /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `flush` instead, and
-    /// so is the highest one of a member that `has_backlog` (`backlog.rs`).
-    pub(super) fn filter(&mut self, message: Message, has_backlog: bool) -> Option<Message> {
+    /// so is the highest one of a member that `is_full` (`backlog.rs`).
+    pub(super) fn filter(&mut self, message: Message, is_full: bool) -> Option<Message> {
         if message.r#type() != MessageType::MsgAppResp || message.reject() {
             return Some(message);
         }
-        if has_backlog {
+        if is_full {
             let position = |ack: &Message| (ack.term(), ack.index());
             self.delayed = self.delayed.take().into_iter().chain([message]).max_by_key(position);
             return None;
@@ -55,7 +55,7 @@ impl AckCoalescing {
     }
 
     /// Returns the delayed acknowledgement, unless a newer one has been sent. The driver calls this at each tick
-    /// without a backlog.
+    /// unless its memory is full.
     pub(super) fn flush(&mut self) -> Option<Message> {
         self.delayed.take()
     }

@@ -1,52 +1,66 @@
-//! Limits the memory of committed entries that the store has not written.
+//! Limits the memory of entries that wait for the store or for a quorum, so that one slow store does not stop the others.
 //!
-//! A store can be slower than the log. An entry stays in memory until it is applied, and its records stay until they are
-//! written. So a leader with a *backlog* appends no proposals, and a follower acknowledges nothing, which stops the leader
-//! at its limit of entries in flight. Only committed entries count, because a member can write them without any other
-//! member.
-//!
-//! A member is unfit to lead from half of the limit on. So a leader usually knows a faster successor when it reaches the
-//! limit, and gives way before its clients notice (`leader_choice.rs`).
+//! A member with a *backlog* applies no further entries, so that only its own clients wait. It still logs and acknowledges
+//! them, and moves them from its memory to a file (`log_storage.rs`). Only if its memory is *full* anyway, a follower
+//! acknowledges nothing, and a leader appends no proposals.
 
+use super::io::{Node, RaftState};
 use std::time::Duration;
 
 limits::limit! {
-    /// Bytes of unapplied committed entries and of unwritten records above which a member has a backlog.
-    pub(super) const BACKLOG_BYTES_MAX: u64 = 128 << 20, random_min 1;
+    /// Bytes of unapplied committed entries and of unwritten records above which a member has a backlog. It also limits each
+    /// of the two, and a leader's uncommitted entries.
+    pub(crate) const BACKLOG_BYTES_MAX: u64 = 128 << 20, random_min 1;
 }
 
-/// A backlog ends and returns with each write of the store, so a member stays unfit to lead for this time.
-const UNFIT_TIME: Duration = Duration::from_secs(5);
+/// A backlog ends and returns with each write of the store, so the store counts as slow for this time.
+const SLOW_TIME: Duration = Duration::from_secs(5);
 
+/// The flags are those of the last tick.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
-    /// Whether the member had a backlog at the last tick.
-    pub(super) exists: bool,
-    /// The size of the records that are only in the store's memory. It is set from outside before each tick.
-    pub unwritten_bytes: u64,
+pub(super) struct Backlog {
+    pub exists: bool,
+    pub pauses_applies: bool,
+    pub is_full: bool,
+    /// The store is slow from half of the limit on, so that a leader knows its successor when it reaches the limit.
+    pub slow_until: Duration,
     /// A backlog before this time continues the one that was logged.
     logged_until: Duration,
 }
 
 impl Backlog {
-    /// Measures the backlog at a tick. If it is near the limit, the member is unfit to lead for some more time.
-    pub(super) fn tick(&mut self, unapplied_bytes: u64, now: Duration, unfit_until: &mut Duration) {
-        let unwritten_bytes = self.unwritten_bytes;
-        let bytes = unapplied_bytes + unwritten_bytes;
-        if bytes > BACKLOG_BYTES_MAX.get() / 2 {
-            *unfit_until = (now + UNFIT_TIME).max(*unfit_until);
+    pub(super) fn tick(
+        &mut self,
+        raw: &mut Node,
+        state: RaftState,
+        applied: u64,
+        unwritten_bytes: u64,
+        now: Duration,
+    ) {
+        let limit = BACKLOG_BYTES_MAX.get();
+        let unapplied_bytes = raw.storage().entries_bytes(applied, state.committed);
+        if unapplied_bytes > limit / 2 && !raw.has_unstable_snapshot() {
+            raw.storage_mut().spill_committed(state.committed.min(state.stable));
         }
-        self.exists = bytes > BACKLOG_BYTES_MAX.get();
-        if !self.exists {
-            return;
+        let bytes = unapplied_bytes + raw.storage().spilled_bytes_after(applied) + unwritten_bytes;
+        let has_many_uncommitted = || {
+            raw.entries_from(state.committed + 1, limit)
+                .last()
+                .is_some_and(|last| last.index() < state.last_index)
+        };
+        self.exists = bytes > limit;
+        // A leader must apply entries to renew leases, so it has a reserve, and first delays its own proposals.
+        self.pauses_applies = unwritten_bytes > limit * (1 + u64::from(state.leads));
+        self.is_full = unapplied_bytes > limit || (state.leads && has_many_uncommitted());
+        if bytes > limit / 2 {
+            self.slow_until = now + SLOW_TIME;
         }
-        if self.logged_until <= now {
+        if self.exists && std::mem::replace(&mut self.logged_until, now + SLOW_TIME) <= now {
             tracing::warn!(
                 unapplied_bytes,
                 unwritten_bytes,
                 "the store is slower than the writes: delaying new entries"
             );
         }
-        self.logged_until = now + UNFIT_TIME;
     }
 }

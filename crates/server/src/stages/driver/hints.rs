@@ -8,6 +8,7 @@ use raftpb::Message;
 /// Tells a hint from a message without one.
 const PRESENT: u64 = 1;
 const FLAG: u64 = 2;
+const SERVES: u64 = 4;
 
 fn bits(message: &Message) -> Option<u64> {
     message.reject_hint.filter(|bits| bits & PRESENT != 0)
@@ -28,6 +29,8 @@ fn numbers(bits: u64) -> [u16; 3] {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaderHint {
     pub hears_receiver: bool,
+    /// The leader applies the committed entries.
+    pub serves: bool,
     /// The leader's commit index. Raft's own field is limited to the receiver's log.
     pub committed: u64,
     pub pause: PauseHint,
@@ -42,6 +45,7 @@ impl LeaderHint {
             self.hears_receiver,
             [self.pause.remaining, self.pause.next, self.position],
         );
+        message.reject_hint = Some(message.reject_hint() | (SERVES * u64::from(self.serves)));
         message.index = Some(self.committed);
     }
 
@@ -53,7 +57,8 @@ impl LeaderHint {
         let bits = bits(message)?;
         let [remaining, next, position] = numbers(bits);
         let pause = PauseHint { remaining, next };
-        Some(Self { hears_receiver: bits & FLAG != 0, committed: message.index(), pause, position })
+        let [hears_receiver, serves] = [FLAG, SERVES].map(|flag| bits & flag != 0);
+        Some(Self { hears_receiver, serves, committed: message.index(), pause, position })
     }
 }
 

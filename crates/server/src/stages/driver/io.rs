@@ -104,6 +104,8 @@ pub(crate) struct Outbox {
     pub soft_state: Option<SoftState>,
     /// The reason why this leader has decided to give way to another member.
     pub gave_way: Option<String>,
+    /// After a tick: the voter to which this member would transfer its leadership.
+    pub successor: Option<u64>,
     /// Number of requests for the read index that were repeated.
     pub read_index_retries: u64,
 }
@@ -129,6 +131,18 @@ pub(crate) struct RaftState {
     pub is_cut_off: bool,
     /// The time since which the disk or the entries have made no progress, although there is work.
     pub waits_since: Option<Duration>,
-    /// The voter to which this leader would transfer.
-    pub successor: Option<u64>,
+    /// Whether it is cut off although the leader is known to serve.
+    pub is_behind: bool,
+    pub has_backlog: bool,
+    /// Whether this leader keeps the leadership because the last handover has not helped yet.
+    pub waits_for_progress: bool,
+}
+
+/// What the other stages report to the driver before each tick.
+#[derive(Debug, Default)]
+pub(crate) struct Condition {
+    /// The member has damage or stops, and so should not lead.
+    pub is_impaired: bool,
+    /// The size of the records that are only in the store's memory.
+    pub unwritten_bytes: u64,
 }

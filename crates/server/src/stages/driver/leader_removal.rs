@@ -7,8 +7,8 @@
 //! If the transfer fails, the removal is proposed anyway. The removed leader then runs until the others know the commit
 //! (`crate::tasks::own_removal`).
 
+use super::Driver;
 use super::waiting_request::Transfer;
-use super::{Driver, ranking};
 use raftpb::ConfChangeType;
 
 impl Driver {
@@ -36,11 +36,7 @@ impl Driver {
         let last_request_at = transfer.started_at + timeout / 2;
         if (transfer.next_request_at..=last_request_at).contains(&now) {
             transfer.next_request_at = now + 1;
-            if lead == self.id {
-                // Aborts the previous attempt. Raft would ignore a second request for the same successor.
-                self.raw.transfer_leader(lead);
-            }
-            self.raw.transfer_leader(successor);
+            self.hand_over(successor);
         }
         // The leader drops proposals until it aborts the transfer, an election timeout after the request.
         now <= last_request_at + timeout
@@ -49,7 +45,7 @@ impl Driver {
     /// Returns the voter that should lead instead of `lead`. A learner returns `None`, and leaves this to the leader.
     fn successor(&self, lead: u64) -> Option<u64> {
         if lead == self.id {
-            return ranking::best(self.candidates()).map(|best| best.id);
+            return self.leadership.successor(&self.raw, self.now);
         }
         self.raw.status().config.voters.ids().contains(&self.id).then_some(self.id)
     }

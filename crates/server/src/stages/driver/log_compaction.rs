@@ -27,11 +27,9 @@ pub(super) fn compact(
     ticks: u64,
 ) {
     let index = snapshot.index();
-    let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
     let storage = raw.storage_mut();
-    let data = snapshot.data.unwrap_or_default();
     // Fails if a newer snapshot has been received since. Then there are no entries to remove.
-    if storage.create_snapshot(index, conf_state, data).is_ok() {
+    if storage.record_snapshot(snapshot) {
         let over_limits_to = storage
             .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get().min(memory_budget / 4))
             .max(index.saturating_sub(keep))
@@ -43,7 +41,8 @@ pub(super) fn compact(
             .storage()
             .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
             .min(matched_by_all.unwrap_or_default());
-        let compact_to = over_limits_to.max(acknowledged_to);
+        // Entries after the snapshot may have left the memory too.
+        let compact_to = over_limits_to.max(acknowledged_to).min(index);
         let matched = |id| progress.get(&id).map(|progress| progress.matched);
         let storage = raw.storage_mut();
         let bytes = |from, to| storage.entries_bytes(from, to);

@@ -1,18 +1,19 @@
 //! Access to the state of a driver, for simulations.
 
 use super::Driver;
-use raft::{MemoryStorage, Storage as _};
 use raftpb::{ConfState, Entry};
 
 impl Driver {
-    /// Returns the committed entries after index `after`, as far as they are in memory.
+    /// Returns the committed entries after index `after`, as far as raft has them.
     pub(crate) fn committed_entries(&self, after: u64) -> Vec<Entry> {
         let committed = self.raw.basic_status().hard_state.commit();
-        let in_memory = MemoryStorage::first_index(self.raw.storage()).unwrap_or_default();
-        let mut entries = match self.raw.has_unstable_snapshot() {
-            true => self.raw.all_entries(),
-            false => self.raw.entries_from(in_memory, u64::MAX),
-        };
+        let mut entries = self.raw.all_entries();
+        // Spilled entries are returned in parts.
+        while let Some(last) = entries.last().map(|last| last.index().max(after))
+            && let rest @ [_, ..] = &*self.raw.entries_from(last + 1, u64::MAX)
+        {
+            entries.extend_from_slice(rest);
+        }
         entries.retain(|entry| after < entry.index() && entry.index() <= committed);
         entries
     }

@@ -106,9 +106,14 @@ impl Driver {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
         let deadline = self.deadline_tick().saturating_sub(WITHDRAWAL_TICKS);
-        let leader_has_backlog = self.lead == self.id && self.backlog.exists;
+        // The clients of other members do not wait for this store. Own proposals join theirs, so that they cannot starve.
+        let waits_for_store =
+            self.backlog.is_full || (self.backlog.exists && self.waiting_forwards.is_empty());
         // Proposals must not overtake a removal that waits for a transfer: `lost_proposals` would then fail the removal.
-        if self.lead == raft::NONE || leader_has_backlog || self.removal_transfer.is_some() {
+        if self.lead == raft::NONE
+            || (self.lead == self.id && waits_for_store)
+            || self.removal_transfer.is_some()
+        {
             self.proposal_groups.reset();
             for (id, content) in std::mem::take(&mut self.proposals) {
                 self.wait_for_leader(WaitingRequest { id, content, deadline }, out);

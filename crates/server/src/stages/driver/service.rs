@@ -1,20 +1,18 @@
 //! Notices that this member cannot serve its clients, although it runs.
 
+use super::hints::LeaderHint;
+use super::io::RaftState;
 use super::recent_times::RecentTimes;
-use crate::Config;
 use std::time::Duration;
 
 /// A member is cut off after this many election timeouts. A lower limit would move clients in an ordinary election.
 const CUT_OFF_TIMEOUTS: u64 = 3;
 
-/// A member that has never had a leader is not cut off before this time, because its cluster may still be starting.
-const START_TIME: Duration = Duration::from_secs(60);
-
 /// The number of writes to the log whose median counts.
 const SYNC_SAMPLES: usize = 9;
 
 /// The times are ticks, unless they are durations.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Service {
     limit: u64,
     /// The tick after which the member is cut off, unless it has contact with a leader before.
@@ -23,24 +21,17 @@ pub(super) struct Service {
     committed: u64,
     /// The last tick at which the member had applied all that was committed, or applied anything.
     applied_at: u64,
+    /// The ticks of the first and the last heartbeat in a row whose leader served.
+    leader_served: Option<(u64, u64)>,
     disk_waits_since: Option<Duration>,
     entries_wait_since: Option<Duration>,
     pub sync_times: RecentTimes<SYNC_SAMPLES>,
 }
 
 impl Service {
-    pub(super) fn new(config: &Config, election_ticks: u32) -> Self {
+    pub(super) fn new(election_ticks: u32) -> Self {
         let limit = CUT_OFF_TIMEOUTS * u64::from(election_ticks);
-        let start_ticks = START_TIME.as_millis() / config.heartbeat_interval.as_millis().max(1);
-        Self {
-            limit,
-            contact_due: u64::try_from(start_ticks).unwrap_or(u64::MAX).max(limit),
-            committed: 0,
-            applied_at: 0,
-            disk_waits_since: None,
-            entries_wait_since: None,
-            sync_times: RecentTimes::default(),
-        }
+        Self { limit, contact_due: limit, ..Self::default() }
     }
 
     /// Records that this member leads, or that it hears a leader that hears it too.
@@ -48,8 +39,13 @@ impl Service {
         self.contact_due = tick + self.limit;
     }
 
-    pub(super) fn saw_commit(&mut self, index: u64) {
-        self.committed = self.committed.max(index);
+    pub(super) fn heartbeat_received(&mut self, hint: Option<LeaderHint>, tick: u64) {
+        if hint.is_none_or(|hint| hint.hears_receiver) {
+            self.had_contact(tick);
+        }
+        self.committed = self.committed.max(hint.map_or(0, |hint| hint.committed));
+        let first = self.leader_served.map_or(tick, |(first, _)| first);
+        self.leader_served = hint.filter(|hint| hint.serves).map(|_| (first, tick));
     }
 
     pub(super) fn applied_entries(&mut self, tick: u64) {
@@ -62,7 +58,12 @@ impl Service {
         }
     }
 
-    pub(super) fn tick(&mut self, tick: u64, applied: u64) {
+    pub(super) fn tick(&mut self, tick: u64, state: RaftState, applied: u64) {
+        if state.leads {
+            self.had_contact(tick);
+        }
+        self.leader_served.take_if(|_| state.leads || state.lead == raft::NONE);
+        self.committed = self.committed.max(state.committed);
         if applied >= self.committed {
             self.applied_at = tick;
         }
@@ -85,8 +86,18 @@ impl Service {
         tick > self.contact_due.min(self.applied_at + self.limit)
     }
 
-    pub(super) fn disk_wait(&self, now: Duration) -> Duration {
-        self.disk_waits_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    pub(super) fn applies(&self, tick: u64) -> bool {
+        tick <= self.applied_at + self.limit / CUT_OFF_TIMEOUTS
+    }
+
+    /// The leader must have served for the whole time, because one long entry stops all members.
+    pub(super) fn is_behind(&self) -> bool {
+        self.leader_served
+            .is_some_and(|(first, last)| last > first.max(self.applied_at) + self.limit)
+    }
+
+    pub(super) fn disk_wait(&self, now: Duration) -> Option<Duration> {
+        self.disk_waits_since.map(|since| now.saturating_sub(since))
     }
 
     /// Returns the time since which the disk has completed no write, or no entry was applied although some wait.

@@ -1,8 +1,9 @@
 //! The driver's work at each tick: it collects facts from raft and from the hints of its peers, passes them to the parts that
 //! judge them, and carries out their decisions.
 
-use super::hints::{LeaderHint, PauseHint, Standing};
-use super::{Driver, Outbox, RaftState};
+use super::hints::LeaderHint;
+use super::leadership::{Decision, Facts};
+use super::{Driver, Outbox};
 use raftpb::{Message, MessageType};
 
 impl Driver {
@@ -11,16 +12,14 @@ impl Driver {
         let is_writing = self.commit_coalescing.outstanding() > 0;
         self.fast_election.tick_raft(&mut self.raw, &mut self.peer_activity, is_writing, out);
         self.fail_lost_proposals(out);
-        self.check_disk_stall(out);
-        self.check_placement(out);
-        let RaftState { leads, committed, .. } = self.raft_state();
-        if leads {
-            self.service.had_contact(self.ticks);
+        let (state, unwritten_bytes) = (self.raft_state(), self.condition.unwritten_bytes);
+        self.backlog.tick(&mut self.raw, state, self.applied, unwritten_bytes, self.now);
+        if !self.backlog.is_full {
+            out.to_peers.extend(self.ack_coalescing.flush());
         }
-        self.service.saw_commit(committed);
-        self.service.tick(self.ticks, self.applied);
+        self.check_leadership(out);
+        self.service.tick(self.ticks, state, self.applied);
         self.flush_commit();
-        self.check_backlog(committed, out);
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;
@@ -28,10 +27,44 @@ impl Driver {
         }
     }
 
+    fn check_leadership(&mut self, out: &mut Outbox) {
+        let facts = Facts {
+            raw: &self.raw,
+            state: self.raft_state(),
+            now: self.now,
+            is_impaired: self.condition.is_impaired,
+            is_store_slow: self.now < self.backlog.slow_until,
+            log_wait: self.service.disk_wait(self.now),
+            sync_time: self.service.sync_times.median(),
+        };
+        out.successor = self.leadership.successor(&self.raw, self.now);
+        match self.leadership.tick(&facts) {
+            Decision::Stay => {}
+            Decision::Transfer { to, reason } => {
+                out.gave_way = Some(reason);
+                self.hand_over(to);
+            }
+            Decision::StepDown { reason } => {
+                out.gave_way = Some(reason);
+                self.fast_election.give_up(&mut self.raw, self.id);
+            }
+        }
+    }
+
+    /// A follower passes the request to its leader.
+    pub(super) fn hand_over(&mut self, to: u64) {
+        if self.raw.basic_status().lead_transferee == Some(to) {
+            // Aborts the previous attempt. Raft would ignore a second request for the same successor.
+            self.raw.transfer_leader(self.id);
+        }
+        self.raw.transfer_leader(to);
+    }
+
     /// Returns true if ticks have no effect until the next input: this member is the leader, there are no other
     /// members, and nothing waits for a write or a timeout.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_single_member()
+            && !self.backlog.exists
             && self.outstanding_appends() == 0
             && self.outstanding_applies() == 0
             && !self.commit_coalescing.has_unwritten_commit()
@@ -47,52 +80,36 @@ impl Driver {
             match message.r#type() {
                 MessageType::MsgHeartbeat => LeaderHint {
                     hears_receiver: self.peer_activity.is_active(message.to()),
+                    serves: self.service.applies(self.ticks),
                     committed: self.raw.basic_status().hard_state.commit(),
-                    pause: self.placement.pause_hint(self.now),
-                    position: self.placement.position(message.to()),
+                    pause: self.leadership.pause_hint(self.now),
+                    position: self.leadership.position(message.to()),
                 }
                 .add_to_heartbeat(message),
                 MessageType::MsgVote => LeaderHint::add_promise(message),
                 MessageType::MsgHeartbeatResp => {
-                    self.placement.own.add_to(message, self.raw.last_index())
+                    self.leadership.standing().add_to(message, self.raw.last_index())
                 }
-                MessageType::MsgTimeoutNow => self.placement.pause_hint(self.now).add_to(message),
+                MessageType::MsgTimeoutNow => self.leadership.pause_hint(self.now).add_to(message),
                 _ => {}
             }
         }
     }
 
     pub(super) fn read_hints(&mut self, message: &Message) {
-        let sender = (message.from(), message.term());
-        let is_current = || message.term() >= self.raw.basic_status().hard_state.term();
+        if message.term() < self.raw.basic_status().hard_state.term() {
+            return;
+        }
+        self.leadership.message_received(message, self.now);
+        let (sender, hint) = ((message.from(), message.term()), LeaderHint::of(message));
         match message.r#type() {
-            MessageType::MsgHeartbeat if is_current() => match LeaderHint::of(message) {
-                Some(LeaderHint { hears_receiver, committed, pause, position }) => {
-                    self.late_sync.position = position;
-                    self.placement.take_over(Some(pause), self.now);
-                    self.checks_terms = sender;
-                    self.service.saw_commit(committed);
-                    if hears_receiver {
-                        self.service.had_contact(self.ticks);
-                    }
-                }
-                None => {
-                    self.late_sync.position = 0;
-                    self.service.had_contact(self.ticks);
-                }
-            },
-            MessageType::MsgVote
-                if message.term() > self.checks_terms.1 && LeaderHint::of(message).is_some() =>
-            {
-                self.checks_terms = sender;
+            MessageType::MsgHeartbeat => {
+                self.late_sync.position = hint.map_or(0, |hint| hint.position);
+                self.service.heartbeat_received(hint, self.ticks);
+                self.checks_terms = hint.map_or(self.checks_terms, |_| sender);
             }
-            MessageType::MsgHeartbeatResp => {
-                if let Some(report) = Standing::of(message) {
-                    self.placement.report_received(message.from(), report, self.now);
-                }
-            }
-            MessageType::MsgTimeoutNow if is_current() => {
-                self.placement.take_over(PauseHint::of(message), self.now)
+            MessageType::MsgVote if message.term() > self.checks_terms.1 && hint.is_some() => {
+                self.checks_terms = sender
             }
             _ => {}
         }

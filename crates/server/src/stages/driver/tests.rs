@@ -18,6 +18,7 @@ mod service;
 mod slow_disks;
 mod terms;
 
+use super::leadership::disk_stall::{self, DiskStall};
 use super::*;
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 

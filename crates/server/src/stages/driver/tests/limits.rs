@@ -304,7 +304,7 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
 }
 
 #[test]
-fn a_follower_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
+fn a_follower_without_disk_space_acknowledges_nothing_while_too_many_entries_wait_to_be_applied() {
     let _limit = backlog::BACKLOG_BYTES_MAX.set(1500);
     let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
     let mut applies = VecDeque::new();
@@ -375,4 +375,54 @@ fn a_write_waits_until_the_store_has_written_the_earlier_ones() {
     single.sync_store();
     run(&mut single);
     assert!(second.try_recv().is_ok());
+}
+
+#[test]
+fn a_follower_whose_store_hangs_acknowledges_with_bounded_memory_and_applies_later() {
+    let _limit = backlog::BACKLOG_BYTES_MAX.set(10_000);
+    let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
+    driver
+        .raw
+        .storage_mut()
+        .allow_spilling(std::sync::Arc::new(vfs::MemFs::new()), "/spilled".into());
+    driver.condition.unwritten_bytes = 1 << 30;
+    for index in 2..=100 {
+        settle(&mut driver, Input::Tick);
+        let entries = vec![Entry {
+            index: Some(index),
+            term: Some(2),
+            data: Some(vec![0; 1000].into()),
+            ..Entry::default()
+        }];
+        let (log_term, commit) = (Some(if index == 2 { 1 } else { 2 }), Some(index));
+        let append = Message {
+            entries,
+            index: Some(index - 1),
+            log_term,
+            commit,
+            ..from_leader(MessageType::MsgApp)
+        };
+        assert!(
+            settle(&mut driver, Input::Step(Box::new(append)))
+                .iter()
+                .any(|ack| ack.index() == index)
+        );
+        assert!(driver.applied == 1 && driver.raw.storage().entries_bytes(0, index) < 10_000);
+    }
+    driver.condition.unwritten_bytes = 0;
+    settle(&mut driver, Input::Tick);
+    assert_eq!(driver.applied, 100);
+}
+
+#[test]
+fn a_leader_without_a_quorum_limits_its_uncommitted_entries() {
+    let _limits =
+        (backlog::BACKLOG_BYTES_MAX.set(10_000), proposal_groups::DELAYED_PROPOSALS_MAX.set(0));
+    let (mut driver, _) = leader();
+    for _ in 0..50 {
+        for input in [forwarded(&"k".repeat(1000)), Input::Tick] {
+            step(&mut driver, input);
+        }
+    }
+    assert!((10..15).contains(&driver.raw.last_index()), "{}", driver.raw.last_index());
 }

@@ -10,6 +10,10 @@ enum Link {
     Millis(u64),
     Cut,
     DropsEntries,
+    /// Only the probes pass.
+    DropsRaft,
+    /// The member at one end runs etcd.
+    DropsHints,
 }
 
 const FAST: Link = Link::Millis(1);
@@ -67,7 +71,7 @@ impl Three {
                 for peer in (1..=3).filter(|peer| *peer != id && second % 4 == 1) {
                     let millis = match link(second, id, peer) {
                         Link::Millis(millis) => millis,
-                        Link::DropsEntries => 1,
+                        Link::DropsEntries | Link::DropsRaft | Link::DropsHints => 1,
                         Link::Cut => continue,
                     };
                     inputs.push_back((
@@ -79,13 +83,17 @@ impl Three {
             while let Some((id, input)) = inputs.pop_front() {
                 let driver = self.drivers.iter_mut().find(|driver| driver.id == id).unwrap();
                 driver.set_time(self.now);
-                for message in settle(driver, input) {
+                for mut message in settle(driver, input) {
                     if message.r#type() == MessageType::MsgTimeoutNow {
                         self.transfers.insert(second);
                     }
                     let is_lost = match link(second, id, message.to()) {
                         Link::Millis(_) => false,
-                        Link::Cut => true,
+                        Link::Cut | Link::DropsRaft => true,
+                        Link::DropsHints => {
+                            message.reject_hint.take_if(|_| message.reject != Some(true));
+                            false
+                        }
                         Link::DropsEntries => message.r#type() == MessageType::MsgApp,
                     };
                     inputs
@@ -119,7 +127,7 @@ fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_
         let mut three = Three::start([0; 3]);
         for (bytes, seconds) in [(1 << 30, seconds), (0, 30)] {
             for driver in &mut three.drivers[..slow_members] {
-                driver.backlog.unwritten_bytes = bytes;
+                driver.condition.unwritten_bytes = bytes;
             }
             three.run(seconds, |_, _, _| FAST);
         }
@@ -130,25 +138,25 @@ fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_
 #[test]
 fn a_leader_with_a_slow_store_gives_way_before_writes_wait_even_after_a_transfer() {
     let mut three = Three::start([0; 3]);
-    three.drivers[0].placement.hold(three.now);
+    three.drivers[0].leadership.hold(three.now);
     for eighths in 1..=9 {
         assert_eq!(three.leader(), 1);
-        three.drivers[0].backlog.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() / 8 * eighths;
+        three.drivers[0].condition.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() / 8 * eighths;
         three.run(1, |_, _, _| FAST);
     }
     assert_ne!(three.leader(), 1);
 }
 
 #[test]
-fn a_backlog_that_follows_the_leadership_causes_few_transfers() {
+fn a_backlog_that_follows_the_leadership_causes_one_transfer() {
     let mut three = Three::start([0; 3]);
     for _ in 0..500 {
         for driver in &mut three.drivers {
-            driver.backlog.unwritten_bytes = if driver.raft_state().leads { 1 << 30 } else { 0 };
+            driver.condition.unwritten_bytes = if driver.raft_state().leads { 1 << 30 } else { 0 };
         }
         three.run(1, |_, _, _| FAST);
     }
-    assert_eq!(three.transfers.len(), 2, "{:?}", three.transfers);
+    assert_eq!(three.transfers.len(), 1, "{:?}", three.transfers);
 }
 
 #[test]
@@ -229,4 +237,72 @@ fn a_leader_whose_entries_reach_nobody_gives_way_for_long() {
     assert!(three.leader() > 1);
     three.run(300, links);
     assert!(three.leader() > 1 && three.transfers.is_empty());
+}
+
+#[test]
+fn a_handover_that_has_not_helped_is_not_repeated_until_there_is_progress() {
+    let mut three = Three::start([0; 3]);
+    for term in [3, 4] {
+        three.run(60, |_, _, _| Link::DropsEntries);
+        assert!(three.drivers.iter().all(|driver| driver.raft_state().term == term));
+        assert!(three.drivers.iter().any(|driver| driver.raft_state().waits_for_progress));
+        three.run(3, |_, _, _| FAST);
+    }
+}
+
+#[test]
+fn a_member_that_only_responds_to_probes_causes_no_transfer() {
+    let mut three = Three::start([0; 3]);
+    three.run(60, only_at(3, Link::DropsRaft));
+    assert_eq!((three.leader(), three.transfers.len()), (1, 0));
+}
+
+#[test]
+fn members_without_hints_take_over_from_a_slow_store() {
+    let mut three = Three::start([0; 3]);
+    three.drivers[0].condition.unwritten_bytes = 1 << 30;
+    three.run(5, |_, _, _| Link::DropsHints);
+    assert!(three.leader() > 1);
+}
+
+#[test]
+fn only_the_obstacles_in_the_table_prevent_a_handover() {
+    use leadership::table::{Obstacle, Reason, TABLE};
+    for (reason, _, obstacles) in TABLE {
+        for obstacle in
+            [None, Some(Obstacle::Flag), Some(Obstacle::NoProgress), Some(Obstacle::Pause)]
+        {
+            let mut three = Three::start([0, 0, u16::from(reason == Reason::BetterMember)]);
+            let first = &mut three.drivers[0];
+            first.leadership.set_options(&crate::Options {
+                keeps_leadership: obstacle == Some(Obstacle::Flag),
+                ..<_>::default()
+            });
+            if obstacle == Some(Obstacle::Pause) {
+                first.leadership.hold(three.now);
+            }
+            let mut link = FAST;
+            if obstacle == Some(Obstacle::NoProgress) {
+                first
+                    .leadership
+                    .message_received(&from_leader(MessageType::MsgForgetLeader), three.now);
+                // A slow store is no progress.
+                first.backlog.slow_until = Duration::MAX;
+            }
+            match reason {
+                Reason::StalledLog => first.appends_max = 1,
+                Reason::Undelivered => link = Link::DropsEntries,
+                Reason::SlowStore => first.condition.unwritten_bytes = 1 << 30,
+                Reason::BetterMember => {}
+            }
+            if reason == Reason::StalledLog {
+                // The log never completes this write.
+                let out = step(first, Input::ProposeAsLeader { id: 1, data: "put".into() });
+                assert_eq!(out.appends.len(), 1);
+            }
+            three.run(20, only_at(1, link));
+            let stays = obstacle.is_some_and(|obstacle| obstacles.contains(&obstacle));
+            assert_eq!(three.drivers[1].raft_state().term == 2, stays, "{reason:?}, {obstacle:?}");
+        }
+    }
 }

@@ -28,13 +28,13 @@ fn a_member_is_cut_off_after_three_election_timeouts_without_contact_or_entries(
 }
 
 #[test]
-fn a_member_that_has_never_had_a_leader_waits_for_a_minute() {
+fn a_member_that_has_never_had_a_leader_is_cut_off_too() {
     let mut driver = member_from(log_start(1, vec![1, 2, 3], vec![]));
     let is_cut_off = |_| {
         step(&mut driver, Input::Tick);
         driver.raft_state().is_cut_off
     };
-    assert_eq!((0..1000).position(is_cut_off), Some(600));
+    assert_eq!((0..1000).position(is_cut_off), Some(30));
 }
 
 #[test]
@@ -48,4 +48,23 @@ fn a_member_waits_only_while_its_disk_or_its_entries_stand_still() {
     assert_eq!(waits_since(&mut driver, 5, Input::Tick), Some(0));
     assert_eq!(waits_since(&mut driver, 6, Input::Appended(Box::new(append))), Some(0));
     assert_eq!(waits_since(&mut driver, 7, response_from(2, MessageType::MsgAppResp, 2)), None);
+}
+
+#[test]
+fn a_member_is_behind_only_if_its_leader_has_served_for_the_whole_time() {
+    let mut driver = follower_of_third();
+    let mut run = |ticks, serves| {
+        for _ in 0..ticks {
+            let Input::Step(mut heartbeat) = heartbeat_with_hint(true, 9) else { unreachable!() };
+            hints::LeaderHint { serves, ..hints::LeaderHint::of(&heartbeat).unwrap() }
+                .add_to_heartbeat(&mut heartbeat);
+            settle(&mut driver, Input::Step(heartbeat));
+            settle(&mut driver, Input::Tick);
+        }
+        driver.raft_state().is_behind
+    };
+    assert_eq!(
+        [run(10, true), run(100, false), run(20, true), run(20, true)],
+        [false, false, false, true]
+    );
 }

@@ -1,6 +1,6 @@
 //! Compares members as leaders. A wrong result costs time, and never data.
 
-use super::hints::Standing;
+use crate::stages::driver::hints::Standing;
 
 /// The reason why one member would be a better leader than another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,16 +12,7 @@ pub(super) enum Advantage {
 }
 
 impl Advantage {
-    pub(super) fn text(self) -> &'static str {
-        match self {
-            Self::Fit => "this member is not fit to lead",
-            Self::ReachesMore => "it reaches more members",
-            Self::Priority => "it has a higher --leader-priority",
-            Self::Nearer => "it reaches a majority sooner",
-        }
-    }
-
-    /// Describes the advantage with its figures, for the doctor.
+    /// Describes the advantage with its figures, for the log and the doctor.
     pub(super) fn evidence(self, successor: Standing, leader: Standing) -> String {
         let compare = |what: &str, unit: &str, figure: fn(Standing) -> u16| {
             format!(
@@ -70,12 +61,15 @@ impl Standing {
 }
 
 /// A voter to which the leader could transfer.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Candidate {
     pub id: u64,
     /// Whether it responds, and receives entries as they are appended.
     pub replicates: bool,
     pub matched: u64,
+    /// Its last entry, whether it is durable or not.
+    pub received: u64,
+    pub receives_snapshot: bool,
     /// `None` for etcd, earlier releases, and members that have been silent.
     pub standing: Option<Standing>,
 }
@@ -123,8 +117,13 @@ mod tests {
 
     #[test]
     fn a_member_that_reports_nothing_precedes_only_unfit_and_silent_ones() {
-        let candidate =
-            |id, replicates, standing| Candidate { id, replicates, matched: 10 - id, standing };
+        let candidate = |id, replicates, standing| Candidate {
+            id,
+            replicates,
+            matched: 10 - id,
+            standing,
+            ..<_>::default()
+        };
         let (etcd, unfit) =
             (candidate(3, true, None), candidate(1, true, Some(Standing::default())));
         let (silent, usual) = (candidate(0, false, Some(USUAL)), candidate(2, true, Some(USUAL)));

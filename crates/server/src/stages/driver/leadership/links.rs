@@ -1,6 +1,6 @@
 //! A member's round trips to its peers, from the transport's probes.
 
-use super::recent_times::RecentTimes;
+use crate::stages::driver::recent_times::RecentTimes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

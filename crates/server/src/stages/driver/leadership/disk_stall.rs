@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Counts the ticks by which the local log is slower than the quorum, while it completes none of its writes (appends).
 #[derive(Debug)]
-pub(super) struct DiskStall {
+pub(crate) struct DiskStall {
     last: Commit,
     /// The value of `last` at the first tick without a completed append.
     awaited: Option<Commit>,
@@ -38,25 +38,25 @@ limits::limit! {
     /// Number of ticks without a completed append after which a leader tries to transfer the leadership. It retries at
     /// the same interval. The value equals the default election timeout. If ticks are shorter than `NORMAL_TICK`,
     /// several of them count as one (`DiskStall::divisor`).
-    pub(super) const DISK_STALL_TICKS: u32 = 10, random_min 1;
+    pub(crate) const DISK_STALL_TICKS: u32 = 10, random_min 1;
 }
 
 impl DiskStall {
     /// `tick` is the time between two ticks.
-    pub(super) fn new(tick: Duration) -> Self {
+    pub(crate) fn new(tick: Duration) -> Self {
         let divisor = NORMAL_TICK.as_millis().div_ceil(tick.as_millis().max(1));
         let divisor = u32::try_from(divisor).unwrap_or(u32::MAX);
         Self { last: Commit::default(), awaited: None, ticks: 0, divisor }
     }
 
     /// Records that the log has completed an append.
-    pub(super) fn append_completed(&mut self) {
+    pub(crate) fn append_completed(&mut self) {
         (self.awaited, self.ticks) = (None, 0);
     }
 
     /// Counts a tick. `is_waiting_leader` is true if this member leads and appends are outstanding. Returns true if the
     /// disk has been stalled for [`DISK_STALL_TICKS`], and then starts to count again.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         is_waiting_leader: bool,
         last_index: u64,

@@ -1,0 +1,14 @@
+//! Runs whole servers through faults that etcd survives. `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` one seed.
+
+#[test]
+fn no_automatic_rule_prevents_a_recovery() {
+    let seeds = testkit::seeds(100);
+    let summary = quorate_sim::servers::run_all_with_outages(seeds.clone());
+    if let Some(failure) = summary.failure {
+        panic!("{failure}");
+    }
+    testkit::figures::note(
+        "outages",
+        format!("seeds {seeds:?}: {} steps, 0 violations", summary.steps),
+    );
+}
