@@ -194,6 +194,8 @@ impl Caller {
                 Error::Other { code: Code::DeadlineExceeded, message }
                     if message == api::NOT_EXECUTED =>
                 {
+                    // The member has let the call wait, so only the time limit ends it.
+                    attempts -= 1;
                     true
                 }
                 error => unprocessed || (method.repeatable && error.code() == Code::Unavailable),

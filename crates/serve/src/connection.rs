@@ -259,9 +259,22 @@ impl Api {
         mut stopping: watch::Receiver<bool>,
     ) {
         let mut stop_signal = stopping.clone();
+        let (dismiss, dismissed) = tokio::sync::oneshot::channel::<()>();
         let shutdown = async move {
-            // If the sender was dropped, the server stops as well.
-            let _ = stopping.wait_for(|stopping| *stopping).await;
+            tokio::select! {
+                // If the sender was dropped, the server stops as well.
+                _ = stopping.wait_for(|stopping| *stopping) => {}
+                _ = dismissed => {}
+            }
+        };
+        let connection = Arc::clone(&router.caller.connection);
+        let dismissal = async move {
+            if let Some(grpc) = &self.grpc {
+                grpc.resources.sending_on.dismissed(&connection.sent_on).await;
+                drop(dismiss);
+            }
+            // Open calls, such as watches, continue.
+            std::future::pending::<()>().await;
         };
         // Compat: over TLS, etcd serves a port for gRPC and HTTP with Go's web server, which does
         // not limit pings. Clients rely on this.
@@ -298,6 +311,7 @@ impl Api {
                 }
             }
             () = stop_timeout => task.shutdown().await,
+            () = dismissal => {}
         }
     }
 }

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use http2::{GATEWAY_PREFIX, Head};
 use server::{Credentials, Error, Identity, Server, WatchOptions};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A field of the metadata of a call (etcd `rpctypes/metadatafields.go`).
 #[derive(Clone, Copy)]
@@ -33,8 +34,10 @@ pub(crate) trait Metadata {
 
     fn user_agent(&self) -> &[u8];
 
+    fn timeout(&self) -> Option<Duration>;
+
     fn repeating_client(&self) -> Option<RepeatingClient> {
-        RepeatingClient::of(self.user_agent(), self.field(Field::Version).is_some())
+        RepeatingClient::of(self.user_agent(), self.field(Field::Version).is_some(), self.timeout())
     }
 
     /// Returns true if any name has [`GATEWAY_PREFIX`]. etcd checks only `grpcgateway-accept`, which is missing if the
@@ -51,6 +54,10 @@ pub(crate) trait Metadata {
 }
 
 impl Metadata for Head<'_> {
+    fn timeout(&self) -> Option<Duration> {
+        Head::timeout(self)
+    }
+
     fn field(&self, field: Field) -> Option<&[u8]> {
         self.named(field as usize)
     }
@@ -69,6 +76,11 @@ impl Metadata for Head<'_> {
 }
 
 impl Metadata for HeaderMap {
+    fn timeout(&self) -> Option<Duration> {
+        let (unit, digits) = self.get("grpc-timeout")?.as_bytes().split_last()?;
+        http2::timeout_unit(*unit)?.checked_mul(str::from_utf8(digits).ok()?.parse().ok()?)
+    }
+
     fn field(&self, field: Field) -> Option<&[u8]> {
         self.get(FIELD_NAMES[field as usize]).map(HeaderValue::as_bytes)
     }
@@ -141,7 +153,7 @@ impl Caller {
 
     /// Returns the error that ends a call without an end of its own, such as a watch, when the client should move to
     /// another member: this member is about to stop, or the call requires a leader and there has been none for three
-    /// election timeouts (etcd `v3rpc/interceptor.go: monitorLeader`).
+    /// election timeouts (etcd `v3rpc/interceptor.go: monitorLeader`), or this member has fallen behind it.
     pub(crate) fn interrupted(&self, server: &Server) -> BoxFuture<'static, api::Error> {
         let (server, connection) = (server.clone(), Arc::clone(&self.connection));
         let Self { needs_leader, moves_renewals, .. } = *self;
@@ -149,12 +161,14 @@ impl Caller {
             let cut_off = async {
                 server.cut_off().await;
                 tokio::time::sleep(sending_on::PAUSE).await;
+                connection.sent_on.notify_one();
             };
             tokio::select! {
                 // After `NoLeader`, the Go client would give up the leases that require a leader.
                 () = cut_off, if moves_renewals => api::Error::TimeoutDueToConnectionLost,
                 () = connection.draining() => api::Error::Stopped,
                 () = server.stopping() => api::Error::Stopped,
+                () = server.fell_behind(), if needs_leader && !moves_renewals => api::Error::NoLeader,
                 () = server.leader_lost(), if needs_leader => api::Error::NoLeader,
             }
         })

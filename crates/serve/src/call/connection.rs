@@ -17,6 +17,8 @@ pub struct Connection {
     /// Notified when an HTTP/1 client has closed its side of the connection during a request. Most such clients have
     /// left, but a script can still wait for the response.
     pub(crate) half_closed: Notify,
+    /// Notified when a call is sent on to another member.
+    pub(crate) sent_on: Notify,
     /// Becomes true when the port of the connection is closed, because the member is about to stop.
     draining: Option<watch::Receiver<bool>>,
     origin: Origin,

@@ -233,7 +233,12 @@ impl OpenCall {
             let lacks_login =
                 || server.identify_now(&self.gate.caller(&self.record).credentials).is_none();
             if (sending_on::needs_leader(method) && !request.is_serializable()) || lacks_login() {
-                client.wait_for_service(server).await?;
+                let pause = self.gate.resources.sending_on.pause(client, request.key());
+                let sent_on = &self.gate.client.connection.sent_on;
+                client
+                    .wait_for_service(server, pause)
+                    .await
+                    .inspect_err(|_| sent_on.notify_one())?;
             }
         }
         let requester = self.gate.caller(&self.record).audit_requester();
@@ -389,7 +394,19 @@ impl<'a> Call<'a> {
     }
 }
 
-impl Request<'_> {
+impl<'a> Request<'a> {
+    /// Returns bytes in which most requests differ.
+    fn key(self) -> &'a [u8] {
+        match self {
+            Self::Put(PutRequest { key, .. })
+            | Self::Range(RangeRequest { key, .. })
+            | Self::DeleteRange(DeleteRangeRequest { key, .. })
+            | Self::Other(key) => key,
+            Self::Txn(txn) => txn.compare.first().map_or(&[], |compare| &compare.key),
+            Self::Stream => &[],
+        }
+    }
+
     fn is_serializable(self) -> bool {
         match self {
             Self::Range(range) => range.serializable,

@@ -6,6 +6,7 @@ use crate::call::budget::{
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::response_size::ResponseSize;
+use crate::call::sending_on::SendingOn;
 use crate::call::slow_requests::SlowRequestLog;
 use crate::call::status::status;
 use crate::methods::Method;
@@ -31,6 +32,7 @@ pub(crate) struct Resources {
     /// Set by a member with ports.
     pub(crate) vitals: Arc<OnceLock<Arc<Vitals>>>,
     pub(crate) rules: Arc<Rules>,
+    pub(crate) sending_on: Arc<SendingOn>,
     pub(crate) effects: Arc<Effects>,
     /// Creates the `ResponseHeader` of responses.
     pub(crate) headers: Headers,
@@ -69,6 +71,7 @@ impl Resources {
         let slow_request_threshold = server.config().warning_request;
         let (runtime, usage_requests) = (Handle::current(), Arc::default());
         Self {
+            sending_on: Arc::new(SendingOn::new()),
             writes: WriteWindow::new(budget.waiting_writes_bytes()),
             vitals: Arc::default(),
             rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),

@@ -3,53 +3,141 @@
 //! Compat: etcd responds to a write that has found no leader with `DeadlineExceeded`, after seven seconds. Its Go client
 //! then repeats the call at its next endpoint. Only the time of that response differs here, and only for clients that are
 //! known to repeat. Such a call waits before it starts, so it has no effect.
+//!
+//! The Go client gives up after 100 attempts, and does not say which one it sends. So a member recognizes a call that returns by
+//! its key and its deadline, and lets it wait twice as long each time. A mistake only lengthens a wait.
 
 use crate::methods::{Load, Method};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{RequestOp, TxnRequest};
 use grpc::{Code, Status};
+use parking_lot::Mutex;
 use server::Server;
+use std::collections::HashMap;
+use std::hash::BuildHasher as _;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-/// The Go client gives up after 100 attempts. With this pause, one with a single endpoint tries for longer than the
-/// timeout of a request.
+/// The wait of a first attempt.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+
+/// A call with at most this timeout cannot use up its attempts.
+const SHORT_TIMEOUT: Duration = PAUSE.saturating_mul(90);
+/// The attempts of a call have the same deadline with this precision.
+const DEADLINE_MILLIS: u128 = 50;
+/// Equal calls without a deadline count as one for this time.
+const NO_DEADLINE_MILLIS: u128 = 600_000;
+/// Beyond this number of calls, all are forgotten.
+const CALLS_MAX: usize = 1 << 18;
+
+/// If no member serves, clients return at once. So a connection lasts at least this long, and a member ends only one in each
+/// period, after a first burst.
+const CONNECTION_AGE_MIN: Duration = Duration::from_secs(2);
+const DISMISSAL_PERIOD: Duration = Duration::from_millis(50);
+const DISMISSAL_BURST: u32 = 100;
+
+/// What a member remembers about the clients that it has sent on.
+#[derive(Debug)]
+pub(crate) struct SendingOn {
+    began: Instant,
+    /// The number of attempts, by the hash of the call.
+    attempts: Mutex<HashMap<u64, u32>>,
+    /// The time at which a whole burst of dismissals is possible again.
+    rested_at: Mutex<Instant>,
+}
+
+impl SendingOn {
+    pub(crate) fn new() -> Self {
+        Self {
+            began: Instant::now(),
+            attempts: Mutex::default(),
+            rested_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Counts an attempt, and returns the time for which it waits at a member that is cut off.
+    pub(crate) fn pause(&self, client: RepeatingClient, key: &[u8]) -> Duration {
+        // Our client does not count these attempts.
+        let RepeatingClient::Go { timeout } = client else { return PAUSE };
+        let deadline = self.began.elapsed().saturating_add(timeout.unwrap_or_default()).as_millis();
+        let mut attempts = self.attempts.lock();
+        let call = attempts
+            .hasher()
+            .hash_one((key, deadline / timeout.map_or(NO_DEADLINE_MILLIS, |_| DEADLINE_MILLIS)));
+        let earlier = attempts.get(&call).copied().unwrap_or_default();
+        if attempts.len() >= CALLS_MAX {
+            attempts.clear();
+        }
+        if earlier > 0 || timeout.is_none_or(|timeout| timeout > SHORT_TIMEOUT) {
+            attempts.insert(call, earlier.saturating_add(1));
+        }
+        PAUSE * 2_u32.saturating_pow(earlier)
+    }
+
+    /// Waits until a new connection should end, so that a balancer can choose another member for its client.
+    pub(crate) async fn dismissed(&self, sent_on: &tokio::sync::Notify) {
+        let opened_at = Instant::now();
+        sent_on.notified().await;
+        while !self.dismisses(opened_at.elapsed()) {
+            sent_on.notified().await;
+        }
+    }
+
+    fn dismisses(&self, age: Duration) -> bool {
+        let (now, mut rested_at) = (Instant::now(), self.rested_at.lock());
+        let dismisses =
+            age >= CONNECTION_AGE_MIN && *rested_at < now + DISMISSAL_BURST * DISMISSAL_PERIOD;
+        if dismisses {
+            *rested_at = now.max(*rested_at) + DISMISSAL_PERIOD;
+        }
+        dismisses
+    }
+}
 
 /// A client that repeats a call at its next endpoint after the response of this file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RepeatingClient {
-    Go,
+    Go { timeout: Option<Duration> },
     Quorate,
 }
 
 impl RepeatingClient {
-    pub(crate) fn of(user_agent: &[u8], has_api_version: bool) -> Option<Self> {
+    pub(crate) fn of(
+        user_agent: &[u8],
+        has_api_version: bool,
+        timeout: Option<Duration>,
+    ) -> Option<Self> {
         let mut products = user_agent.split(|byte| *byte == b' ');
         if products.clone().any(|product| product == api::REPEATS_CALLS.as_bytes()) {
             Some(Self::Quorate)
         } else {
             (has_api_version && products.any(|product| product.starts_with(b"grpc-go/")))
-                .then_some(Self::Go)
+                .then_some(Self::Go { timeout })
         }
     }
 
     /// Waits until the member can serve. Fails if the client should try another one.
-    pub(crate) async fn wait_for_service(self, server: &Server) -> Result<(), Status> {
+    pub(crate) async fn wait_for_service(
+        self,
+        server: &Server,
+        pause: Duration,
+    ) -> Result<(), Status> {
+        let timeout = server.config().request_timeout();
         let cut_off = async {
             server.cut_off().await;
-            sleep(PAUSE).await;
+            sleep(pause).await;
         };
         tokio::select! {
-            biased;
-            () = server.serving() => return Ok(()),
-            // The call gets the usual error of a member that stops.
-            () = server.stopping() => return Ok(()),
-            () = cut_off => {}
-            () = sleep(server.config().request_timeout()) => {}
-        }
+                    biased;
+                    () = server.serving() => return Ok(()),
+                    // The call gets the usual error of a member that stops.
+                    () = server.stopping() => return Ok(()),
+                    () = cut_off => {}
+                    // Late attempts wait longer than with etcd, to make up for the early ones.
+        () = sleep(pause.clamp(timeout, timeout * 3 / 2)) => {}
+                }
         let message =
-            if self == Self::Go { "context deadline exceeded" } else { api::NOT_EXECUTED };
+            if self == Self::Quorate { api::NOT_EXECUTED } else { "context deadline exceeded" };
         Err(Status::new(Code::DeadlineExceeded, message))
     }
 }
@@ -76,4 +164,44 @@ pub(crate) fn is_serializable(txn: &TxnRequest) -> bool {
         _ => false,
     };
     txn.success.iter().all(serializable) && txn.failure.iter().all(serializable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_keeps_attempts_for_as_long_as_with_etcd() {
+        for (count, seconds) in [1, 3, 5].into_iter().flat_map(|count| {
+            [Some(5), Some(9), Some(11), Some(60), Some(690), None].map(|seconds| (count, seconds))
+        }) {
+            let (members, began) =
+                (Vec::from_iter((0..count).map(|_| SendingOn::new())), Instant::now());
+            let end = Duration::from_secs(seconds.unwrap_or(600));
+            for (attempt, member) in
+                members.iter().cycle().enumerate().take_while(|_| began.elapsed() < end)
+            {
+                let pause = member.pause(
+                    RepeatingClient::Go { timeout: seconds.map(|_| end - began.elapsed()) },
+                    b"key",
+                );
+                assert!(
+                    attempt < 100 && (attempt > 0 || pause == PAUSE),
+                    "{count} members, {seconds:?} s"
+                );
+                sleep(pause.min(Duration::from_millis(10_500))).await;
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_that_return_cause_few_handshakes() {
+        let member = SendingOn::new();
+        let dismissed = |seconds| {
+            (0..10_000).filter(|_| member.dismisses(Duration::from_secs(seconds))).count()
+        };
+        assert_eq!([dismissed(1), dismissed(60), dismissed(60)], [0, 100, 0]);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(dismissed(60), 20);
+    }
 }

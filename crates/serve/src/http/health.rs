@@ -60,12 +60,7 @@ impl Check {
             Check::LinearizableRead => read(server, false).await,
             Check::NonLearner if server.is_learner() => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
-            Check::Progress => server.stalled_for().map_or(Ok(()), |time| {
-                Err(format!(
-                    "the disk or the entries have made no progress for {} s",
-                    time.as_secs()
-                ))
-            }),
+            Check::Progress => server.unready_reason().map_or(Ok(()), Err),
         }
     }
 }
@@ -253,7 +248,16 @@ async fn unhealthy_reason(
 async fn read(server: &Server, serializable: bool) -> Result<(), String> {
     let query = RangeQuery { limit: 1, keys_only: true, ..RangeQuery::default() };
     let mut timer = ReadTimer::start();
-    let up_to_date = if serializable { Ok(()) } else { server.linearizable().await };
+    let up_to_date = if serializable {
+        Ok(())
+    } else {
+        tokio::select! {
+            biased;
+            // Compat: etcd has this error after its timeout.
+            () = server.cut_off() => Err(api::Error::Timeout.into()),
+            result = server.linearizable() => result,
+        }
+    };
     let outcome = match up_to_date {
         Ok(()) => {
             if serializable {

@@ -8,6 +8,8 @@ use api::healthpb::health_check_response::ServingStatus;
 use api::healthpb::health_client::HealthClient;
 use client::Config;
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject, users};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
@@ -69,4 +71,55 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
         |path| block_in_place(|| send_request(members[0].client_address(), "GET", path, &[]).body);
     assert!(page("/readyz").contains("[-]progress failed") && page("/livez").contains("ok"));
     wait_for_readiness(&members[0], ServingStatus::Serving).await;
+}
+
+/// Returns a URL that passes connections to the members in turn, and the number of these connections.
+async fn balancer(cluster: &Cluster, first: usize) -> (String, Arc<AtomicUsize>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let (url, count) = (
+        format!("http://{}", listener.local_addr().expect("it is bound")),
+        Arc::<AtomicUsize>::default(),
+    );
+    let (members, counted) =
+        (Vec::from_iter(cluster.members.iter().map(Server::client_address)), Arc::clone(&count));
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let member = members[(first + counted.fetch_add(1, Ordering::Relaxed)) % members.len()];
+            tokio::spawn(async move {
+                tokio::io::copy_bidirectional(
+                    &mut near,
+                    &mut tokio::net::TcpStream::connect(member).await?,
+                )
+                .await
+            });
+        }
+    });
+    (url, count)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
+    let mut cluster =
+        Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    let bad = (cluster.leader().await + 1) % 3;
+    cluster.set_fault(bad, Some(MemberFault::Blocked));
+    wait_for_readiness(&cluster.members[bad], ServingStatus::NotServing).await;
+    let (url, connections) = balancer(&cluster, bad).await;
+    let client = Config::new([url]).timeout(Some(Duration::from_secs(90))).connect().unwrap();
+    client.put("key", "value").await.unwrap();
+
+    cluster.set_fault((bad + 1) % 3, Some(MemberFault::Blocked));
+    for member in &cluster.members {
+        wait_for_readiness(member, ServingStatus::NotServing).await;
+    }
+    // A hundred attempts take less time.
+    let outage = async {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        cluster.clear_faults();
+        connections.load(Ordering::Relaxed)
+    };
+    let (put, connections) = tokio::join!(client.put("key", "value"), outage);
+    put.unwrap();
+    assert!(connections <= 15, "{connections}");
+    assert_eq!(client.get("key").await.unwrap().kvs[0].version, 2);
 }
