@@ -110,6 +110,14 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "simulated-outages",
+        property: "20,000 simulated clusters serve despite slow snapshots, stopped members and a store that hangs",
+        duration: "10 min",
+        steps: &[
+            "QUORATE_SEEDS=0..20000 cargo test --profile simulation -p quorate-sim --test outages -- --nocapture",
+        ],
+    },
+    Long {
         name: "simulated-mishaps",
         property: "20,000 simulated clusters with lost disks, clones and restores: no histories are merged",
         duration: "15 min",
@@ -291,6 +299,17 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "never-worse",
+        property: "on 50 random bad days, no client does worse than with etcd",
+        duration: "25 min",
+        steps: &[
+            "cargo build --release -p quorate && cargo xtask peers",
+            "go build -C tests/interop/go -mod=readonly -buildvcs=false -o \"$STATE/\" ./day ./slowdisk",
+            "QUORATE_BIN=${QUORATE_BIN:-$PWD/target/release/quorate} \
+             cargo test -p quorate-process --test never_worse -- --nocapture",
+        ],
+    },
+    Long {
         name: "doctor",
         property: "the doctor's verdicts hold in 100 clusters with random troubles",
         duration: "10 min",
@@ -417,7 +436,11 @@ pub fn run(name: &str, dirty: bool) -> Result<()> {
     ensure!(is_clean || dirty, "there are uncommitted changes: commit them, or pass --dirty");
     let state = root().join("target/long").join(name);
     fs::create_dir_all(&state)?;
-    let commit = shell::read(shell::command("git", &["rev-parse", "HEAD"]))?;
+    let mut commit = shell::read(shell::command("git", &["rev-parse", "HEAD"]))?;
+    // Other seeds or programs make it another test.
+    commit.extend(
+        ["QUORATE_SEEDS", "QUORATE_BIN", "QUORATE_SUBJECT"].into_iter().flat_map(std::env::var),
+    );
 
     println!("{name}: {}\n{}", test.property, shell::heading()?);
     for (number, step) in test.steps.iter().enumerate() {

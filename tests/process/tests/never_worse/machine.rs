@@ -1,0 +1,188 @@
+//! A member with its disks and its service manager.
+
+use crate::scenario::{Kind, Neighbour, Scenario};
+use quorate_process::{Options, Program, Server, Usage, free_address, is_panic_line};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use testkit::certificates::Authority;
+use tokio::time::Instant;
+
+pub const THIN_LINK_BYTES_PER_SECOND: u64 = 512 << 10;
+
+/// A service manager kills a member that has not stopped in this time.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns a path in the folder of the long test, which has the Go programs.
+pub fn state(name: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os("STATE").expect("the long test sets it")).join(name)
+}
+
+pub struct Machine {
+    pub server: Server,
+    pub is_neighbour: bool,
+    /// The URL for the clients of the scenario. The operator uses another port, without TLS.
+    pub endpoint: String,
+    pub relay: SocketAddr,
+    pub id: u64,
+    pub is_enabled: bool,
+    /// The logs of the processes that have ended.
+    pub log: String,
+    pub peak_mib: u64,
+    process: Process,
+    delays: [u64; 2],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Process {
+    Down { until: Instant },
+    Running,
+    Paused,
+    Stopping { until: Instant },
+}
+
+impl Machine {
+    pub fn new(
+        scenario: &Scenario,
+        position: usize,
+        subject: &Program,
+        authority: &Authority,
+    ) -> Self {
+        let neighbour = scenario
+            .neighbours
+            .filter(|(_, count)| (scenario.voters - count..scenario.voters).contains(&position));
+        let program = match neighbour {
+            None => subject.clone(),
+            Some((Neighbour::OldEtcd, _)) => Program::etcd("3.5.1").expect("it is installed"),
+            Some((Neighbour::Etcd, _)) => Program::newest_etcd(),
+            Some((Neighbour::EarlierRelease, _)) => {
+                Program::earlier_release().unwrap_or_else(Program::newest_etcd)
+            }
+        };
+        let scheme = if scenario.is_secure { "https" } else { "http" };
+        let options =
+            Options { name: format!("m{position}"), peer_scheme: scheme, ..Options::default() };
+        // Further threads would only compete with other clusters.
+        let options =
+            options.env("GOMAXPROCS", "1").env("SLOWDISK_PROGRAM", &program.path.to_string_lossy());
+        let mut server = Server::prepare(&Program { path: state("slowdisk"), ..program }, options);
+        let (relay, endpoint) = (free_address(), format!("{scheme}://{}", free_address()));
+        server.set_advertised_peer_url(format!("{scheme}://{relay}"));
+        server.add_flag(&format!(
+            "--listen-client-urls=http://{},{endpoint}",
+            server.client_address()
+        ));
+        if scenario.has(&[Kind::Absence]) && !server.program().is_older() {
+            server.add_flag("--snapshot-count=100");
+            server.add_flag("--snapshot-catchup-entries=50");
+        }
+        if scenario.has_log_directory {
+            server.add_flag(&format!("--wal-dir={}/wal", server.folder().display()));
+        }
+        if scenario.has_small_quota {
+            server.add_flag(&format!(
+                "--quota-backend-bytes={}",
+                (3 * scenario.transfer + 2) * THIN_LINK_BYTES_PER_SECOND
+            ));
+        }
+        if scenario.is_secure {
+            let own = authority.sign("member", &["127.0.0.1"]);
+            for (name, text) in [
+                ("cert", own.cert),
+                ("key", own.key),
+                ("ca", authority.pem()),
+                ("secret", "s".repeat(32)),
+            ] {
+                std::fs::write(server.folder().join(name), text).expect("the folder exists");
+            }
+            let flags = "--cert-file=cert --key-file=key --peer-cert-file=cert --peer-key-file=key --peer-trusted-ca-file=ca \
+                --auth-token=jwt,sign-method=HS256,priv-key=secret,ttl=1h --bcrypt-cost=4";
+            flags.split(' ').for_each(|flag| server.add_flag(flag));
+        }
+        Self {
+            server,
+            is_neighbour: neighbour.is_some(),
+            endpoint,
+            relay,
+            id: 0,
+            is_enabled: position < scenario.voters,
+            log: String::new(),
+            peak_mib: 0,
+            process: Process::Down { until: Instant::now() },
+            delays: [0; 2],
+        }
+    }
+
+    /// Brings the process into the state that its present faults require.
+    pub fn manage(&mut self, faults: &[Kind]) {
+        let (now, has) = (Instant::now(), |kind| faults.contains(&kind));
+        let must_stop = [Kind::Stop, Kind::Restart, Kind::Absence].into_iter().any(has);
+        self.process = match self.process {
+            Process::Down { until }
+                if now < until || must_stop || has(Kind::Kill) || !self.is_enabled =>
+            {
+                return;
+            }
+            Process::Down { .. } => {
+                self.server.spawn();
+                Process::Running
+            }
+            Process::Stopping { until } if now > until || !self.server.runs() => self.end(now),
+            _ if !self.server.runs() => self.end(now + RESTART_PAUSE),
+            _ if has(Kind::Kill) => self.end(now),
+            Process::Running | Process::Paused if must_stop => {
+                self.server.resume();
+                self.server.terminate();
+                Process::Stopping { until: now + STOP_TIMEOUT }
+            }
+            Process::Running if has(Kind::Pause) => {
+                self.server.pause();
+                Process::Paused
+            }
+            Process::Paused if !has(Kind::Pause) => {
+                self.server.resume();
+                Process::Running
+            }
+            unchanged => unchanged,
+        };
+    }
+
+    fn end(&mut self, until: Instant) -> Process {
+        if self.server.runs() {
+            self.peak_mib =
+                self.peak_mib.max(Usage::of(self.server.pid()).map_or(0, |usage| usage.peak_mib));
+            // `Server::kill` would fail the whole search after a panic of one member.
+            rustix::process::kill_process(self.server.pid(), rustix::process::Signal::KILL)
+                .expect("it is a child");
+        }
+        tokio::task::block_in_place(|| self.server.wait_for_exit());
+        self.log += &(self.server.log() + "\n");
+        Process::Down { until }
+    }
+
+    pub fn set_disks(&mut self, faults: &[Kind], usual_millis: u64) {
+        let disks = [
+            ("log-delay", Kind::SlowLog, 400, Kind::HangingLog),
+            ("store-delay", Kind::SlowStore, 3000, Kind::HangingStore),
+        ];
+        for ((file, slow, slow_millis, hanging), delay) in disks.into_iter().zip(&mut self.delays) {
+            let millis = match () {
+                () if faults.contains(&hanging) => 1_000_000,
+                () if faults.contains(&slow) => slow_millis,
+                () => usual_millis,
+            };
+            if std::mem::replace(delay, millis) != millis {
+                std::fs::write(self.server.folder().join(file), millis.to_string())
+                    .expect("the folder exists");
+            }
+        }
+    }
+
+    /// A member that cannot join, or was removed, exits with a fatal error. That is no panic.
+    pub fn panic(&self) -> Option<&str> {
+        self.log.lines().find(|line| {
+            line.contains("panicked") || (is_panic_line(line) && line.contains("panic"))
+        })
+    }
+}

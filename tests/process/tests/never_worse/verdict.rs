@@ -1,0 +1,101 @@
+//! Compares what the clients of two twins have noticed.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The result of one twin. `tests/interop/go/day/report.go` describes the fields that the clients fill.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub lateness: f64,
+    pub wrong: Vec<String>,
+    pub figures: BTreeMap<String, BTreeMap<String, f64>>,
+    pub timelines: BTreeMap<String, String>,
+    pub errors: BTreeMap<String, BTreeMap<String, u64>>,
+    pub events: Vec<String>,
+    /// The operator's actions that have succeeded.
+    pub actions: Vec<String>,
+}
+
+/// A figure in which one twin is clearly worse.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Finding {
+    pub measure: String,
+    pub client: String,
+}
+
+/// A figure is clearly worse if it exceeds the other one by this factor, and then by the margin of its measure.
+const FACTOR: f64 = 1.25;
+
+/// The margins cover the differences between two runs of etcd, which are mostly the random times of elections.
+fn margin(measure: &str, client: &str) -> f64 {
+    match (measure, client) {
+        ("failed calls", "all endpoints, patient") => 4.0,
+        ("failed calls", _) => 7.0,
+        ("seconds without service" | "seconds to recover", _) => 6.0,
+        ("old values" | "false alarms", _) => 2.0,
+        // Chance decides at which member such a client renews its lease.
+        ("lost locks", "all endpoints") => 1.0,
+        _ => 0.0,
+    }
+}
+
+impl Report {
+    pub fn figure(&self, measure: &str, client: &str) -> f64 {
+        self.figures
+            .get(measure)
+            .and_then(|figures| figures.get(client))
+            .copied()
+            .unwrap_or_default()
+    }
+
+    pub fn worse_than(&self, other: &Self) -> Vec<Finding> {
+        // Clusters with different members cannot be compared.
+        if self
+            .actions
+            .iter()
+            .any(|action| action.ends_with("Member") && !other.actions.contains(action))
+        {
+            return Vec::new();
+        }
+        let figures = self.figures.iter().flat_map(|(measure, figures)| {
+            figures.iter().map(move |(client, figure)| (measure, client, *figure))
+        });
+        figures
+            .filter(|(measure, client, figure)| {
+                *figure > FACTOR * other.baseline(measure, client) + margin(measure, client)
+            })
+            .map(|(measure, client, _)| Finding {
+                measure: measure.clone(),
+                client: client.clone(),
+            })
+            .collect()
+    }
+
+    fn baseline(&self, measure: &str, client: &str) -> f64 {
+        match measure {
+            // The end of a watch counts only if it would have received its events in time.
+            "ended watches" if self.figure("seconds without service", client) > 1.25 => {
+                f64::INFINITY
+            }
+            _ => self.figure(measure, client),
+        }
+    }
+
+    pub fn describe(&self, Finding { measure, client }: &Finding) -> String {
+        let timeline = self
+            .timelines
+            .get(client)
+            .or_else(|| self.timelines.get("one endpoint"))
+            .map_or("", String::as_str);
+        let error = self
+            .errors
+            .get(client)
+            .and_then(|errors| errors.iter().max_by_key(|(_, count)| **count));
+        format!(
+            "{:5.1} |{timeline}| {:.90}",
+            self.figure(measure, client),
+            error.map_or("", |(text, _)| text)
+        )
+    }
+}
