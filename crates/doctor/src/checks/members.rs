@@ -204,8 +204,9 @@ pub(super) fn stalled(checks: &mut Checks<'_>) {
         cluster.observed().filter(|(member, _)| cluster.has_quorum() && !member.info.is_learner)
     {
         let trouble = match &found.facts {
-            _ if !found.is_serving => "it has not served a read",
+            // This error names the cause, if the member knows it.
             Some(facts) if !facts.write_error.is_empty() => &facts.write_error,
+            _ if !found.is_serving => "it has not served a read",
             _ => continue,
         };
         let behind = committed.saturating_sub(found.status.raft_applied_index);

@@ -92,6 +92,13 @@ impl Gate {
         if !self.resources.server().can_serve() && !record.lacks_leader && method.is_unary() {
             record.repeating_client = metadata.repeating_client();
         }
+        // Such calls fail without being sent on. They include the Go client's streams of renewals.
+        if needs_leader
+            && self.resources.server().is_cut_off()
+            && metadata.repeating_client().is_some()
+        {
+            self.client.connection.sent_on.notify_one();
+        }
         if let Some(counter) = &mut self.counter {
             record.version = counter.version(metadata.field(Field::Version));
             let address = self.client.connection.local_address();

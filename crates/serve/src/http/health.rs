@@ -60,7 +60,7 @@ impl Check {
             Check::LinearizableRead => read(server, false).await,
             Check::NonLearner if server.is_learner() => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
-            Check::Progress => server.unready_reason().map_or(Ok(()), Err),
+            Check::Progress => server.stall_reason().map_or(Ok(()), Err),
         }
     }
 }

@@ -21,7 +21,9 @@ const WATCH_PERIOD: Duration = Duration::from_millis(500);
 
 fn response(server: &Server, service: &str) -> HealthCheckResponse {
     let status = match service {
-        READINESS if server.unready_reason().is_some() => ServingStatus::NotServing,
+        READINESS if server.is_cut_off() || server.stalled_for().is_some() => {
+            ServingStatus::NotServing
+        }
         "" | READINESS => ServingStatus::Serving,
         _ => ServingStatus::ServiceUnknown,
     };

@@ -42,19 +42,17 @@ impl Server {
         self.wait_until_set(&self.shared.raft.is_behind).await;
     }
 
-    /// Returns the reason why clients should use another member, if there is one.
+    /// Describes a long stall, or the known cause for which this member is cut off. A missing quorum is neither.
     #[doc(hidden)]
     #[must_use]
-    pub fn unready_reason(&self) -> Option<String> {
-        let stall = self.stalled_for().map(|time| time.as_secs());
-        Some(match stall {
-            None if !self.is_cut_off() => return None,
-            _ if let Some(cause) = self.known_cause() => cause.to_owned(),
-            Some(seconds) => {
-                format!("the disk or the entries have made no progress for {seconds} s")
-            }
-            None => "it has no leader that hears it, or applies no entries".to_owned(),
-        })
+    pub fn stall_reason(&self) -> Option<String> {
+        let stall = self.stalled_for().map(|time| {
+            format!("the disk or the entries have made no progress for {} s", time.as_secs())
+        });
+        self.known_cause()
+            .filter(|_| stall.is_some() || self.is_cut_off())
+            .map(str::to_owned)
+            .or(stall)
     }
 
     /// Returns the cause for which writes fail here, if the driver knows it.
@@ -62,12 +60,12 @@ impl Server {
         let raft = &self.shared.raft;
         match [&raft.has_backlog, &raft.waits_for_progress].map(|flag| flag.load(Ordering::Acquire))
         {
-            [true, false] => Some("its store is slower than the writes"),
+            [true, false] => Some("its slow store has not written the changes"),
             [true, true] => Some(
-                "its store is slower than the writes; the last change of the leader has not helped, and is not repeated",
+                "a change of the leader has not helped and is not repeated, and its slow store has not written the changes",
             ),
             [false, true] => Some(
-                "its entries are not committed; the last change of the leader has not helped, and is not repeated",
+                "a change of the leader has not helped and is not repeated, and its entries were not committed",
             ),
             [false, false] => None,
         }

@@ -51,7 +51,7 @@ use self::fast_election::FastElection;
 use self::late_sync::LateSync;
 use self::leadership::Leadership;
 use self::lost_proposals::LostProposals;
-use self::message_filters::{take_votes, without_outdated_commits};
+use self::message_filters::{shorten_probe, take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
 use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
@@ -224,7 +224,9 @@ impl Driver {
         self.submit_waiting(out);
         debug_assert!(self.outstanding_appends() <= self.appends_max);
         self.add_hints(out);
-        let last_index = (self.lead != raft::NONE).then(|| self.raw.last_index());
+        // With a backlog, the next entry waits before it is appended.
+        let last_index = (self.lead != raft::NONE)
+            .then(|| self.raw.last_index() + u64::from(self.backlog.exists));
         self.service.stepped(self.outstanding_appends() > 0, self.applied, last_index, self.now);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
         let commits_alone = self.raw.is_single_voter_leader() && self.raw.is_only_member();
@@ -483,7 +485,7 @@ impl Driver {
                 self.read_index.wait_for(state.index, reads);
             }
         }
-        for message in without_outdated_commits(ready.messages) {
+        for mut message in without_outdated_commits(ready.messages) {
             match message.to() {
                 LOCAL_APPEND_THREAD => match self.commit_coalescing.filter(message) {
                     Some(append) => self.waiting_appends.push_back(append),
@@ -494,6 +496,7 @@ impl Driver {
                     self.applies.push(message);
                 }
                 to => {
+                    shorten_probe(&mut message, &self.raw);
                     if let Some(snapshot) = &message.snapshot {
                         self.log_retention.transfer_started(to, snapshot.index(), self.ticks);
                     }

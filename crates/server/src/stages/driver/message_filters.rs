@@ -1,6 +1,26 @@
-//! Removes messages from the output of raft.
+//! Removes messages and entries from the output of raft.
 
+use super::io::Node;
+use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};
+
+const PROBE_BYTES_MAX: usize = 4 << 10;
+
+/// Raft repeats a probe after each heartbeat, and each read causes one. Large copies would fill a thin link for many seconds. The
+/// other entries follow the response.
+pub(super) fn shorten_probe(message: &mut Message, raw: &Node) {
+    let mut bytes = 0;
+    let excess = message.entries.iter().position(|entry| {
+        bytes += entry.data().len();
+        bytes > PROBE_BYTES_MAX
+    });
+    let Some(excess) = excess.filter(|_| message.r#type() == MessageType::MsgApp) else { return };
+    raw.with_progress(|id, progress| {
+        if id == message.to() && progress.state == ProgressState::Probe {
+            message.entries.truncate(excess);
+        }
+    });
+}
 
 /// Removes each `MsgApp` without entries that is followed by another `MsgApp` to the same member. Such a message only
 /// announces a commit index or probes the member's log. The later message also probes the log, and contains the same

@@ -72,6 +72,8 @@ struct Term {
     began: Duration,
     /// The entries up to this index must be committed as a proof of progress.
     first_entries: u64,
+    /// The store was slow before this term. No leader chooses such a successor, so the last handover says nothing about it.
+    has_old_backlog: bool,
     /// A commit index of up to an election timeout ago, and its time.
     earlier_commit: (u64, Duration),
     reports: BTreeMap<u64, Report>,
@@ -229,7 +231,7 @@ impl Leadership {
             self.term.evidence[row] = known.or(subjects.first().map(new));
             let Some(evidence) = self.term.evidence[row] else { continue };
             let due = evidence.since + timeouts * self.election_timeout;
-            if now < due || obstacles.iter().any(|obstacle| self.has(*obstacle, now)) {
+            if now < due || obstacles.iter().any(|obstacle| self.prevents(*obstacle, reason, now)) {
                 continue;
             }
             let is_due = match reason {
@@ -250,7 +252,12 @@ impl Leadership {
     fn update_term(&mut self, facts: &Facts<'_>, others: &[Candidate]) {
         let (Facts { state, now, .. }, term) = (*facts, &mut self.term);
         if term.number != state.term {
-            *term = Term { number: state.term, began: now, ..Term::default() };
+            *term = Term {
+                number: state.term,
+                began: now,
+                has_old_backlog: facts.is_store_slow,
+                ..Term::default()
+            };
         }
         if now <= term.began + self.election_timeout {
             term.first_entries = state.last_index;
@@ -269,9 +276,12 @@ impl Leadership {
         term.followers = followers.iter().map(|follower| follower.id).collect();
     }
 
-    fn has(&self, obstacle: Obstacle, now: Duration) -> bool {
+    fn prevents(&self, obstacle: Obstacle, reason: Reason, now: Duration) -> bool {
         match obstacle {
             Obstacle::Flag => !self.is_enabled,
+            Obstacle::NoProgress if reason == Reason::SlowStore && self.term.has_old_backlog => {
+                false
+            }
             Obstacle::NoProgress => self.waits_for_progress(),
             Obstacle::Pause => self.pause.lasts(now),
         }
@@ -280,7 +290,7 @@ impl Leadership {
     fn give_way(&mut self, reason: Reason, to: Option<Candidate>, facts: &Facts<'_>) -> Decision {
         (self.unproven_handover, self.term.first_entries) =
             (Some(facts.state.term), facts.state.last_index);
-        self.term.evidence.fill(None);
+        (self.term.evidence, self.term.has_old_backlog) = <_>::default();
         self.pause.start(facts.now);
         if matches!(reason, Reason::Undelivered | Reason::SlowStore) {
             // No pause limits these, so they must not lead back to this member.

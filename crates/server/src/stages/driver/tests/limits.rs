@@ -426,3 +426,17 @@ fn a_leader_without_a_quorum_limits_its_uncommitted_entries() {
     }
     assert!((10..15).contains(&driver.raw.last_index()), "{}", driver.raw.last_index());
 }
+
+#[test]
+fn a_follower_that_returns_receives_a_large_entry_only_once() {
+    let mut driver = leader_without_outstanding_entries();
+    let matched = driver.raw.last_index();
+    let heartbeats = (0..20).map(|_| response_from(3, MessageType::MsgHeartbeatResp, 0));
+    let inputs =
+        [Input::Unreachable(3), Input::ProposeAsLeader { id: 7, data: vec![0; 100_000].into() }]
+            .into_iter()
+            .chain(heartbeats)
+            .chain([response_from(3, MessageType::MsgAppResp, matched)]);
+    let sent = inputs.flat_map(|input| settle(&mut driver, input));
+    assert_eq!(sent.filter(|message| message.to() == 3 && !message.entries.is_empty()).count(), 1);
+}

@@ -306,3 +306,23 @@ fn only_the_obstacles_in_the_table_prevent_a_handover() {
         }
     }
 }
+
+#[test]
+fn a_member_that_becomes_the_leader_with_a_hanging_store_gives_way() {
+    let mut three = Three::start([0; 3]);
+    three.drivers[1].condition.unwritten_bytes = 1 << 30;
+    three.run(2, |_, _, _| FAST);
+    three.drivers[0].hand_over(2);
+    three.run(1, |_, _, _| FAST);
+    assert_eq!(three.leader(), 2);
+    three.run(4, |_, _, _| FAST);
+    assert_ne!(three.leader(), 2);
+}
+
+#[test]
+fn a_leader_whose_own_writes_wait_for_its_store_makes_no_progress() {
+    let Three { drivers: [mut leader, ..], .. } = Three::start([0; 3]);
+    leader.condition.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() + 1;
+    settle(&mut leader, Input::Tick);
+    assert!(leader.raft_state().waits_since.is_some());
+}
