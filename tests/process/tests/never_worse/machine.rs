@@ -117,10 +117,11 @@ impl Machine {
     /// Brings the process into the state that its present faults require.
     pub fn manage(&mut self, faults: &[Kind]) {
         let (now, has) = (Instant::now(), |kind| faults.contains(&kind));
-        let must_stop = [Kind::Stop, Kind::Restart, Kind::Absence].into_iter().any(has);
+        let must_stop = has(Kind::Stop) || has(Kind::Restart);
+        let is_killed = has(Kind::Kill) || has(Kind::Absence);
         self.process = match self.process {
             Process::Down { until }
-                if now < until || must_stop || has(Kind::Kill) || !self.is_enabled =>
+                if now < until || must_stop || is_killed || !self.is_enabled =>
             {
                 return;
             }
@@ -130,7 +131,7 @@ impl Machine {
             }
             Process::Stopping { until } if now > until || !self.server.runs() => self.end(now),
             _ if !self.server.runs() => self.end(now + RESTART_PAUSE),
-            _ if has(Kind::Kill) => self.end(now),
+            _ if is_killed => self.end(now),
             Process::Running | Process::Paused if must_stop => {
                 self.server.resume();
                 self.server.terminate();

@@ -13,7 +13,7 @@ pub enum Kind {
     Pause,
     /// A stop with an immediate start.
     Restart,
-    /// A stop during which the others compact their logs.
+    /// A kill after which the others compact their logs.
     Absence,
     Cut,
     CutOutbound,

@@ -188,6 +188,9 @@ impl Twin {
             },
         );
         let newest = join_all(terms).await.into_iter().flatten().max();
+        if self.is_removed(self.leader) {
+            self.leader = (self.leader + 1) % self.scenario.voters;
+        }
         newest.inspect(|(_, leader)| self.leader = *leader).is_some()
     }
 
