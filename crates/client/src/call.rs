@@ -29,7 +29,8 @@ limits::limit! {
     const CALL_RETRY_DELAY: Duration = Duration::from_millis(25), random_min Duration::from_millis(1);
 
     /// Maximum number of attempts of a unary call, as in etcd's clients. The limit also applies to calls without a
-    /// timeout. With a lower limit, reads would fail during an election.
+    /// timeout. With a lower limit, reads would fail during an election. Attempts at a member that is cut off do not
+    /// count.
     const CALL_ATTEMPTS_MAX: usize = 100, random_min 100;
 
     /// Maximum random deviation of a pause, in percent. Without it, clients that lose the same member would all retry

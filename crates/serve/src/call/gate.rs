@@ -92,7 +92,7 @@ impl Gate {
         if !self.resources.server().can_serve() && !record.lacks_leader && method.is_unary() {
             record.repeating_client = metadata.repeating_client();
         }
-        // Such calls fail without being sent on. They include the Go client's streams of renewals.
+        // Calls that require a leader, such as the Go client's renewals, must also leave through a balancer.
         if needs_leader
             && self.resources.server().is_cut_off()
             && metadata.repeating_client().is_some()
