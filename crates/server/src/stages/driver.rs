@@ -16,9 +16,9 @@
 //! - proposals that arrive without a leader wait for one, and no request enters the log twice (`proposals.rs`).
 
 mod ack_coalescing;
+mod append_queue;
 mod apply_queue;
 pub(crate) mod backlog;
-mod commit_coalescing;
 mod fast_election;
 mod hints;
 mod io;
@@ -26,6 +26,7 @@ mod late_sync;
 mod leader_removal;
 mod leadership;
 mod log_compaction;
+mod log_disk;
 mod lost_proposals;
 mod message_filters;
 #[cfg(any(test, feature = "stages"))]
@@ -44,12 +45,13 @@ pub(crate) use self::io::{Applied, Condition, Input, LogPositions, Outbox, RaftS
 pub(crate) use self::removal_sync::must_sync;
 
 use self::ack_coalescing::AckCoalescing;
+use self::append_queue::AppendQueue;
 use self::apply_queue::ApplyQueue;
 use self::backlog::Backlog;
-use self::commit_coalescing::CommitCoalescing;
 use self::fast_election::FastElection;
 use self::late_sync::LateSync;
 use self::leadership::Leadership;
+use self::log_disk::LogDisk;
 use self::lost_proposals::LostProposals;
 use self::message_filters::{shorten_probe, take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
@@ -105,11 +107,8 @@ pub(crate) struct Driver {
     /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
     /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.
     local_reads_from: Option<u64>,
-    commit_coalescing: CommitCoalescing,
-    /// Appends that wait for space in the log stage, or that `late_sync` delays. They are never merged, because an
-    /// append can replace entries of the previous one.
-    waiting_appends: VecDeque<Message>,
-    appends_max: usize,
+    pub(super) appends: AppendQueue,
+    log_disk: LogDisk,
     applies: ApplyQueue,
     /// Briefly delays the appends, and their acknowledgements, of a follower that the quorum does not need.
     late_sync: LateSync,
@@ -120,15 +119,10 @@ pub(crate) struct Driver {
     /// with the snapshot.
     installing: Option<(u64, Vec<Message>)>,
     log_retention: LogRetention,
-    memory_budget: u64,
     /// The id of the leader in raft's last soft state, or `raft::NONE`.
     lead: u64,
     fast_election: FastElection,
     lost_proposals: LostProposals,
-    /// The last member that has promised to check the terms of proposals, and the term of that promise.
-    checks_terms: (u64, u64),
-    /// The term of the last applied entry.
-    applied_term: u64,
     leadership: Leadership,
     service: Service,
     ticks: u64,
@@ -141,10 +135,11 @@ impl Driver {
         let tick = config.heartbeat_interval.as_millis().max(1);
         let ticks = |time: Duration| u32::try_from(time.as_millis() / tick).unwrap_or(u32::MAX);
         let request_ticks = ticks(config.request_timeout());
-        let commit_coalescing = CommitCoalescing::new(raw.basic_status().hard_state);
-        let log_retention = LogRetention::new(raw.election_ticks());
+        let appends = AppendQueue::new(raw.basic_status().hard_state, APPENDS_MAX.get());
+        let log_retention = LogRetention::new(raw.election_ticks(), config.memory_budget);
         let peer_activity = PeerActivity::new(raw.election_ticks());
         let removal_sync = RemovalSync::new(&raw.all_entries(), applied);
+        let ack_coalescing = AckCoalescing::new(raw.election_ticks());
         let service = Service::new(raw.election_ticks());
         let mut driver = Self {
             id,
@@ -162,21 +157,17 @@ impl Driver {
             backlog: Backlog::default(),
             condition: Condition::default(),
             local_reads_from: None,
-            commit_coalescing,
-            waiting_appends: VecDeque::new(),
-            appends_max: APPENDS_MAX.get(),
+            appends,
+            log_disk: LogDisk::new(config.heartbeat_interval),
             late_sync: LateSync::default(),
             applies: ApplyQueue::new(APPLIES_MAX.get()),
-            ack_coalescing: AckCoalescing::default(),
+            ack_coalescing,
             peer_activity,
             installing: None,
             log_retention,
-            memory_budget: config.memory_budget,
             lead: raft::NONE,
             fast_election: FastElection::new(id),
             lost_proposals: LostProposals::default(),
-            checks_terms: (raft::NONE, 0),
-            applied_term: 0,
             leadership: Leadership::new(id, config),
             service,
             ticks: 0,
@@ -219,15 +210,14 @@ impl Driver {
             self.handle_ready(out);
             self.request_read_index();
         }
-        let sync = self.removal_sync.step(&self.raw, &mut self.commit_coalescing, out);
-        self.waiting_appends.extend(sync);
+        self.removal_sync.step(&self.raw, &mut self.appends, out);
         self.submit_waiting(out);
-        debug_assert!(self.outstanding_appends() <= self.appends_max);
         self.add_hints(out);
         // With a backlog, the next entry waits before it is appended.
         let last_index = (self.lead != raft::NONE)
             .then(|| self.raw.last_index() + u64::from(self.backlog.exists));
-        self.service.stepped(self.outstanding_appends() > 0, self.applied, last_index, self.now);
+        self.log_disk.stepped(self.appends.outstanding > 0, self.now);
+        self.service.stepped(self.applied, last_index, self.now);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
         let commits_alone = self.raw.is_single_voter_leader() && self.raw.is_only_member();
         let committed = || self.raw.basic_status().hard_state.commit();
@@ -243,11 +233,8 @@ impl Driver {
 
     /// Passes waiting work to the log and the apply stage, as much as they have space for.
     fn submit_waiting(&mut self, out: &mut Outbox) {
-        let must_wait = self.late_sync.must_wait(&self.waiting_appends, &self.raw, self.now);
-        while !must_wait
-            && self.outstanding_appends() < self.appends_max
-            && let Some(append) = self.waiting_appends.pop_front()
-        {
+        let must_wait = self.late_sync.must_wait(&self.appends.waiting, &self.raw, self.now);
+        while !must_wait && let Some(append) = self.appends.pop() {
             out.appends.push(append);
         }
         // A snapshot replaces the store, so the work before it must not wait for that store.
@@ -261,7 +248,7 @@ impl Driver {
 
     /// Returns the number of appends that were put into an `Outbox`, and that the log has not completed.
     pub(crate) fn outstanding_appends(&self) -> usize {
-        self.commit_coalescing.outstanding() - self.waiting_appends.len()
+        self.appends.outstanding
     }
 
     /// Returns the number of batches that were put into an `Outbox`, and that the apply stage has not completed.
@@ -286,7 +273,12 @@ impl Driver {
             // Stricter than raft's `is_single_voter_leader`: true only if reads need no read index.
             has_local_reads: self.local_reads_from.is_some_and(|from| from <= self.applied),
             is_cut_off: self.service.is_cut_off(self.ticks) && !self.raw.is_only_member(),
-            waits_since: self.service.waits_since(),
+            waits_since: self
+                .log_disk
+                .waits_since
+                .into_iter()
+                .chain(self.service.entries_wait_since)
+                .min(),
             is_behind: self.service.is_behind(),
             has_backlog: self.backlog.exists,
             waits_for_progress: self.lead == self.id && self.leadership.waits_for_progress(),
@@ -325,8 +317,10 @@ impl Driver {
             Input::Step(message) => {
                 self.log_retention.message_received(message.from(), self.ticks);
                 self.peer_activity.message_received(message.from(), self.ticks);
-                self.ack_coalescing
-                    .message_received(&message, self.raw.basic_status().hard_state.commit());
+                let committed = self.raw.basic_status().hard_state.commit();
+                let has_sent_hints =
+                    self.lost_proposals.checks_terms == (message.from(), message.term());
+                self.ack_coalescing.message_received(&message, committed, !has_sent_hints);
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
                 self.read_hints(&message);
                 if self.fast_election.order_election(&mut self.raw, &message) {
@@ -336,14 +330,12 @@ impl Driver {
             Input::Appended(message) => self.handle_appended(*message, out),
             Input::Applied(applied) => self.handle_applied(applied, out),
             Input::Compact { snapshot, keep } => {
-                let Self { raw, log_retention, memory_budget, ticks, .. } = self;
                 log_compaction::compact(
-                    raw,
-                    log_retention,
+                    &mut self.raw,
+                    &mut self.log_retention,
                     *snapshot,
                     keep,
-                    *memory_budget,
-                    *ticks,
+                    self.ticks,
                 );
             }
             Input::Unreachable(id) => self.raw.report_unreachable(id),
@@ -360,23 +352,9 @@ impl Driver {
         self.ticks + u64::from(self.request_ticks)
     }
 
-    /// Queues an append for a commit index that is not written yet. Does nothing while other appends wait.
-    fn flush_commit(&mut self) {
-        if self.waiting_appends.is_empty() {
-            self.waiting_appends.extend(self.commit_coalescing.flush());
-        }
-    }
-
-    /// Returns the appends that the log must still write when the member stops.
-    pub(crate) fn take_last_appends(&mut self) -> impl Iterator<Item = Message> {
-        let appends = std::mem::take(&mut self.waiting_appends);
-        appends.into_iter().chain(self.commit_coalescing.flush())
-    }
-
     fn handle_appended(&mut self, mut message: Message, out: &mut Outbox) {
-        self.leadership.append_completed();
-        self.service.append_completed(self.now);
-        self.commit_coalescing.append_completed();
+        self.log_disk.append_completed(self.now);
+        self.appends.append_completed();
         self.removal_sync.append_completed(&message, out);
         let storage = self.raw.storage_mut();
         if let Some(snapshot) = &message.snapshot {
@@ -395,9 +373,9 @@ impl Driver {
         self.release_skipped_responses(out);
     }
 
-    /// Handles the responses of appends that `commit_coalescing` has skipped, once all earlier appends are complete.
+    /// Handles the responses of skipped appends, once all earlier appends are complete.
     fn release_skipped_responses(&mut self, out: &mut Outbox) {
-        while let Some(responses) = self.commit_coalescing.next_responses() {
+        while let Some(responses) = self.appends.next_responses() {
             self.deliver_or_defer(responses, out);
         }
     }
@@ -420,12 +398,11 @@ impl Driver {
         self.service.applied_entries(self.ticks);
         // While `installing` is set, this can be a snapshot that a later one has superseded.
         out.has_installed_snapshot |= self.installing.is_some();
-        if let Some(term) = self.raw.term(self.applied).filter(|term| *term > self.applied_term) {
-            (self.applied_term, out.applied_term) = (term, Some(term));
-        }
+        out.applied_term =
+            self.lost_proposals.entry_applied(self.raw.term(self.applied)).or(out.applied_term);
         if !applied.changes.is_empty() {
             // Write the commit index now, so that this member still knows after a restart that the change is committed.
-            self.flush_commit();
+            self.appends.flush_commit();
         }
         for change in applied.changes {
             // Compat: a rejected change (`None`) becomes the default, with node id 0. Raft only marks it as completed.
@@ -440,14 +417,7 @@ impl Driver {
             self.campaign_if_single_voter();
         }
         out.replies.extend(self.read_index.take_applied(self.applied).map(read_reply));
-        self.fail_lost_proposals(out);
-    }
-
-    /// Sets `out.lost_up_to` to the highest request id of the proposals that were lost with a leader.
-    fn fail_lost_proposals(&mut self, out: &mut Outbox) {
-        let (raw, applied) = (&self.raw, self.applied);
-        let lost = self.lost_proposals.take_lost(|| raw.term(applied), self.ticks);
-        out.lost_up_to = out.lost_up_to.max(lost);
+        out.lost_up_to = out.lost_up_to.max(self.lost_proposals.take_lost(self.ticks));
     }
 
     /// Starts an election at once if this member is the only voter, because no other leader can exist.
@@ -487,10 +457,10 @@ impl Driver {
         }
         for mut message in without_outdated_commits(ready.messages) {
             match message.to() {
-                LOCAL_APPEND_THREAD => match self.commit_coalescing.filter(message) {
-                    Some(append) => self.waiting_appends.push_back(append),
-                    None => self.release_skipped_responses(out),
-                },
+                LOCAL_APPEND_THREAD => {
+                    self.appends.push(message);
+                    self.release_skipped_responses(out);
+                }
                 LOCAL_APPLY_THREAD => {
                     debug_assert!(self.installing.is_none(), "no entry overtakes a snapshot");
                     self.applies.push(message);

@@ -106,7 +106,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
         if channels.stop.try_recv() == Err(TryRecvError::Closed) {
             // The log must still write the appends that the driver has delayed: their entries may be applied already.
             // `send` fails only if the log stage has exited, and that stage has then already reported its error.
-            for append in driver_loop.driver.take_last_appends() {
+            for append in driver_loop.driver.appends.take_last() {
                 let _ = channels.appends.send(append);
             }
             return Ok(());

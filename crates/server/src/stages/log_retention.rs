@@ -27,6 +27,8 @@ pub(crate) struct LogRetention {
     followers: FxHashMap<u64, Follower>,
     /// Ticks of silence after which no entries are retained for a follower.
     silence_ticks_max: u64,
+    /// The share of the memory budget for followers that only lag.
+    pub lagging_bytes_max: u64,
 }
 
 #[derive(Debug)]
@@ -40,9 +42,13 @@ struct Follower {
 }
 
 impl LogRetention {
-    pub(crate) fn new(election_ticks: u32) -> Self {
+    pub(crate) fn new(election_ticks: u32, memory_budget: u64) -> Self {
         let silence_ticks_max = SILENT_TIMEOUTS_MAX.get() * u64::from(election_ticks);
-        Self { followers: FxHashMap::default(), silence_ticks_max }
+        Self {
+            followers: FxHashMap::default(),
+            silence_ticks_max,
+            lagging_bytes_max: memory_budget / 4,
+        }
     }
 
     /// Records that the transfer of the snapshot at `index` to the follower `to` starts at tick `now`.
@@ -133,7 +139,7 @@ mod tests {
     /// follower's last matching index.
     #[test]
     fn entries_are_retained_until_the_follower_has_them() {
-        let mut retention = LogRetention::new(10);
+        let mut retention = LogRetention::new(10, u64::MAX);
         let mut compactable = |index, now, matched| {
             retention.compactable_index(index, now, |_| Some(matched), entries_of_a_byte)
         };
@@ -158,7 +164,7 @@ mod tests {
     fn retention_ends_if_the_follower_is_inactive_after_the_transfer() {
         const SILENT_MAX: u64 = 30;
         let _limit = SILENT_TIMEOUTS_MAX.set(3);
-        let mut retention = LogRetention::new(10);
+        let mut retention = LogRetention::new(10, u64::MAX);
         let lacks_all = |_| Some(0);
         retention.transfer_started(2, 10, 0);
         assert_eq!(retention.compactable_index(50, 1_000_000, lacks_all, entries_of_a_byte), 10);
@@ -186,7 +192,7 @@ mod tests {
     #[test]
     fn retained_bytes_are_limited() {
         let _limit = RETAINED_LOG_BYTES_MAX.set(100);
-        let mut retention = LogRetention::new(10);
+        let mut retention = LogRetention::new(10, u64::MAX);
         let mut compactable =
             |index| retention.compactable_index(index, 1, |_| Some(0), entries_of_a_byte);
         assert_eq!(compactable(5), 5);

@@ -10,7 +10,11 @@
 //! leader waits for at most one more tick.
 //!
 //! A follower whose memory is full also delays first acknowledgements (`backlog.rs`).
+//!
+//! Compat: a leader that runs etcd repeats a large probe after each response to a heartbeat. These copies would fill a thin
+//! link. So it gets few responses while the probe is on its way, and none while the disk writes it, as from its own followers.
 
+use super::message_filters::PROBE_BYTES_MAX;
 use raftpb::{Message, MessageType};
 
 /// The last acknowledgements that this member has sent as a follower.
@@ -23,21 +27,46 @@ pub(super) struct AckCoalescing {
     delayable_index: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,
+    /// The term of the last append, if it came from etcd.
+    etcd_term: Option<u64>,
+    /// While that leader probes: the ticks until the next response to a heartbeat.
+    silent_ticks: Option<u32>,
+    election_ticks: u32,
 }
 
 impl AckCoalescing {
+    pub(super) fn new(election_ticks: u32) -> Self {
+        Self { election_ticks, ..Self::default() }
+    }
+
     /// Records a received message. `committed` is the commit index before the message.
-    pub(super) fn message_received(&mut self, message: &Message, committed: u64) {
+    pub(super) fn message_received(
+        &mut self,
+        message: &Message,
+        committed: u64,
+        is_from_etcd: bool,
+    ) {
         if message.r#type() == MessageType::MsgApp {
             let has_new_commit = message.entries.is_empty() && message.commit() > committed;
             self.delayable_index = has_new_commit.then(|| message.index());
+            let bytes: usize = message.entries.iter().map(|entry| entry.data().len()).sum();
+            let catches_up = message.index() < message.commit() && bytes > PROBE_BYTES_MAX;
+            self.etcd_term = message.term.filter(|_| is_from_etcd);
+            self.silent_ticks = catches_up.then_some(u32::MAX).or(self.silent_ticks);
         }
     }
 
-    /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `flush` instead, and
+    /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `tick` instead, and
     /// so is the highest one of a member that `is_full` (`backlog.rs`).
     pub(super) fn filter(&mut self, message: Message, is_full: bool) -> Option<Message> {
-        if message.r#type() != MessageType::MsgAppResp || message.reject() {
+        let (kind, pause) = (message.r#type(), self.election_ticks / 2);
+        match (kind, self.silent_ticks.filter(|_| self.etcd_term == message.term)) {
+            (MessageType::MsgHeartbeatResp, Some(0)) => self.silent_ticks = Some(pause),
+            (MessageType::MsgHeartbeatResp, Some(_)) => return None,
+            (MessageType::MsgAppResp, _) => self.silent_ticks = message.reject().then_some(pause),
+            _ => {}
+        }
+        if kind != MessageType::MsgAppResp || message.reject() {
             return Some(message);
         }
         if is_full {
@@ -54,9 +83,9 @@ impl AckCoalescing {
         Some(message)
     }
 
-    /// Returns the delayed acknowledgement, unless a newer one has been sent. The driver calls this at each tick
-    /// unless its memory is full.
-    pub(super) fn flush(&mut self) -> Option<Message> {
-        self.delayed.take()
+    /// Returns the delayed acknowledgement, unless a newer one has been sent.
+    pub(super) fn tick(&mut self, is_full: bool) -> Option<Message> {
+        self.silent_ticks = self.silent_ticks.map(|ticks| ticks.saturating_sub(1));
+        self.delayed.take_if(|_| !is_full)
     }
 }

@@ -76,17 +76,12 @@ impl FastElection {
             raw.tick();
         }
         // The first tick can follow a message at once, so a full timeout needs one more tick.
-        let had_lost_peer = std::mem::take(&mut self.has_lost_peer);
         let is_lost = match raw.basic_status().soft_state.lead {
             NONE => leader != NONE,
-            _ if leader == self.id => had_lost_peer && !self.hears_majority(raw, peers),
+            _ if leader == self.id => self.has_lost_peer && !self.hears_majority(raw, peers),
             _ => raw.ticks_without_leader() > raw.election_ticks(),
         };
-        for inactive in peers.take_inactive(self.ticks) {
-            // Raft ignores this unless the member leads.
-            raw.report_unreachable(inactive);
-            self.has_lost_peer = true;
-        }
+        self.has_lost_peer = peers.take_inactive(self.ticks).count() > 0;
         if is_lost {
             self.give_up(raw, leader);
         }

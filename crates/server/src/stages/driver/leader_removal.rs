@@ -45,7 +45,7 @@ impl Driver {
     /// Returns the voter that should lead instead of `lead`. A learner returns `None`, and leaves this to the leader.
     fn successor(&self, lead: u64) -> Option<u64> {
         if lead == self.id {
-            return self.leadership.successor(&self.raw, self.now);
+            return self.leadership.successor(&self.raw, &self.peer_activity, self.now);
         }
         self.raw.status().config.voters.ids().contains(&self.id).then_some(self.id)
     }

@@ -23,7 +23,6 @@ pub(super) fn compact(
     retention: &mut LogRetention,
     snapshot: Snapshot,
     keep: u64,
-    memory_budget: u64,
     ticks: u64,
 ) {
     let index = snapshot.index();
@@ -31,7 +30,10 @@ pub(super) fn compact(
     // Fails if a newer snapshot has been received since. Then there are no entries to remove.
     if storage.record_snapshot(snapshot) {
         let over_limits_to = storage
-            .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get().min(memory_budget / 4))
+            .compact_index_for_bytes(
+                index,
+                COMPACTED_LOG_BYTES_MAX.get().min(retention.lagging_bytes_max),
+            )
             .max(index.saturating_sub(keep))
             .max(1);
         // Empty unless this member leads. Other members do not know which entries the others have.

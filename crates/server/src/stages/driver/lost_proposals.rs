@@ -23,6 +23,10 @@ pub(super) struct LostProposals {
     /// Term of the last known leader.
     term: u64,
     unresolved: Option<Unresolved>,
+    applied_term: u64,
+    /// The last member that has promised to check the terms of proposals, and the term of that promise. What it receives has
+    /// a known outcome.
+    pub checks_terms: (u64, u64),
 }
 
 /// The proposals that raft accepted before a change of the leader.
@@ -52,6 +56,11 @@ impl LostProposals {
         }
     }
 
+    /// Returns the term of the entry if it is the first applied one of that term.
+    pub(super) fn entry_applied(&mut self, term: Option<u64>) -> Option<u64> {
+        term.filter(|term| *term > self.applied_term).inspect(|term| self.applied_term = *term)
+    }
+
     /// Returns true if proposals were accepted before a change of the leader, and `take_lost` has not reported them.
     /// This is also true if all of them already have results, because this type does not track results.
     pub(super) fn has_unresolved(&self) -> bool {
@@ -61,15 +70,9 @@ impl LostProposals {
     /// Returns the id of the last proposal before a change of the leader, once an entry of the next leader is applied
     /// and the time for forwarding has passed. Proposals up to this id that still have no result then fail with an
     /// unknown outcome. Returns the id once for each change.
-    ///
-    /// `applied_term` returns the term of the last applied entry, if it is known. `now` is the current tick.
-    pub(super) fn take_lost(
-        &mut self,
-        applied_term: impl Fn() -> Option<u64>,
-        now: u64,
-    ) -> Option<u64> {
+    pub(super) fn take_lost(&mut self, tick: u64) -> Option<u64> {
         let is_due = |unresolved: &mut Unresolved| {
-            unresolved.due <= now && applied_term() >= Some(unresolved.term)
+            unresolved.due <= tick && self.applied_term >= unresolved.term
         };
         self.unresolved.take_if(is_due).map(|unresolved| unresolved.up_to)
     }

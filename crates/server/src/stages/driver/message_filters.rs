@@ -4,7 +4,7 @@ use super::io::Node;
 use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};
 
-const PROBE_BYTES_MAX: usize = 4 << 10;
+pub(super) const PROBE_BYTES_MAX: usize = 4 << 10;
 
 /// Raft repeats a probe after each heartbeat, and each read causes one. Large copies would fill a thin link for many seconds. The
 /// other entries follow the response.

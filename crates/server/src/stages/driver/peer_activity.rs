@@ -1,9 +1,5 @@
-//! Detection of followers that no longer respond.
-//!
-//! Raft streams entries to a follower without waiting for each acknowledgement. A connection can fail without an error,
-//! or in one direction only. The sent entries would then stay in memory, and arrive all at once when the connection
-//! recovers. So if a follower has been silent for an election timeout, the driver reports it to raft as unreachable.
-//! The follower then receives one append at a time until it responds, and the leadership is not transferred to it.
+//! Notices peers that have been silent for an election timeout. They are no successors. They still receive entries, up to
+//! raft's limits, because their watchers may need them.
 
 use rustc_hash::FxHashMap;
 

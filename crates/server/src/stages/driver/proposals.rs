@@ -133,7 +133,8 @@ impl Driver {
         // `self.lead` can be outdated until the end of the step.
         let basic = self.raw.basic_status();
         let receiver = (basic.soft_state.lead, basic.hard_state.term());
-        let term = (receiver.0 == self.id || receiver == self.checks_terms).then_some(receiver.1);
+        let term = (receiver.0 == self.id || receiver == self.lost_proposals.checks_terms)
+            .then_some(receiver.1);
         let data = batch.iter().map(|proposal| proposal.content.clone());
         let result = if term.is_some() {
             self.raw.propose_in_term(data)

@@ -8,7 +8,7 @@
 //! - does not apply the removal. So it confirms the removal neither to a client nor to the removed member;
 //! - does not send that commit index. A removed member that runs etcd exits as soon as it has applied its removal.
 
-use super::commit_coalescing::CommitCoalescing;
+use super::append_queue::AppendQueue;
 use super::io::Outbox;
 use crate::log_storage::LogStorage;
 use bytes::Bytes;
@@ -57,25 +57,24 @@ impl RemovalSync {
         }
     }
 
-    /// Hides the commit of a removal from the peers, and returns the append that syncs it, if one is due. Raft must have
+    /// Hides the commit of a removal from the peers, and queues the append that syncs it, if one is due. Raft must have
     /// no pending `Ready`, so that this append follows those with the committed entries.
     pub(super) fn step(
         &mut self,
         raw: &RawNode<LogStorage>,
-        log: &mut CommitCoalescing,
+        log: &mut AppendQueue,
         out: &mut Outbox,
-    ) -> Option<Message> {
-        let first = *self.indexes.first()?;
+    ) {
+        let Some(&first) = self.indexes.first() else { return };
         for message in out.to_peers.iter_mut().filter(|message| message.commit() >= first) {
             self.repeated.insert(message.to(), message.clone());
             message.commit = Some(first - 1);
         }
         let state = raw.basic_status().hard_state;
-        if state.commit() < first || self.is_syncing {
-            return None;
+        if state.commit() >= first && !self.is_syncing {
+            self.is_syncing = true;
+            log.push_state(state, Some(Bytes::from_static(SYNC_CONTEXT)));
         }
-        self.is_syncing = true;
-        Some(Message { context: Some(Bytes::from_static(SYNC_CONTEXT)), ..log.write(state) })
     }
 }
 

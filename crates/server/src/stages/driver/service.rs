@@ -2,14 +2,10 @@
 
 use super::hints::LeaderHint;
 use super::io::RaftState;
-use super::recent_times::RecentTimes;
 use std::time::Duration;
 
 /// A member is cut off after this many election timeouts. A lower limit would move clients in an ordinary election.
 const CUT_OFF_TIMEOUTS: u64 = 3;
-
-/// The number of writes to the log whose median counts.
-const SYNC_SAMPLES: usize = 9;
 
 /// The times are ticks, unless they are durations.
 #[derive(Debug, Default)]
@@ -23,9 +19,8 @@ pub(super) struct Service {
     applied_at: u64,
     /// The ticks of the first and the last heartbeat in a row whose leader served.
     leader_served: Option<(u64, u64)>,
-    disk_waits_since: Option<Duration>,
-    entries_wait_since: Option<Duration>,
-    pub sync_times: RecentTimes<SYNC_SAMPLES>,
+    /// No entry was applied since this time, although some wait.
+    pub entries_wait_since: Option<Duration>,
 }
 
 impl Service {
@@ -52,12 +47,6 @@ impl Service {
         (self.applied_at, self.entries_wait_since) = (tick, None);
     }
 
-    pub(super) fn append_completed(&mut self, now: Duration) {
-        if let Some(since) = self.disk_waits_since.take() {
-            self.sync_times.push(now.saturating_sub(since));
-        }
-    }
-
     pub(super) fn tick(&mut self, tick: u64, state: RaftState, applied: u64) {
         if state.leads {
             self.had_contact(tick);
@@ -70,15 +59,8 @@ impl Service {
     }
 
     /// Records at the end of a step what the member waits for. `last_index` is `None` without a leader.
-    pub(super) fn stepped(
-        &mut self,
-        has_appends: bool,
-        applied: u64,
-        last_index: Option<u64>,
-        now: Duration,
-    ) {
+    pub(super) fn stepped(&mut self, applied: u64, last_index: Option<u64>, now: Duration) {
         let lacks_entries = last_index.is_some_and(|last| applied < last.max(self.committed));
-        self.disk_waits_since = has_appends.then(|| self.disk_waits_since.unwrap_or(now));
         self.entries_wait_since = lacks_entries.then(|| self.entries_wait_since.unwrap_or(now));
     }
 
@@ -94,14 +76,5 @@ impl Service {
     pub(super) fn is_behind(&self) -> bool {
         self.leader_served
             .is_some_and(|(first, last)| last > first.max(self.applied_at) + self.limit)
-    }
-
-    pub(super) fn disk_wait(&self, now: Duration) -> Option<Duration> {
-        self.disk_waits_since.map(|since| now.saturating_sub(since))
-    }
-
-    /// Returns the time since which the disk has completed no write, or no entry was applied although some wait.
-    pub(super) fn waits_since(&self) -> Option<Duration> {
-        self.disk_waits_since.into_iter().chain(self.entries_wait_since).min()
     }
 }

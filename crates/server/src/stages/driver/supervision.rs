@@ -9,17 +9,15 @@ use raftpb::{Message, MessageType};
 impl Driver {
     pub(super) fn tick(&mut self, out: &mut Outbox) {
         self.ticks += 1;
-        let is_writing = self.commit_coalescing.outstanding() > 0;
+        let is_writing = self.appends.incomplete() > 0;
         self.fast_election.tick_raft(&mut self.raw, &mut self.peer_activity, is_writing, out);
-        self.fail_lost_proposals(out);
+        out.lost_up_to = out.lost_up_to.max(self.lost_proposals.take_lost(self.ticks));
         let (state, unwritten_bytes) = (self.raft_state(), self.condition.unwritten_bytes);
         self.backlog.tick(&mut self.raw, state, self.applied, unwritten_bytes, self.now);
-        if !self.backlog.is_full {
-            out.to_peers.extend(self.ack_coalescing.flush());
-        }
+        out.to_peers.extend(self.ack_coalescing.tick(self.backlog.is_full));
         self.check_leadership(out);
         self.service.tick(self.ticks, state, self.applied);
-        self.flush_commit();
+        self.appends.flush_commit();
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick() {
             out.read_index_retries += 1;
@@ -28,16 +26,18 @@ impl Driver {
     }
 
     fn check_leadership(&mut self, out: &mut Outbox) {
+        let state = self.raft_state();
         let facts = Facts {
             raw: &self.raw,
-            state: self.raft_state(),
+            peers: &self.peer_activity,
+            state,
             now: self.now,
             is_impaired: self.condition.is_impaired,
             is_store_slow: self.now < self.backlog.slow_until,
-            log_wait: self.service.disk_wait(self.now),
-            sync_time: self.service.sync_times.median(),
+            is_log_stalled: self.log_disk.tick(state.leads, state.last_index, state.committed),
+            sync_time: self.log_disk.sync_times.median(),
         };
-        out.successor = self.leadership.successor(&self.raw, self.now);
+        out.successor = self.leadership.successor(&self.raw, &self.peer_activity, self.now);
         match self.leadership.tick(&facts) {
             Decision::Stay => {}
             Decision::Transfer { to, reason } => {
@@ -67,7 +67,7 @@ impl Driver {
             && !self.backlog.exists
             && self.outstanding_appends() == 0
             && self.outstanding_applies() == 0
-            && !self.commit_coalescing.has_unwritten_commit()
+            && !self.appends.has_unwritten_commit()
             && !self.read_index.has_request()
             && !self.lost_proposals.has_unresolved()
             && self.waiting_conf_changes.is_empty()
@@ -102,14 +102,15 @@ impl Driver {
         }
         self.leadership.message_received(message, self.now);
         let (sender, hint) = ((message.from(), message.term()), LeaderHint::of(message));
+        let checks_terms = &mut self.lost_proposals.checks_terms;
         match message.r#type() {
             MessageType::MsgHeartbeat => {
                 self.late_sync.position = hint.map_or(0, |hint| hint.position);
                 self.service.heartbeat_received(hint, self.ticks);
-                self.checks_terms = hint.map_or(self.checks_terms, |_| sender);
+                *checks_terms = hint.map_or(*checks_terms, |_| sender);
             }
-            MessageType::MsgVote if message.term() > self.checks_terms.1 && hint.is_some() => {
-                self.checks_terms = sender
+            MessageType::MsgVote if message.term() > checks_terms.1 && hint.is_some() => {
+                *checks_terms = sender
             }
             _ => {}
         }

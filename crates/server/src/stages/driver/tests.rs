@@ -18,7 +18,6 @@ mod service;
 mod slow_disks;
 mod terms;
 
-use super::leadership::disk_stall::{self, DiskStall};
 use super::*;
 use raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 
@@ -226,7 +225,7 @@ fn the_responding_follower_with_the_longest_log_becomes_the_next_leader() {
 #[test]
 fn a_completed_write_restarts_the_stall_timer() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
-    let _limit = disk_stall::DISK_STALL_TICKS.set(4);
+    let _limit = log_disk::DISK_STALL_TICKS.set(4);
     let (mut driver, append) = leader();
     step(&mut driver, Input::Propose { id: 7, data: "put".into() });
     for from in [2, 3] {
@@ -271,10 +270,8 @@ fn settle(driver: &mut Driver, input: Input) -> Vec<Message> {
     sent
 }
 
-/// A follower that has sent nothing for an election timeout (10 ticks) receives only one append at a time, until it
-/// responds. Here, this is member 3.
 #[test]
-fn a_silent_follower_is_probed() {
+fn a_silent_follower_receives_entries_but_is_no_successor() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let (mut driver, append) = leader();
     settle(&mut driver, Input::Appended(Box::new(append)));
@@ -292,15 +289,8 @@ fn a_silent_follower_is_probed() {
         settle(&mut driver, Input::Tick);
         settle(&mut driver, response_from(2, MessageType::MsgHeartbeatResp, 0));
     }
-    assert_eq!(
-        entries(settle(&mut driver, put())),
-        [(2, 1), (3, 2)],
-        "member 3 also receives the unacknowledged entry again, because it may be lost"
-    );
-    assert_eq!(entries(settle(&mut driver, put())), [(2, 1)]);
-    let rest = settle(&mut driver, response_from(3, MessageType::MsgAppResp, 4));
-    assert_eq!(entries(rest), [(3, 1)], "member 3 lacks only the last entry");
     assert_eq!(entries(settle(&mut driver, put())), [(2, 1), (3, 1)]);
+    assert_eq!(step(&mut driver, Input::Tick).successor, Some(2));
 }
 
 /// Returns the number of entries in each `MsgApp` to member 2.

@@ -3,19 +3,18 @@
 //! A handover that has not helped is not repeated. It has helped once the leader has no slow store, and has committed the entries
 //! of its first election timeout, which include the writes that were repeated for it.
 
-pub(super) mod disk_stall;
 mod links;
 mod pause;
 mod ranking;
 pub(super) mod table;
 
-use self::disk_stall::DiskStall;
 use self::links::Links;
 use self::pause::{HOLD, Pause};
 use self::ranking::{Advantage, Candidate};
 use self::table::{Obstacle, Reason, TABLE};
 use super::hints::{LeaderHint, PauseHint, Standing};
 use super::io::{Node, RaftState};
+use super::peer_activity::PeerActivity;
 use crate::{Config, Options};
 use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};
@@ -33,13 +32,13 @@ const FIRST_APPENDS_BYTES_MAX: u64 = 4 << 20;
 #[derive(Clone, Copy)]
 pub(super) struct Facts<'a> {
     pub raw: &'a Node,
+    pub peers: &'a PeerActivity,
     pub state: RaftState,
     pub now: Duration,
     /// The member has damage, or stops.
     pub is_impaired: bool,
     pub is_store_slow: bool,
-    /// The time for which the log has completed none of its writes, if it has any.
-    pub log_wait: Option<Duration>,
+    pub is_log_stalled: bool,
     pub sync_time: Duration,
 }
 
@@ -55,7 +54,6 @@ pub(super) struct Leadership {
     is_enabled: bool,
     election_timeout: Duration,
     links: Links,
-    disk_stall: DiskStall,
     /// This member's standing at the last tick.
     own: Standing,
     unfit_until: Duration,
@@ -107,7 +105,6 @@ impl Leadership {
             is_enabled: true,
             election_timeout: config.election_timeout(),
             links: Links::new(config.raft_read_timeout.saturating_sub(Duration::from_secs(1))),
-            disk_stall: DiskStall::new(config.heartbeat_interval),
             own: Standing::default(),
             unfit_until: Duration::ZERO,
             pause: Pause::default(),
@@ -123,10 +120,6 @@ impl Leadership {
     /// Keeps the leadership where an operator moves it.
     pub(super) fn hold(&mut self, now: Duration) {
         self.pause.adopt(None, now);
-    }
-
-    pub(super) fn append_completed(&mut self) {
-        self.disk_stall.append_completed();
     }
 
     pub(super) fn probe_returned(&mut self, peer: u64, took: Duration, now: Duration) {
@@ -184,19 +177,14 @@ impl Leadership {
     }
 
     /// Returns the voter to which this leader would transfer.
-    pub(super) fn successor(&self, raw: &Node, now: Duration) -> Option<u64> {
-        ranking::best(self.candidates(raw, now)).map(|best| best.id)
+    pub(super) fn successor(&self, raw: &Node, peers: &PeerActivity, now: Duration) -> Option<u64> {
+        ranking::best(self.candidates(raw, peers, now)).map(|best| best.id)
     }
 
     pub(super) fn tick(&mut self, facts: &Facts<'_>) -> Decision {
         let Facts { state, now, .. } = *facts;
-        let others = self.candidates(facts.raw, now);
+        let others = self.candidates(facts.raw, facts.peers, now);
         self.measure_standing(facts, &others);
-        let is_log_stalled = self.disk_stall.tick(
-            state.leads && facts.log_wait.is_some(),
-            state.last_index,
-            state.committed,
-        );
         if !state.leads {
             return Decision::Stay;
         }
@@ -207,7 +195,7 @@ impl Leadership {
                     && match reason {
                         // Unless the others have committed something ahead of this disk, theirs may be just as slow.
                         Reason::StalledLog => {
-                            is_log_stalled
+                            facts.is_log_stalled
                                 && (state.stable + 1..=other.matched).contains(&state.committed)
                         }
                         Reason::Undelivered => false,
@@ -332,7 +320,7 @@ impl Leadership {
         self.term.reports.get(&id).is_none_or(|report| now >= report.steady_from)
     }
 
-    fn candidates(&self, raw: &Node, now: Duration) -> Vec<Candidate> {
+    fn candidates(&self, raw: &Node, peers: &PeerActivity, now: Duration) -> Vec<Candidate> {
         let mut candidates = Vec::new();
         raw.with_progress(|id, progress| {
             let report = self
@@ -342,7 +330,7 @@ impl Leadership {
                 .filter(|report| now <= report.at + self.election_timeout);
             candidates.extend((id != self.id && !progress.is_learner).then(|| Candidate {
                 id,
-                replicates: progress.state == ProgressState::Replicate,
+                replicates: progress.state == ProgressState::Replicate && peers.is_active(id),
                 matched: progress.matched,
                 received: report.map_or(0, |report| report.received).max(progress.matched),
                 receives_snapshot: progress.state == ProgressState::Snapshot,
@@ -367,7 +355,7 @@ impl Leadership {
             false => *time + facts.sync_time,
         });
         // A leader's log counts only with proof that another one is better.
-        let is_log_slow = !facts.state.leads && facts.log_wait > Some(self.election_timeout);
+        let is_log_slow = !facts.state.leads && facts.is_log_stalled;
         self.own.is_fit = !(facts.is_impaired || facts.is_store_slow || is_log_slow)
             && facts.now >= self.unfit_until;
         self.own.reached = u16::try_from(times.len() + 1).unwrap_or(u16::MAX);

@@ -25,7 +25,7 @@ pub(crate) enum Obstacle {
 
 /// Each reason, the number of election timeouts for which its evidence must last, and what prevents it.
 pub(crate) const TABLE: [(Reason, u32, &[Obstacle]); 4] = [
-    // `disk_stall.rs` has waited already.
+    // `log_disk.rs` has waited already.
     (Reason::StalledLog, 0, &[]),
     (Reason::Undelivered, 3, &[Obstacle::Flag, Obstacle::NoProgress]),
     (Reason::SlowStore, 3, &[Obstacle::Flag, Obstacle::NoProgress]),

@@ -294,8 +294,9 @@ fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
     // The length of a tick, and the ticks until the disk counts as stalled. A stall takes 10 periods, and a period is
     // 100 ms rounded up to whole ticks. For example, with ticks of 30 ms, a period has 4 ticks.
     for (millis, ticks) in [(1, 1000), (10, 100), (30, 40), (100, 10), (500, 10)] {
-        let mut disk = DiskStall::new(Duration::from_millis(millis));
-        // The count starts again after each report. `tick(true)` means that appends are outstanding.
+        let mut disk = LogDisk::new(Duration::from_millis(millis));
+        disk.stepped(true, Duration::ZERO);
+        // The count starts again after each report.
         for _ in 0..2 {
             let stalled = (1..5000).find(|_| disk.tick(true, 1, 1));
             assert_eq!(stalled, Some(ticks), "with heartbeats of {millis} ms");
@@ -439,4 +440,39 @@ fn a_follower_that_returns_receives_a_large_entry_only_once() {
             .chain([response_from(3, MessageType::MsgAppResp, matched)]);
     let sent = inputs.flat_map(|input| settle(&mut driver, input));
     assert_eq!(sent.filter(|message| message.to() == 3 && !message.entries.is_empty()).count(), 1);
+}
+
+#[test]
+fn a_follower_causes_few_copies_of_a_large_probe_from_etcd() {
+    let mut driver = member_from(log_start(1, vec![1, 2], vec![]));
+    let entry = Entry {
+        index: Some(2),
+        term: Some(2),
+        data: Some(vec![0; 100_000].into()),
+        ..Entry::default()
+    };
+    let probe = Message {
+        entries: vec![entry],
+        index: Some(1),
+        log_term: Some(1),
+        commit: Some(2),
+        ..from_leader(MessageType::MsgApp)
+    };
+    let responds = |driver: &mut Driver| {
+        let sent = settle(driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat))));
+        sent.iter().any(|message| message.r#type() == MessageType::MsgHeartbeatResp)
+    };
+    assert!(responds(&mut driver));
+    let after_gap =
+        Message { index: Some(9), log_term: Some(2), ..from_leader(MessageType::MsgApp) };
+    assert!(settle(&mut driver, Input::Step(Box::new(after_gap)))[0].reject());
+    let responses = (0..20).filter(|_| {
+        settle(&mut driver, Input::Tick);
+        responds(&mut driver)
+    });
+    assert_eq!(responses.count(), 4, "the leader must hear it in each election timeout");
+    let write = step(&mut driver, Input::Step(Box::new(probe))).appends.remove(0);
+    assert!(!responds(&mut driver));
+    assert!(acknowledged(&step(&mut driver, Input::Appended(Box::new(write)))).contains(&2));
+    assert!(responds(&mut driver));
 }

@@ -184,9 +184,9 @@ fn occasional_slow_syncs_do_not_keep_a_distant_leader_but_slow_disks_do() {
         for _ in 0..20 {
             three.run(2, only_at(1, Link::Millis(200)));
             for _ in 0..slow_syncs {
-                let service = &mut three.drivers[0].service;
-                service.stepped(true, 0, None, three.now);
-                service.append_completed(three.now + Duration::from_millis(300));
+                let log_disk = &mut three.drivers[0].log_disk;
+                log_disk.stepped(true, three.now);
+                log_disk.append_completed(three.now + Duration::from_millis(300));
             }
         }
         assert_eq!(three.leader() == 1, stays);
@@ -290,7 +290,7 @@ fn only_the_obstacles_in_the_table_prevent_a_handover() {
                 first.backlog.slow_until = Duration::MAX;
             }
             match reason {
-                Reason::StalledLog => first.appends_max = 1,
+                Reason::StalledLog => first.appends.outstanding_max = 1,
                 Reason::Undelivered => link = Link::DropsEntries,
                 Reason::SlowStore => first.condition.unwritten_bytes = 1 << 30,
                 Reason::BetterMember => {}

@@ -10,7 +10,7 @@ fn ticks_until_cut_off(input: impl Fn() -> Option<Input>) -> Option<usize> {
         input().into_iter().chain([Input::Tick]).for_each(|input| drop(settle(&mut driver, input)));
         driver.raft_state().is_cut_off
     });
-    (driver.applied, driver.applied_term) = (9, 2);
+    driver.applied = 9;
     for input in [heartbeat_with_hint(true, 9), Input::Tick] {
         step(&mut driver, input);
     }
