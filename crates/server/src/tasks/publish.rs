@@ -40,11 +40,11 @@ pub(crate) async fn run(
     let must_publish_again = loop {
         // Any `Ok` means that the name and URLs are published. Its value is `must_publish_again`.
         let result = tokio::select! {
-            // If a snapshot contains the name and URLs, the member is ready without a request.
+            // If a snapshot contains the name and URLs, a read is enough. It waits for the writes during the transfer.
             biased;
             // Always publish again after a snapshot. The entry that set the name and URLs may have used the v2 API,
             // even if the cluster's version has increased since then.
-            () = published_by_snapshot(&server.shared) => Ok(true),
+            () = published_by_snapshot(&server.shared) => server.linearizable().await.map(|()| true),
             result = propose_attributes(&server, joined_version) => result,
         };
         match result {
@@ -223,6 +223,27 @@ mod tests {
             assert_eq!(request_count(), before + 1, "{version_in_snapshot}");
         }
         server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_alone_does_not_make_a_member_ready() {
+        let other = MockMember::start(|_, _| (404, Vec::new()));
+        let (_dir, running) = other.start_real_follower().await;
+        let mut single = SingleMember::start(Config::default());
+        let server = single.handle(&running);
+        let cluster_version_set = Some(ClusterVersionSetRequest { ver: "3.7.0".to_owned() });
+        single
+            .propose(InternalRaftRequest { cluster_version_set, ..<_>::default() })
+            .expect("the version is valid");
+        single.propose(attributes_request(&server.shared)).expect("the member exists");
+        server.shared.snapshots.installed.store(1, Ordering::Release);
+        server.shared.life.ready.send_replace(false);
+        // No read is confirmed, because nothing runs the simulated member.
+        server.shared.raft.has_local_reads.store(false, Ordering::Release);
+        let publish = run(server.clone(), None, None);
+        timeout(Duration::from_millis(100), publish).await.expect_err("it waits");
+        assert!(!*server.shared.life.ready.borrow());
+        running.stop().await;
     }
 
     #[tokio::test]
