@@ -157,6 +157,16 @@ fn problems_precede_advice() {
 }
 
 #[test]
+fn a_member_that_serves_nothing_is_reported_with_its_known_cause() {
+    let cluster = cluster(|found, facts| {
+        (found.is_serving, facts.write_error) = (false, "its slow store".into())
+    });
+    assert!(
+        format!("{:?}", cluster.report(&Thresholds::default()).findings).contains("its slow store")
+    );
+}
+
+#[test]
 fn only_proven_members_permit_a_stop() {
     let mut hidden = cluster(|_, _| {});
     assert!(hidden.can_stop("m2").unwrap().0 && hidden.can_stop("m4").is_err());

@@ -159,6 +159,10 @@ impl Caller {
         let Self { needs_leader, moves_renewals, .. } = *self;
         Box::pin(async move {
             let cut_off = async {
+                // A member that gets no entries may still reach its leader, so a new stream has time for its first renewals.
+                if server.has_leader() {
+                    tokio::time::sleep(server.config().election_timeout()).await;
+                }
                 server.cut_off().await;
                 tokio::time::sleep(sending_on::PAUSE).await;
                 connection.sent_on.notify_one();

@@ -241,11 +241,7 @@ impl OpenCall {
                 || server.identify_now(&self.gate.caller(&self.record).credentials).is_none();
             if (sending_on::needs_leader(method) && !request.is_serializable()) || lacks_login() {
                 let pause = self.gate.resources.sending_on.pause(client, request.key());
-                let sent_on = &self.gate.client.connection.sent_on;
-                client
-                    .wait_for_service(server, pause)
-                    .await
-                    .inspect_err(|_| sent_on.notify_one())?;
+                client.wait_for_service(server, &self.gate.client.connection, pause).await?;
             }
         }
         let requester = self.gate.caller(&self.record).audit_requester();

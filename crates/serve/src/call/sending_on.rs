@@ -7,6 +7,7 @@
 //! The Go client gives up after 100 attempts, and does not say which one it sends. So a member recognizes a call that returns by
 //! its key and its deadline, and lets it wait twice as long each time. A mistake only lengthens a wait.
 
+use crate::call::connection::Connection;
 use crate::methods::{Load, Method};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{RequestOp, TxnRequest};
@@ -120,6 +121,7 @@ impl RepeatingClient {
     pub(crate) async fn wait_for_service(
         self,
         server: &Server,
+        connection: &Connection,
         pause: Duration,
     ) -> Result<(), Status> {
         let timeout = server.config().request_timeout();
@@ -128,14 +130,17 @@ impl RepeatingClient {
             sleep(pause).await;
         };
         tokio::select! {
-                    biased;
-                    () = server.serving() => return Ok(()),
-                    // The call gets the usual error of a member that stops.
-                    () = server.stopping() => return Ok(()),
-                    () = cut_off => {}
-                    // Late attempts wait longer than with etcd, to make up for the early ones.
-        () = sleep(pause.clamp(timeout, timeout * 3 / 2)) => {}
-                }
+            biased;
+            () = server.serving() => return Ok(()),
+            // The connection may end before the pause, and no client repeats a write after that.
+            () = connection.draining() => {}
+            // The call gets the usual error of a member that stops.
+            () = server.stopping() => return Ok(()),
+            () = cut_off => {}
+            // Late attempts wait longer than with etcd, to make up for the early ones.
+            () = sleep(pause.clamp(timeout, timeout * 3 / 2)) => {}
+        }
+        connection.sent_on.notify_one();
         let message =
             if self == Self::Quorate { api::NOT_EXECUTED } else { "context deadline exceeded" };
         Err(Status::new(Code::DeadlineExceeded, message))

@@ -7,11 +7,13 @@ use api::healthpb::HealthCheckRequest;
 use api::healthpb::health_check_response::ServingStatus;
 use api::healthpb::health_client::HealthClient;
 use client::Config;
+use quorate_process::proxy::{Fault, RequestKind, Rule};
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject, users};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
+use tonic::transport::Endpoint;
 
 async fn health(member: &Server, service: &str) -> ServingStatus {
     let request = HealthCheckRequest { service: service.to_owned() };
@@ -73,6 +75,37 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
     wait_for_readiness(&members[0], ServingStatus::Serving).await;
 }
 
+async fn renew(url: String, lease: i64) {
+    let client = Config::new([url]).connect().expect("the URL is valid");
+    let renewal = tokio::time::timeout(TIMEOUT, client.keep_alive(lease).renewed()).await;
+    assert!(matches!(renewal, Ok(Ok(_))), "{renewal:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_distant_member_that_gets_no_entries_still_forwards_renewals() {
+    let cluster = Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    let leader = cluster.leader().await;
+    let bad = (leader + 1) % 3;
+    cluster.proxy(leader).set_rules(&[
+        Rule {
+            from: Some(cluster.id(bad)),
+            request: Some(RequestKind::AppendStream),
+            fault: Fault::DropLargePackets,
+        },
+        Rule {
+            from: None,
+            request: Some(RequestKind::Other),
+            fault: Fault::Delay(Duration::from_millis(150)),
+        },
+    ]);
+    let client = crate::rejoin::client(&cluster.members[leader..=leader]);
+    let lease = client.grant(60).await.unwrap().id;
+    client.put("key", vec![0; 3000]).await.unwrap();
+    // The member is cut off after three seconds.
+    tokio::time::sleep(Duration::from_millis(3500)).await;
+    renew(format!("http://{}", cluster.members[bad].client_address()), lease).await;
+}
+
 /// Returns a URL that passes connections to the members in turn, and the number of these connections.
 async fn balancer(cluster: &Cluster, first: usize) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
@@ -104,6 +137,10 @@ async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
     let bad = (cluster.leader().await + 1) % 3;
     cluster.set_fault(bad, Some(MemberFault::Blocked));
     wait_for_readiness(&cluster.members[bad], ServingStatus::NotServing).await;
+    let good = format!("http://{}", cluster.members[(bad + 1) % 3].client_address());
+    let lease = Config::new([good]).connect().unwrap().grant(60).await.unwrap().id;
+    renew(balancer(&cluster, bad).await.0, lease).await;
+
     let (url, connections) = balancer(&cluster, bad).await;
     let client = Config::new([url]).timeout(Some(Duration::from_secs(90))).connect().unwrap();
     client.put("key", "value").await.unwrap();
@@ -122,4 +159,29 @@ async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
     put.unwrap();
     assert!(connections <= 15, "{connections}");
     assert_eq!(client.get("key").await.unwrap().kvs[0].version, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_stops_sends_on_the_calls_that_wait_for_it() {
+    let mut cluster =
+        Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    cluster.members[1..].iter_mut().for_each(Server::kill);
+    wait_for_readiness(&cluster.members[0], ServingStatus::NotServing).await;
+    let endpoint =
+        Endpoint::new(format!("http://{}", cluster.members[0].client_address())).unwrap();
+    let client = KvClient::new(endpoint.user_agent("grpc-go/1").unwrap().connect_lazy());
+    // These count as attempts of one call, so the last ones wait longer than a stop takes.
+    let attempts = Vec::from_iter((0..10).map(|_| {
+        let (mut client, mut put) = (
+            client.clone(),
+            tonic::Request::new(PutRequest { key: "key".into(), ..<_>::default() }),
+        );
+        put.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
+        tokio::spawn(async move { client.put(put).await.unwrap_err() })
+    }));
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    block_in_place(|| cluster.members[0].stop());
+    for attempt in attempts {
+        assert_eq!(attempt.await.unwrap().code(), tonic::Code::DeadlineExceeded);
+    }
 }
