@@ -154,20 +154,20 @@ impl Search {
     }
 }
 
-/// Returns the seeds in `QUORATE_SEEDS`, such as `7,100..120`.
-fn seeds() -> Vec<u64> {
-    let number =
-        |text: &str| text.parse::<u64>().expect("QUORATE_SEEDS is a list such as 7,100..120");
-    let range = |part: &str| {
-        part.split_once("..")
-            .map_or_else(|| number(part)..number(part) + 1, |(from, to)| number(from)..number(to))
+/// Returns the scenarios of one item in `QUORATE_SEEDS`, with their names.
+fn scenarios(item: &str) -> Vec<(String, Scenario)> {
+    let named =
+        Vec::from_iter(Scenario::named().filter(|(name, _)| item == "named" || item == name));
+    if !named.is_empty() {
+        return named;
+    }
+    let number = |text: &str| {
+        text.parse::<u64>().expect("QUORATE_SEEDS is a list such as 7,100..120,Cut-Leader,named")
     };
-    std::env::var("QUORATE_SEEDS")
-        .as_deref()
-        .unwrap_or("0..50")
-        .split(',')
-        .flat_map(range)
-        .collect()
+    let seeds = item
+        .split_once("..")
+        .map_or_else(|| number(item)..number(item) + 1, |(from, to)| number(from)..number(to));
+    seeds.map(|seed| (seed.to_string(), Scenario::draw(seed))).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,11 +175,11 @@ async fn no_day_is_worse_than_with_etcd() {
     let _limit = quorate_process::raise_open_files();
     let members =
         MEMBERS_PER_PROCESSOR * std::thread::available_parallelism().map_or(1, usize::from);
-    let (search, seeds) = (Search::new(members), seeds());
+    let (search, list) = (Search::new(members), std::env::var("QUORATE_SEEDS"));
+    let seeds = Vec::from_iter(list.as_deref().unwrap_or("0..50").split(',').flat_map(scenarios));
     println!("logs: {:?}", search.twins.each_ref().map(|(_, folder)| folder));
-    let judge = async |seed: &u64| {
-        let scenario = Scenario::draw(*seed);
-        let verdict = search.judge(&scenario, &seed.to_string()).await;
+    let judge = async |(seed, scenario): (String, Scenario)| {
+        let verdict = search.judge(&scenario, &seed).await;
         let results = [
             (verdict.is_wrong, "WRONG"),
             (verdict.is_worse, "WORSE"),
@@ -191,17 +191,20 @@ async fn no_day_is_worse_than_with_etcd() {
         if !verdict.text.is_empty() && seeds.len() == 1 {
             println!(
                 "the smallest scenario has {:?}",
-                search.shrink(scenario, seed.to_string()).await.faults
+                search.shrink(scenario, seed.clone()).await.faults
             );
         }
-        (*seed, verdict)
+        (seed, verdict)
     };
-    let verdicts: BTreeMap<u64, Verdict> =
-        futures_util::stream::iter(&seeds).map(judge).buffer_unordered(members / 7).collect().await;
+    let verdicts: BTreeMap<String, Verdict> = futures_util::stream::iter(seeds.clone())
+        .map(judge)
+        .buffer_unordered(members / 7)
+        .collect()
+        .await;
     let mut drawn = BTreeMap::<String, usize>::new();
     seeds
         .iter()
-        .flat_map(|seed| Scenario::draw(*seed).features())
+        .flat_map(|(_, scenario)| scenario.features())
         .for_each(|feature| *drawn.entry(feature).or_default() += 1);
     let with = |has: fn(&Verdict) -> bool| {
         Vec::from_iter(verdicts.iter().filter(|(_, verdict)| has(verdict)).map(|(seed, _)| seed))

@@ -17,6 +17,14 @@ pub const PERMITTED: &[Permitted] = &[
         },
     },
     Permitted {
+        reason: "a stop does not wait for streams",
+        applies: |scenario, finding| {
+            finding.measure == "lost locks"
+                && finding.client == "one endpoint"
+                && scenario.has(&[Kind::Stop])
+        },
+    },
+    Permitted {
         reason: "a renewal needs a quorum",
         applies: |scenario, finding| {
             finding.measure == "lost locks"

@@ -56,10 +56,11 @@ pub struct Fault {
     pub time: Range<u64>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     Idle,
     Bursts,
+    #[default]
     Steady,
     LargeValues,
 }
@@ -72,7 +73,7 @@ pub enum Neighbour {
     EarlierRelease,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Default, Clone)]
 pub struct Scenario {
     pub voters: usize,
     pub has_learner: bool,
@@ -94,6 +95,25 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Returns the rows of `long bad-machine`, with names such as `Cut-Leader`.
+    pub fn named() -> impl Iterator<Item = (String, Self)> {
+        use Kind::{Cut, CutOneLink, CutOutbound, HangingLog, Kill, LargePackets, SlowLinks};
+        [Role::Leader, Role::Follower].into_iter().flat_map(|role| {
+            let lasting = [Kill, Cut, CutOutbound, CutOneLink, SlowLinks, LargePackets, HangingLog]
+                .map(|kind| (format!("{kind:?}"), vec![Fault { kind, role, time: 3..33 }]));
+            let flaps = [(role, 3..8), (Role::Same, 13..18), (Role::Same, 23..28)]
+                .map(|(role, time)| Fault { kind: Cut, role, time });
+            lasting.into_iter().chain([("Flapping".to_owned(), flaps.to_vec())]).map(
+                move |(name, faults)| {
+                    (
+                        format!("{name}-{role:?}"),
+                        Self { voters: 3, deadlines: [5; 3], faults, ..Self::default() },
+                    )
+                },
+            )
+        })
+    }
+
     pub fn draw(seed: u64) -> Self {
         let rng = &mut Rng::new(seed);
         let voters = rng.pick(&[1, 3, 3, 3, 3, 3, 3, 5, 5, 5, 5]);
@@ -127,7 +147,7 @@ impl Scenario {
             transfer: if has_thin_links { rng.pick(&[2, 8, 15]) } else { 0 },
             load,
             deadlines: [rng.pick(&[1, 5]), rng.pick(&[1, 5, 60]), rng.pick(&[1, 5, 60])],
-            faults,
+            faults: with_complication(faults, rng, voters),
         }
     }
 
@@ -224,6 +244,25 @@ fn draw_faults(rng: &mut Rng, voters: usize) -> Vec<Fault> {
             if kind == Kind::RemoveMember { rng.pick(&[Leader, Follower]) } else { Follower };
         let start = rng.below(faults[0].time.end);
         faults.push(Fault { kind, role, time: start..start + 1 });
+    }
+    faults
+}
+
+/// Independent faults rarely leave just a quorum, or meet a start. So most days with few faults get one that does.
+fn with_complication(mut faults: Vec<Fault>, rng: &mut Rng, voters: usize) -> Vec<Fault> {
+    let Range { start, end } = faults[0].time;
+    if voters > 1 && faults.len() < 3 {
+        let complication = rng.pick(&[
+            None,
+            Some((Kind::Restart, Role::Same, start + 2, start + 3)),
+            Some((Kind::Kill, Role::Follower, start - 2, end)),
+            Some((Kind::Kill, Role::Follower, end - 1, end + CALM)),
+        ]);
+        faults.extend(complication.map(|(kind, role, start, end)| Fault {
+            kind,
+            role,
+            time: start..end,
+        }));
     }
     faults
 }

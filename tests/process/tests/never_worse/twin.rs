@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const PERIOD: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(300);
+const LEADER_WAIT_SECONDS: u64 = 6;
 /// The default memory budget, and as much again for the log and the index.
 const MEMORY_MIB_MAX: u64 = 1024;
 
@@ -212,9 +213,15 @@ impl Twin {
             vec![format!("began at {}", chrono::Utc::now())],
             Vec::new(),
         );
+        let mut delays = 0..LEADER_WAIT_SECONDS;
         while self.now() < self.scenario.end() {
             if let Some(due) = waiting.iter().position(|fault| fault.time.start <= self.now()) {
-                self.find_leader().await;
+                let (has_leader, fault) = (self.find_leader().await, &mut waiting[due]);
+                // A link between two followers would be another fault than in the twin that has a leader.
+                if !has_leader && fault.kind == Kind::CutOneLink && delays.next().is_some() {
+                    fault.time = fault.time.start + 1..fault.time.end + 1;
+                    continue;
+                }
                 let started = self.resolve(waiting.remove(due));
                 events.push(format!(
                     "{:?} {:?} of {:?}, while {} leads",

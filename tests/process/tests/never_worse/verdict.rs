@@ -1,7 +1,7 @@
 //! Compares what the clients of two twins have noticed.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of one twin. `tests/interop/go/day/report.go` describes the fields that the clients fill.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -40,6 +40,18 @@ fn margin(measure: &str, client: &str) -> f64 {
     }
 }
 
+const PERIOD_MARGIN: u32 = 8;
+
+/// Returns the largest number of additional seconds with a failed call in any period. Totals would let a gain in one fault hide a
+/// loss in another.
+fn worst_period(timeline: &str, other: &str) -> u32 {
+    let excess = timeline.bytes().zip(other.bytes()).scan(0_u32, |excess, (own, other)| {
+        *excess = (*excess + u32::from(own == b'X')).saturating_sub(u32::from(other == b'X'));
+        Some(*excess)
+    });
+    excess.max().unwrap_or_default()
+}
+
 impl Report {
     pub fn figure(&self, measure: &str, client: &str) -> f64 {
         self.figures
@@ -49,17 +61,21 @@ impl Report {
             .unwrap_or_default()
     }
 
-    pub fn worse_than(&self, other: &Self) -> Vec<Finding> {
+    pub fn worse_than(&self, other: &Self) -> BTreeSet<Finding> {
         // Clusters with different members cannot be compared.
         if self
             .actions
             .iter()
             .any(|action| action.ends_with("Member") && !other.actions.contains(action))
         {
-            return Vec::new();
+            return BTreeSet::new();
         }
         let figures = self.figures.iter().flat_map(|(measure, figures)| {
             figures.iter().map(move |(client, figure)| (measure, client, *figure))
+        });
+        let periods = self.timelines.iter().filter_map(|(client, ours)| {
+            let is_worse = worst_period(ours, other.timelines.get(client)?) > PERIOD_MARGIN;
+            is_worse.then(|| Finding { measure: "failed calls".to_owned(), client: client.clone() })
         });
         figures
             .filter(|(measure, client, figure)| {
@@ -69,6 +85,7 @@ impl Report {
                 measure: measure.clone(),
                 client: client.clone(),
             })
+            .chain(periods)
             .collect()
     }
 
