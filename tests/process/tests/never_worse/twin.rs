@@ -217,8 +217,13 @@ impl Twin {
         while self.now() < self.scenario.end() {
             if let Some(due) = waiting.iter().position(|fault| fault.time.start <= self.now()) {
                 let (has_leader, fault) = (self.find_leader().await, &mut waiting[due]);
-                // A link between two followers would be another fault than in the twin that has a leader.
-                if !has_leader && fault.kind == Kind::CutOneLink && delays.next().is_some() {
+                // A link between two followers, or a leader that stops anyway, would be another fault than in the other twin.
+                let is_stopping = self
+                    .active()
+                    .any(|other| other.fault.kind == Kind::Stop && other.members == [self.leader]);
+                let needs_leader =
+                    fault.kind == Kind::CutOneLink || (fault.role == Role::Leader && is_stopping);
+                if !has_leader && needs_leader && delays.next().is_some() {
                     fault.time = fault.time.start + 1..fault.time.end + 1;
                     continue;
                 }

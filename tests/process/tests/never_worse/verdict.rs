@@ -95,6 +95,10 @@ impl Report {
             "ended watches" if self.figure("seconds without service", client) > 1.25 => {
                 f64::INFINITY
             }
+            // Such an outage is about as long as a lease, so the time of its last renewal decides about a further one.
+            "lost locks" if client == "one endpoint" && self.figure(measure, client) >= 2.0 => {
+                self.figure(measure, client) + 0.5
+            }
             _ => self.figure(measure, client),
         }
     }

@@ -86,23 +86,19 @@ async fn a_distant_member_that_gets_no_entries_still_forwards_renewals() {
     let cluster = Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
     let leader = cluster.leader().await;
     let bad = (leader + 1) % 3;
+    cluster.proxy(bad).set_fault(Fault::DropLargePackets);
     cluster.proxy(leader).set_rules(&[
-        Rule {
-            from: Some(cluster.id(bad)),
-            request: Some(RequestKind::AppendStream),
-            fault: Fault::DropLargePackets,
-        },
         Rule {
             from: None,
             request: Some(RequestKind::Other),
             fault: Fault::Delay(Duration::from_millis(150)),
         },
+        Rule { from: Some(cluster.id(bad)), request: None, fault: Fault::DropLargePackets },
     ]);
     let client = crate::rejoin::client(&cluster.members[leader..=leader]);
     let lease = client.grant(60).await.unwrap().id;
-    client.put("key", vec![0; 3000]).await.unwrap();
-    // The member is cut off after three seconds.
-    tokio::time::sleep(Duration::from_millis(3500)).await;
+    client.put("key", vec![0; 30_000]).await.unwrap();
+    wait_for_readiness(&cluster.members[bad], ServingStatus::NotServing).await;
     renew(format!("http://{}", cluster.members[bad].client_address()), lease).await;
 }
 
