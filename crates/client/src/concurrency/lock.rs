@@ -1,7 +1,7 @@
 //! Locks. Each client that wants a lock creates a key with the prefix `<name>/`, attached to its lease. These keys form
 //! a queue (`queue.rs`), and the owner of the oldest key holds the lock.
 
-use super::queue::{self, CancelReason, QueueEntry, enter, get, wait};
+use super::queue::{self, CancelReason, QueueEntry, enter, wait};
 use super::session::EntryGuard;
 use super::{Error, Result, Session, Store};
 use crate::pb::Compare;
@@ -60,12 +60,10 @@ async fn wait_until_first<S: Store>(
     entry: &QueueEntry,
     canceled: impl Future<Output = CancelReason> + Send,
 ) -> Result<Option<ResponseHeader>> {
-    wait(store, prefix, entry, &mut pin!(canceled)).await?;
+    let (header, has_entry) = wait(store, prefix, entry, &mut pin!(canceled)).await?;
     // The lease may have been revoked during the wait, which deletes the key. Another call of the same session can also
     // delete the key, and create it again at the end of the queue.
-    let response = store.range(get(entry.key.clone())).await?;
-    let has_entry = response.kvs.first().is_some_and(|kv| kv.create_revision == entry.revision);
-    if has_entry { Ok(response.header) } else { Err(Error::SessionExpired) }
+    if has_entry { Ok(header) } else { Err(Error::SessionExpired) }
 }
 
 impl Session {

@@ -95,8 +95,8 @@ pub(super) async fn enter<S: Store>(
     Ok(EnterResult { entry, header: response.header, existing_value, is_first })
 }
 
-/// Waits until the queue has no key that is older than `entry`. Does not check that the key of `entry` itself still
-/// exists. Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
+/// Waits until the queue has no key that is older than `entry`. Returns the header of that state, and whether `entry`
+/// exists in it. Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
 /// a key does not wake all waiting clients.
 ///
 /// Fails with `Error::Gone`, which means that the caller has stopped waiting, if `canceled` completes first.
@@ -105,10 +105,19 @@ pub(super) async fn wait<S: Store>(
     prefix: &[u8],
     entry: &QueueEntry,
     canceled: &mut (impl Future<Output = CancelReason> + Send + Unpin),
-) -> Result<()> {
+) -> Result<(Option<ResponseHeader>, bool)> {
     loop {
-        let response = store.range(youngest(prefix, entry.revision - 1)).await?;
-        let Some(previous) = response.kvs.first() else { return Ok(()) };
+        // The read is linearizable. A member that lags could otherwise grant a lock whose lease has expired.
+        let ranges = [youngest(prefix, entry.revision - 1), get(entry.key.clone())];
+        let success = ranges.map(|range| op(Request::RequestRange(range))).into();
+        let response = store.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+        let Some(previous) = range_result(&response, 0)?.first() else {
+            let own = range_result(&response, 1)?.first();
+            return Ok((
+                response.header,
+                own.is_some_and(|kv| kv.create_revision == entry.revision),
+            ));
+        };
         let deletion = wait_for_deletion(store, previous.key.clone(), revision(response.header));
         tokio::select! {
             biased;

@@ -332,7 +332,7 @@ async fn a_response_without_events_does_not_end_the_wait_for_a_lock() {
     let second = Session::new(&client, 60).await.expect("the server responds");
     let held = first.lock("a").await.expect("the lock is free");
     let other_watch = client.watch("b").await.expect("the watch starts");
-    let reads = || server.requests::<RangeRequest>("Range").len();
+    let reads = || server.requests::<TxnRequest>("Txn").len();
     let (lock, ()) = tokio::join!(timeout(millis(1000), second.lock("a")), async {
         sleep(millis(10)).await;
         let before = reads();
