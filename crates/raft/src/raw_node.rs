@@ -12,6 +12,7 @@
 //! applied its entries.
 
 mod elections;
+mod reads;
 mod repeats;
 
 use crate::confchange::ChangeError;
@@ -437,14 +438,6 @@ impl<S: Storage> RawNode<S> {
     /// that know that the leader has failed. Has no effect with lease-based reads.
     pub fn forget_leader(&mut self) {
         self.step_local(local(MessageType::MsgForgetLeader, crate::NONE));
-    }
-
-    /// Requests an index at which a read is linearizable. The result is a [`crate::ReadState`] with this `request_ctx`.
-    /// A request can be lost, so the caller must retry after a timeout.
-    pub fn read_index(&mut self, request_ctx: Bytes) {
-        let mut request = local(MessageType::MsgReadIndex, crate::NONE);
-        request.entries = vec![Entry { data: Some(request_ctx), ..Entry::default() }];
-        self.step_local(request);
     }
 
     /// Processes a message from this node itself, of a type that is never rejected.

@@ -193,6 +193,7 @@ impl Oracle {
                 self.machine.wrote(write.key, version);
             }
         }
+        self.reads.entry_applied(entry.index());
         self.stores.applied(entry);
         let result = self.machine.applied(id, entry, kv, commit);
         self.check("state machine safety", result);

@@ -64,6 +64,7 @@ pub(crate) struct Raft<S> {
     read_only: ReadOnly,
     /// Read requests that arrived before this leader committed an entry in its term.
     pending_reads: Vec<Message>,
+    pub(crate) senders_confirm_reads: bool,
     /// Ticks since the election timer was reset; for a leader, since its last quorum check.
     pub(crate) election_elapsed: u32,
     heartbeat_elapsed: u32,
@@ -100,6 +101,7 @@ impl<S: Storage> Raft<S> {
             unapplied_size: 0,
             read_only: ReadOnly::default(),
             pending_reads: Vec::new(),
+            senders_confirm_reads: false,
             election_elapsed: 0,
             heartbeat_elapsed: 0,
             randomized_election_timeout: 0,

@@ -3,6 +3,7 @@
 
 use super::{Raft, StateType, message_to};
 use crate::NONE;
+use crate::quorum::VoteResult;
 use crate::ready::ReadState;
 use crate::storage::Storage;
 use raftpb::{Message, MessageType};
@@ -40,8 +41,20 @@ impl<S: Storage> Raft<S> {
             self.respond_to_read(request, commit);
             return;
         }
+        if self.is_quorum_with(request.from()) {
+            // This confirms no other read, because only its sender checks the term.
+            return self.respond_to_read(request, commit);
+        }
         self.read_only.add_request(self.id, request, commit);
         self.broadcast_heartbeat();
+    }
+
+    /// The sender accepts the response only if it has not voted in a later term. That check replaces its response to a
+    /// heartbeat (`docs/decisions/0015-*.md`).
+    fn is_quorum_with(&self, sender: u64) -> bool {
+        let in_pair = |id| Some(id == self.id || id == sender);
+        self.senders_confirm_reads
+            && self.tracker.config.voters.vote_result(in_pair) == VoteResult::Won
     }
 
     /// Starts the reads that waited for the first commit in this term.

@@ -173,6 +173,7 @@ impl Driver {
             ticks: 0,
             now: Duration::ZERO,
         };
+        driver.raw.let_senders_confirm_reads();
         driver.campaign_if_single_voter();
         driver
     }
@@ -194,7 +195,12 @@ impl Driver {
 
     /// Returns the time at which the next step has work, even without inputs.
     pub(crate) fn wake_at(&self) -> Option<Duration> {
-        self.late_sync.wake_at().into_iter().chain(self.proposal_groups.due()).min()
+        self.late_sync
+            .wake_at()
+            .into_iter()
+            .chain(self.proposal_groups.due())
+            .chain(self.read_index.due())
+            .min()
     }
 
     /// Runs one step of the driver: processes all inputs in `inbox`, and adds the resulting work to `out`.
@@ -226,7 +232,7 @@ impl Driver {
     }
 
     fn request_read_index(&mut self) {
-        if let Some(context) = self.read_index.next_request() {
+        if let Some(context) = self.read_index.next_request(self.now) {
             self.raw.read_index(context);
         }
     }
@@ -448,7 +454,9 @@ impl Driver {
             self.propose(out);
         }
         for state in ready.read_states {
-            let Some(reads) = self.read_index.complete(&state.request_ctx) else { continue };
+            let Some(reads) = self.read_index.complete(&state.request_ctx, self.now) else {
+                continue;
+            };
             if state.index <= self.applied {
                 out.replies.extend(reads.into_iter().map(read_reply));
             } else {
@@ -500,7 +508,10 @@ impl Driver {
         self.record_leader();
         if is_new {
             self.service.had_contact(self.ticks);
-            self.read_index.repeat().into_iter().for_each(|context| self.raw.read_index(context));
+            self.read_index
+                .repeat(self.now)
+                .into_iter()
+                .for_each(|context| self.raw.read_index(context));
         }
     }
 

@@ -1,5 +1,5 @@
 //! Linearizable reads: a read returns the value that the log has at the index of the read, and this index is not older
-//! than anything that was acknowledged before the read started. All writes are distinct and ordered by the log, so this
+//! than anything that a node had applied before the read started. All writes are distinct and ordered by the log, so this
 //! proves linearizability of each register.
 //!
 //! For reads that rely on the leader lease, only the value is checked. A leader checks its quorum once per election
@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 pub(crate) struct Reads {
     /// The highest index that was acknowledged to any client.
     acknowledged: u64,
-    /// By (client, operation): the acknowledged index at the start of the read.
+    /// The highest index that any node has applied.
+    applied: u64,
+    /// By (client, operation): that index at the start of the read.
     open: BTreeMap<(u64, u64), u64>,
 }
 
@@ -37,12 +39,16 @@ impl Reads {
         self.acknowledged = self.acknowledged.max(index);
     }
 
+    pub(crate) fn entry_applied(&mut self, index: u64) {
+        self.applied = self.applied.max(index);
+    }
+
     pub(crate) fn last_acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
     pub(crate) fn started(&mut self, client: u64, seq: u64) {
-        self.open.insert((client, seq), self.acknowledged);
+        self.open.insert((client, seq), self.applied.max(self.acknowledged));
     }
 
     /// Checks the result of a read. `expected` is the version according to the log.
@@ -52,13 +58,13 @@ impl Reads {
             version == expected,
             "{node} reads {version:?} of key {key} at {applied}, expected {expected:?}"
         );
-        let Some(acknowledged) = self.open.remove(&(read.client, read.seq)) else { return Ok(()) };
+        let Some(required) = self.open.remove(&(read.client, read.seq)) else { return Ok(()) };
         if read.is_lease_read {
             return Ok(());
         }
         ensure!(
-            applied >= acknowledged,
-            "client {} reads key {key} at {applied} on {node}, {acknowledged} was acknowledged before",
+            applied >= required,
+            "client {} reads key {key} at {applied} on {node}, {required} was applied before",
             read.client
         );
         self.acknowledged = self.acknowledged.max(version.index);

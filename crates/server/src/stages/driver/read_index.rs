@@ -1,13 +1,15 @@
-//! Linearizable reads: all waiting reads share one request for the read index. Reads that arrive while this request is
-//! in progress wait for the next one. They must not join it, because the leader may have determined the index before
-//! they arrived, and that index could miss a write that they must see.
+//! Linearizable reads. Waiting reads share a request for the read index, and requests overlap, so that a read does not first
+//! wait for the round trip of another one. Their times affect only the speed.
 //!
-//! Invariant: no two messages have the same context. A leader that runs etcd before 3.7 matches responses to heartbeats by
-//! this context. It would take a late response for one to the repeated request, and serve all earlier reads without a
-//! quorum (etcd#20418).
+//! Invariants:
+//! - A request is created after its reads, and those of all earlier requests, have arrived. So its response completes all of
+//!   these, and no later read: that index could miss a write that the read must see.
+//! - No two messages have the same context. A leader that runs etcd before 3.7 matches responses to heartbeats by this
+//!   context. It would take a late response for one to the repeated request, and serve all earlier reads without a quorum
+//!   (etcd#20418).
 
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
@@ -16,93 +18,108 @@ limits::limit! {
     pub(super) const READ_RETRY: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
 }
 
-/// The waiting reads, and the request for the read index that is in progress.
-#[derive(Debug)]
+/// Beyond this number, only repetitions are sent. The timeout of the reads limits those.
+const REQUESTS_MAX: usize = 16;
+const REQUESTS_PER_ROUND_TRIP: u32 = 8;
+const REQUEST_PERIOD_MIN: Duration = Duration::from_micros(500);
+
+#[derive(Debug, Default)]
 pub(super) struct ReadIndex {
     /// The ids of the reads that wait for the next request.
     waiting: Vec<u64>,
-    request: Option<Request>,
+    requests: VecDeque<Request>,
+    repetitions: u32,
+    /// The ticks for which requests have had neither a response nor a repetition.
+    silent_ticks: u32,
+    /// A moving average.
+    response_time: Duration,
     /// The ids of confirmed reads, by the index that must be applied before they complete.
     confirmed: BTreeMap<u64, Vec<u64>>,
-    /// The timeout of the clients' requests, in ticks.
+    /// The timeout of the clients' requests.
     timeout_ticks: u32,
-    /// Ticks without a response after which a request is repeated, at least one.
     retry_ticks: u32,
 }
 
 #[derive(Debug)]
 struct Request {
-    /// The id of the first read, with which each context of this request starts. Compat: a leader that runs etcd
-    /// before 3.7 drops a request while it processes one with the same context, even from another member. So each
-    /// context must be unique in the cluster. The ids of reads are, because they include a part of the member's id
-    /// (`requests/ids.rs`).
-    id: u64,
-    /// Ticks since the request was first sent.
+    /// The id of a read, and a counter if this is a repetition. Compat: a leader that runs etcd before 3.7 needs contexts that
+    /// are unique in the cluster. The ids of reads are, because they include a part of the member's id (`requests/ids.rs`).
+    context: Bytes,
+    sent_at: Duration,
     ticks: u32,
-    repetitions: u32,
-    /// The ids of the reads that share this request.
     reads: Vec<u64>,
 }
 
 impl ReadIndex {
     pub(super) fn new(timeout_ticks: u32, retry_ticks: u32) -> Self {
-        Self {
-            waiting: Vec::new(),
-            request: None,
-            confirmed: BTreeMap::new(),
-            timeout_ticks,
-            retry_ticks,
-        }
+        Self { timeout_ticks, retry_ticks, ..Self::default() }
     }
 
-    /// Adds a read, by its id.
     pub(super) fn add(&mut self, read: u64) {
         self.waiting.push(read);
     }
 
-    /// Starts a request for all waiting reads, unless one is in progress. Returns its context.
-    pub(super) fn next_request(&mut self) -> Option<Bytes> {
+    /// Returns the time of the next request.
+    pub(super) fn due(&self) -> Option<Duration> {
         // Tests for etcd delay its raft loop with a failpoint, and expect that no read is served during the delay.
-        if self.waiting.is_empty() || self.request.is_some() || failpoint::is_raft_delayed() {
+        if self.waiting.is_empty()
+            || self.requests.len() >= REQUESTS_MAX
+            || failpoint::is_raft_delayed()
+        {
             return None;
         }
-        let reads = mem::take(&mut self.waiting);
-        let request =
-            self.request.insert(Request { id: reads[0], ticks: 0, repetitions: 0, reads });
-        Some(read_context(request.id))
+        let period = REQUEST_PERIOD_MIN.max(self.response_time / REQUESTS_PER_ROUND_TRIP);
+        Some(self.requests.back().map_or(Duration::ZERO, |last| last.sent_at + period))
     }
 
-    /// Returns true if any read is pending: in the request in progress, or waiting for the next request.
+    /// Returns the context of a request for all waiting reads, if one is due.
+    pub(super) fn next_request(&mut self, now: Duration) -> Option<Bytes> {
+        (self.due()? <= now).then(|| self.start(read_context(self.waiting[0]), now))
+    }
+
+    fn start(&mut self, context: Bytes, sent_at: Duration) -> Bytes {
+        let reads =
+            if failpoint::is_raft_delayed() { Vec::new() } else { mem::take(&mut self.waiting) };
+        self.requests.push_back(Request { context: context.clone(), sent_at, ticks: 0, reads });
+        context
+    }
+
     pub(super) fn has_request(&self) -> bool {
-        self.request.is_some() || !self.waiting.is_empty()
+        !self.requests.is_empty() || !self.waiting.is_empty()
     }
 
-    /// Returns a new context with which to repeat the request that is in progress.
-    pub(super) fn repeat(&mut self) -> Option<Bytes> {
-        let request = self.request.as_mut()?;
-        request.repetitions += 1;
-        Some([&request.id.to_be_bytes()[..], &request.repetitions.to_be_bytes()].concat().into())
+    /// Returns the context of a new request that covers those in progress.
+    pub(super) fn repeat(&mut self, now: Duration) -> Option<Bytes> {
+        let id = &self.requests.back()?.context[..size_of::<u64>()];
+        (self.repetitions, self.silent_ticks) = (self.repetitions.wrapping_add(1), 0);
+        let context = [id, &self.repetitions.to_be_bytes()].concat();
+        Some(self.start(context.into(), now))
     }
 
-    /// Counts a tick. Returns a context for the request in progress if it is time to send that request again, because
-    /// the network may have lost it.
-    pub(super) fn tick(&mut self) -> Option<Bytes> {
-        let (timeout_ticks, retry_ticks) = (self.timeout_ticks, self.retry_ticks);
-        // After this time, the clients of these reads have received a timeout. Drop the request, so that later reads
-        // can start the next one.
-        self.request.take_if(|request| request.ticks >= timeout_ticks);
-        let request = self.request.as_mut()?;
-        request.ticks += 1;
-        if request.ticks % retry_ticks == 0 { self.repeat() } else { None }
+    /// Returns the context of a repetition, if the network may have lost the requests.
+    pub(super) fn tick(&mut self, now: Duration) -> Option<Bytes> {
+        self.drop_needless();
+        self.requests.iter_mut().for_each(|request| request.ticks += 1);
+        self.silent_ticks = if self.requests.is_empty() { 0 } else { self.silent_ticks + 1 };
+        if self.silent_ticks >= self.retry_ticks { self.repeat(now) } else { None }
     }
 
-    /// Ends the request in progress and returns its reads. Returns `None` and changes nothing if `context` belongs to
-    /// another request, as in a late response. The response to any repetition counts, because a round trip can take longer
-    /// than [`READ_RETRY`].
-    pub(super) fn complete(&mut self, context: &Bytes) -> Option<Vec<u64>> {
-        let request =
-            self.request.take_if(|request| context.starts_with(&request.id.to_be_bytes()));
-        request.map(|request| request.reads)
+    /// Drops the oldest requests, as far as no client waits for them.
+    fn drop_needless(&mut self) {
+        let is_needless =
+            |request: &mut Request| request.reads.is_empty() || request.ticks >= self.timeout_ticks;
+        while self.requests.pop_front_if(is_needless).is_some() {}
+    }
+
+    /// Returns the reads that a response confirms.
+    pub(super) fn complete(&mut self, context: &Bytes, now: Duration) -> Option<Vec<u64>> {
+        let position = self.requests.iter().position(|request| request.context == context)?;
+        let took = now.saturating_sub(self.requests[position].sent_at);
+        (self.response_time, self.silent_ticks) = ((3 * self.response_time + took) / 4, 0);
+        let mut reads = mem::take(&mut self.requests[0].reads);
+        reads.extend(self.requests.drain(..=position).flat_map(|request| request.reads));
+        self.drop_needless();
+        Some(reads)
     }
 
     pub(super) fn wait_for(&mut self, index: u64, reads: Vec<u64>) {
@@ -114,7 +131,7 @@ impl ReadIndex {
     }
 }
 
-/// Returns the first context of a request.
+/// Returns the context of a request that is no repetition.
 pub(super) fn read_context(request_id: u64) -> Bytes {
     Bytes::copy_from_slice(&request_id.to_be_bytes())
 }

@@ -19,7 +19,7 @@ impl Driver {
         self.service.tick(self.ticks, state, self.applied);
         self.appends.flush_commit();
         self.drop_expired(out);
-        if let Some(context) = self.read_index.tick() {
+        if let Some(context) = self.read_index.tick(self.now) {
             out.read_index_retries += 1;
             self.raw.read_index(context);
         }

@@ -29,18 +29,51 @@ fn a_waiting_read_is_sent_once_as_soon_as_a_leader_is_known() {
 }
 
 #[test]
-fn the_next_read_index_request_is_sent_when_the_previous_one_times_out() {
-    let mut driver = driver();
-    for input in [heartbeat(), Input::Read(7), Input::Read(8)] {
-        step(&mut driver, input);
+fn requests_overlap_and_a_response_completes_only_its_own_and_earlier_ones() {
+    let (mut driver, append) = follower();
+    step(&mut driver, append(10, 0, 10));
+    assert_eq!(requested(&step(&mut driver, Input::Read(9))), [9]);
+    for read in [7, 8] {
+        assert_eq!(requested(&step(&mut driver, Input::Read(read))), [0; 0]);
+        driver.set_time(driver.wake_at().unwrap());
+        assert_eq!(requested(&step(&mut driver, heartbeat())), [read]);
     }
-    let next = (1..100).find(|_| {
+    let replies = step(&mut driver, confirmed_at(10, 7)).replies;
+    assert_eq!(Vec::from_iter(replies.iter().map(|(id, _)| *id)), [9, 7]);
+}
+
+#[test]
+fn requests_without_a_response_are_few_and_end_with_their_reads() {
+    let (mut driver, mut sent) = (driver(), Vec::new());
+    step(&mut driver, heartbeat());
+    for read in 1..100 {
+        driver.set_time(Duration::from_millis(read));
+        sent.extend(requested(&step(&mut driver, Input::Read(read))));
+    }
+    assert!(sent.len() < 20 && driver.wake_at().is_none(), "{sent:?}");
+    let repeated_at = Vec::from_iter((1..200).filter(|_| {
         step(&mut driver, heartbeat());
-        requested(&step(&mut driver, Input::Tick)).contains(&8)
-    });
-    // Read 8 waits until the request for read 7 ends. That request gets no response, and times out after the request
-    // timeout of 7 s, which is 70 ticks. The next tick drops it, and sends the request for read 8.
-    assert_eq!(next, Some(71));
+        !requested(&step(&mut driver, Input::Tick)).is_empty()
+    }));
+    assert!(matches!(repeated_at[..], [5, .., 70..80]), "{repeated_at:?}");
+    assert!(!driver.read_index.has_request());
+}
+
+#[test]
+fn a_leader_of_three_responds_to_a_voter_without_heartbeats() {
+    let mut driver = leader_without_outstanding_entries();
+    step(&mut driver, Input::Read(7));
+    for (from, expected) in [(2, MessageType::MsgReadIndexResp), (9, MessageType::MsgHeartbeat)] {
+        let entries = vec![Entry { data: Some(read_context(from)), ..Entry::default() }];
+        let request = Message {
+            from: Some(from),
+            term: None,
+            entries,
+            ..from_leader(MessageType::MsgReadIndex)
+        };
+        let out = step(&mut driver, Input::Step(Box::new(request)));
+        assert_eq!((out.to_peers[0].r#type(), out.replies.len()), (expected, 0));
+    }
 }
 
 /// Returns the response of member 2, the leader, which confirms `index` as the read index for the read with id `read`.

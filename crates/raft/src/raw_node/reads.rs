@@ -1,0 +1,22 @@
+//! Requests for linearizable reads.
+
+use super::{RawNode, local};
+use crate::Storage;
+use bytes::Bytes;
+use raftpb::{Entry, MessageType};
+
+impl<S: Storage> RawNode<S> {
+    /// Requests an index at which a read is linearizable. The result is a [`crate::ReadState`] with this `request_ctx`.
+    /// A request can be lost, so the caller must retry after a timeout.
+    pub fn read_index(&mut self, request_ctx: Bytes) {
+        let mut request = local(MessageType::MsgReadIndex, crate::NONE);
+        request.entries = vec![Entry { data: Some(request_ctx), ..Entry::default() }];
+        self.step_local(request);
+    }
+
+    /// Lets this node, as the leader, respond to a follower's read without heartbeats if the two are a quorum.
+    #[doc(hidden)]
+    pub fn let_senders_confirm_reads(&mut self) {
+        self.raft.senders_confirm_reads = true;
+    }
+}
