@@ -169,3 +169,13 @@ fn each_repetition_has_a_new_context_and_the_response_to_any_completes_the_read(
         assert_eq!(step(&mut driver, Input::Step(Box::new(response))).replies.len(), 1);
     }
 }
+
+#[test]
+fn the_response_of_a_replaced_leader_completes_no_read() {
+    let (mut driver, append) = follower();
+    step(&mut driver, append(10, 0, 10));
+    step(&mut driver, Input::Read(7));
+    let later = Message { from: Some(3), term: Some(9), ..from_leader(MessageType::MsgHeartbeat) };
+    step(&mut driver, Input::Step(Box::new(later)));
+    assert!(step(&mut driver, confirmed_at(10, 7)).replies.is_empty());
+}
