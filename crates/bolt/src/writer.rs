@@ -110,7 +110,7 @@ impl Layout {
 /// [`Error::Order`], [`Error::KeyLength`] or [`Error::ValueLength`] for content that a database cannot contain, and
 /// errors of the source.
 pub fn measure(source: &mut impl Source, page_bytes: PageBytes) -> Result<Layout> {
-    pack(source, page_bytes, None)
+    pack(source, page_bytes, None, Some(0))
 }
 
 /// Writes the file with this layout, as the second pass. `out` is flushed, but not synced to a disk.
@@ -135,9 +135,13 @@ pub fn write_measured(
         out.write_all(&meta.encode(id)).map_err(Error::Write)?;
     }
     let remaining_bytes = (layout.page_count - FIRST_ID) * u64::from(layout.page_bytes.0);
-    let written =
-        pack(source, layout.page_bytes, Some(&mut BoundedSink { out: &mut out, remaining_bytes }))?;
-    if (Layout { digest: layout.digest.and(written.digest), ..written }) != *layout {
+    let written = pack(
+        source,
+        layout.page_bytes,
+        Some(&mut BoundedSink { out: &mut out, remaining_bytes }),
+        layout.digest.and(Some(0)),
+    )?;
+    if written != *layout {
         return Err(Error::SourceChanged);
     }
     out.flush().map_err(Error::Write)
@@ -187,18 +191,19 @@ impl<R: ReadAt> Source for Reader<R> {
 }
 
 /// Packs the content of the source into pages, and returns their layout. The first pass has no `sink`, so it does not
-/// write the pages.
+/// write the pages. Without an initial `digest`, none is computed.
 fn pack(
     source: &mut impl Source,
     page_bytes: PageBytes,
     sink: Option<&mut dyn Sink>,
+    mut digest: Option<u32>,
 ) -> Result<Layout> {
     let mut pages = Pages::new(sink, page_bytes.0 as usize);
     let mut bucket_list = Tree::new();
-    let (mut items, mut digest) = (0, 0);
+    let mut items = 0;
     for name in source.buckets()? {
         check_key(&[], &name, bucket_list.last())?;
-        digest = add_to_digest(digest, &name);
+        digest = digest.map(|digest| add_to_digest(digest, &name));
         let mut tree = Tree::new();
         source.visit(&name, &mut |key, value| {
             check_key(&name, key, tree.last())?;
@@ -207,14 +212,14 @@ fn pack(
                 return Err(Error::ValueLength { bucket, key, bytes });
             }
             items += 1;
-            digest = add_to_digest(add_to_digest(digest, key), value);
+            digest = digest.map(|digest| add_to_digest(add_to_digest(digest, key), value));
             tree.push(&mut pages, key, ValueKind::Plain, value)
         })?;
         let value = tree.finish_bucket(&mut pages)?;
         bucket_list.push(&mut pages, &name, ValueKind::Bucket, &value)?;
     }
     let root = bucket_list.finish_root(&mut pages)?;
-    Ok(Layout { page_bytes, root, page_count: pages.mark(), items, digest: Some(digest) })
+    Ok(Layout { page_bytes, root, page_count: pages.mark(), items, digest })
 }
 
 /// Checks the length of `key`, and that it is greater than `last`, the previous key in its bucket. `bucket` is only for

@@ -54,6 +54,11 @@ limits::limit! {
     pub(crate) const HASH_STEP_KEYS: usize = 1000, random_min 1;
 }
 
+/// Bytes after which [`HashJob::run`] checks whether it can skip the rest of a file.
+const RUN_STEP_BYTES: u64 = 8 << 20;
+/// From this average size on, records take less than half of the time per byte, so a step reads twice as much.
+const LARGE_RECORD_BYTES: usize = 4 << 10;
+
 /// A hash computation in progress.
 #[derive(Debug)]
 pub(crate) struct HashJob {
@@ -63,6 +68,7 @@ pub(crate) struct HashJob {
     stage: Stage,
     kept: KeptRevisions,
     hash: u32,
+    has_large_records: bool,
 }
 
 #[derive(Debug)]
@@ -120,13 +126,21 @@ impl HashJob {
     pub(crate) fn new(index: Index, pin: Pin, parameters: Parameters) -> Self {
         let stage = Stage::CollectKept(Vec::new());
         let hash = crc32c::crc32c(b"key");
-        Self { index, pin, parameters, stage, kept: KeptRevisions::default(), hash }
+        Self {
+            index,
+            pin,
+            parameters,
+            stage,
+            kept: KeptRevisions::default(),
+            hash,
+            has_large_records: false,
+        }
     }
 
     /// Computes the whole hash at once.
     pub(crate) fn run(mut self, liveness: &dyn Liveness) -> Result<KeyHash> {
         loop {
-            if let Some(hash) = self.step(u64::MAX, Some(liveness))? {
+            if let Some(hash) = self.step(RUN_STEP_BYTES, Some(liveness))? {
                 return Ok(hash);
             }
         }
@@ -153,18 +167,26 @@ impl HashJob {
             }
             Stage::Scan(scan, kept) => {
                 let Parameters { compact_revision, revision, .. } = self.parameters;
-                let hash = &mut self.hash;
+                let wanted =
+                    kept.first().unwrap_or(Revision { main: compact_revision + 1, sub: 0 });
+                if compact_revision > 0 && self.pin.skip_file_below(scan, wanted)? {
+                    return Ok(None);
+                }
+                let bytes = bytes.saturating_mul(if self.has_large_records { 2 } else { 1 });
+                let (hash, mut records, mut record_bytes) = (&mut self.hash, 0, 0);
                 let scanned = self.pin.scan_with_index(scan, bytes, liveness, |key, value| {
                     let record = RevisionKey::parse(key).expect("the store checks its keys");
                     if record.0.main > revision {
                         return Err(ScanEnd::LaterRevision);
                     }
+                    (records, record_bytes) = (records + 1, record_bytes + value.len());
                     if is_included(record, compact_revision, kept) {
                         *hash = crc32c::crc32c_append(*hash, key);
                         *hash = crc32c::crc32c_append(*hash, value);
                     }
                     Ok(())
                 });
+                self.has_large_records = record_bytes > records * LARGE_RECORD_BYTES;
                 let more = match scanned {
                     Ok(more) => more,
                     Err(ScanEnd::LaterRevision) => false,
@@ -227,6 +249,11 @@ impl Runs {
 }
 
 impl Merge {
+    /// Returns the lowest revision that `has` has not passed.
+    fn first(&self) -> Option<Revision> {
+        self.next.peek().map(|Reverse((revision, ..))| *revision)
+    }
+
     /// Returns true if the runs contain `revision`. Must be called with ascending revisions.
     fn has(&mut self, revision: Revision) -> bool {
         while let Some(mut first) = self.next.peek_mut() {

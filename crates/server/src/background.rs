@@ -1,6 +1,6 @@
 //! Starts named threads:
-//! - `start` and `start_with_priority` lower the thread's priority below that of the threads that serve requests. They
-//!   are for long work, such as writing a snapshot or checking a password.
+//! - `start` and `start_with_priority` can lower the thread's priority below that of the threads that serve requests. They
+//!   are for long work, such as scrubbing the store or checking a password.
 //! - [`thread`] keeps the normal priority. It is for permanent threads, such as the stages of a member (`stages/`).
 
 use crate::sync::{Builder, JoinHandle};
@@ -13,6 +13,8 @@ use tokio::sync::oneshot;
 /// The priority of a thread for long work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
+    /// The same as that of requests, for work that restores redundancy or for which a client waits.
+    Normal,
     /// The number to add to the thread's nice value, see nice(1). The sum is clamped to the range 0 to 19.
     Nice(i32),
     /// The thread uses idle processor time (`SCHED_IDLE`). It is preempted as soon as another thread needs the
@@ -20,7 +22,7 @@ pub(crate) enum Priority {
     Idle,
 }
 
-/// The priority that [`start`] uses, for long copies such as snapshots. While other threads need the processor, a
+/// The priority that [`start`] uses, for work that nobody waits for. While other threads need the processor, a
 /// thread with this priority gets about a tenth of the processor's time.
 const DEFAULT_PRIORITY: Priority = Priority::Nice(10);
 
@@ -68,6 +70,7 @@ fn lower_priority(priority: Priority) {
         set_thread_priority_and_policy(thread_native_id(), priority, policy).is_ok()
     };
     match priority {
+        Priority::Normal => {}
         Priority::Nice(increment) => {
             let new_niceness = niceness().saturating_add(increment).clamp(0, NICE_MAX);
             // The crate `thread_priority` expects 0 to 99 for the nice values 19 to -20.

@@ -50,7 +50,7 @@ impl BackupThread {
         let (apply, needs_poll) = (server.shared.queues.apply.clone(), Arc::new(Notify::new()));
         tasks.spawn(net::boxed(poll(server, feed, Arc::clone(&needs_poll))));
         let (stop, stopping) = sync_channel(0);
-        let stopped = background::start_with_priority(Priority::Nice(0), "backup", move || {
+        let stopped = background::start_with_priority(Priority::Normal, "backup", move || {
             let mut pause = Duration::ZERO;
             while stopping.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                 pause = RESPONSE_PAUSE;

@@ -5,11 +5,12 @@
 //! receiver accepts them. During this time, the store is pinned, so that the image has the state of one moment. Other
 //! work does not wait, but files that the compactor replaces keep their disk space until the image is complete.
 
+use crate::background::{self, Priority};
 use crate::metrics::Metrics;
 use crate::shared::Shared;
 use crate::stages::driver::Input;
 use crate::stages::inputs::{ApplyRequest, SnapshotState};
-use crate::{Error, Server, background};
+use crate::{Error, Server};
 use apply::Image;
 use bytes::{Bytes, BytesMut};
 use futures_util::Stream;
@@ -28,12 +29,15 @@ limits::limit! {
     const IMAGE_PART_BYTES: usize = 32 << 10, random_min 1 << 10;
     /// Bytes in each part of a store stream. Each part wakes several threads.
     const STREAM_PART_BYTES: usize = 256 << 10, random_min 1 << 10;
-    /// Maximum number of parts of a backup or snapshot that wait to be sent; then its writer waits.
-    const IMAGE_PARTS_MAX: usize = 32, random_min 1;
+    /// Maximum number of buffers of a backup or snapshot that wait to be sent; then its writer waits.
+    const IMAGE_PARTS_MAX: usize = 8, random_min 1;
     /// Time after which a backup fails if its client reads nothing. Until then, the backup keeps a thread and the disk
     /// space of replaced files. The time is long, because a slow client opens its HTTP/2 window only in large steps.
     const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(600), random_min Duration::from_secs(60);
 }
+
+/// Each buffer wakes several threads, which costs more than writing one part of a database.
+const PARTS_PER_BUFFER: usize = 8;
 
 /// The form in which a member gets an image.
 #[derive(Debug, Clone, Copy)]
@@ -52,31 +56,35 @@ pub struct ImageStream {
     /// content marks its end.
     remaining_bytes: u64,
     parts: mpsc::Receiver<io::Result<Bytes>>,
+    /// The rest of the last buffer from `parts`.
+    buffer: Bytes,
 }
 
 impl ImageStream {
     /// Returns the next part of the image, or `None` at the end. All parts except the last have `IMAGE_PART_BYTES`
     /// (32 KiB). There are no more parts after an error.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        let part = match self.parts.recv().await {
-            Some(part) => part,
-            None if self.remaining_bytes == 0 => return None,
+        if self.buffer.is_empty() {
             // Without this error, the client would take the received parts for a complete backup.
-            None => {
-                Err(io::Error::other("the backup was canceled because it was not read in time"))
+            let canceled =
+                || Err(io::Error::other("the backup was canceled because it was not read in time"));
+            match self.parts.recv().await.or_else(|| (self.remaining_bytes > 0).then(canceled))? {
+                Ok(buffer) => self.buffer = buffer,
+                Err(error) => {
+                    self.remaining_bytes = 0;
+                    return Some(Err(error));
+                }
             }
-        };
-        self.remaining_bytes = match &part {
-            Ok(part) => self.remaining_bytes.saturating_sub(part.len() as u64),
-            Err(_) => 0,
-        };
-        Some(part)
+        }
+        let part = self.buffer.split_to(self.buffer.len().min(IMAGE_PART_BYTES.get()));
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(part.len() as u64);
+        Some(Ok(part))
     }
 
     /// Returns a stream that stops the writing thread if no part is read within `limit`. This needs a separate task,
     /// because the transport does not poll the stream while the client's window is closed.
     fn with_stall_timeout(self, limit: Duration) -> Self {
-        let Self { bytes, remaining_bytes, parts: mut written } = self;
+        let mut written = self.parts;
         let (sender, parts) = mpsc::channel(written.max_capacity());
         tokio::spawn(async move {
             while let Some(part) = written.recv().await {
@@ -88,14 +96,14 @@ impl ImageStream {
                 }
             }
         });
-        Self { bytes, remaining_bytes, parts }
+        Self { parts, ..self }
     }
 
     /// Starts the thread that writes the image, and waits until the thread has computed the size.
     async fn of(mut image: Image, metrics: Arc<Metrics>) -> io::Result<Self> {
         let (size_sender, size) = oneshot::channel();
         let (parts_sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
-        let part_bytes = IMAGE_PART_BYTES.get();
+        let buffer_bytes = PARTS_PER_BUFFER * IMAGE_PART_BYTES.get();
         let write = move || {
             let open_image = OpenImage::new(&metrics);
             let layout = match image.measure() {
@@ -106,16 +114,16 @@ impl ImageStream {
             if size_sender.send(Ok(layout.file_bytes())).is_err() {
                 return;
             }
-            let mut out = PartWriter::new(part_bytes, parts_sender);
+            let mut out = PartWriter::new(buffer_bytes, parts_sender);
             let written = bolt::write_measured(&mut image, &layout, &mut out);
             out.finish(written.map_err(io::Error::other));
             metrics.images.record(open_image.since.elapsed());
         };
-        background::start("image", write);
+        background::start_with_priority(Priority::Normal, "image", write);
         let bytes = size
             .await
             .map_err(|_| io::Error::other("the thread that writes the image has exited"))??;
-        Ok(Self { bytes, remaining_bytes: bytes, parts })
+        Ok(Self { bytes, remaining_bytes: bytes, parts, buffer: Bytes::new() })
     }
 
     /// Starts the thread that writes the image as a store stream. Its size is an estimate.
@@ -123,7 +131,7 @@ impl ImageStream {
         let (bytes, metrics) = (shared.usage().in_use_bytes(), Arc::clone(&shared.metrics));
         let (sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
         let mut out = PartWriter::new(STREAM_PART_BYTES.get(), sender);
-        background::start("image", move || {
+        background::start_with_priority(Priority::Normal, "image", move || {
             let open_image = OpenImage::new(&metrics);
             let write =
                 if compresses { apply::stream::write_compressed } else { apply::stream::write };
@@ -131,7 +139,7 @@ impl ImageStream {
             out.finish(written);
             metrics.images.record(open_image.since.elapsed());
         });
-        Self { bytes, remaining_bytes: 0, parts }
+        Self { bytes, remaining_bytes: 0, parts, buffer: Bytes::new() }
     }
 
     pub(crate) fn into_body(mut self) -> impl Stream<Item = io::Result<Bytes>> {

@@ -1,7 +1,7 @@
 //! Passes messages and reports from the transport (`peer`) to the driver (the task that runs raft), and saves the
 //! databases of received snapshots.
 
-use crate::background;
+use crate::background::{self, Priority};
 use crate::data_dir::install;
 use crate::shared::Shared;
 use crate::stages::driver::Input;
@@ -121,7 +121,7 @@ impl peer::Raft for RaftHandler {
             let dirs = shared.dirs.clone();
             let (parts, mut reader) = SnapshotReader::channel();
             let metrics = Arc::clone(&shared.metrics);
-            let saving = background::start("receive", move || {
+            let saving = background::start_with_priority(Priority::Normal, "receive", move || {
                 install::receive_database(&metrics, &dirs, &mut reader, index)
             });
             while let Some(part) = body.next().await {

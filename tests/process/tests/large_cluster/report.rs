@@ -6,8 +6,10 @@ use std::{fmt, fs};
 
 const ANONYMOUS_MIB_MAX: u64 = 1024;
 
-/// How much faster than the store a phase's processor time may grow.
+/// How much faster than the store a task's own processor time may grow.
 const GROWTH_MAX: f64 = 1.5;
+/// A task's own time is a difference of two measurements, and uncertain by about this much.
+const OWN_CPU_SECONDS_MIN: f64 = 1.0;
 
 /// One run of a program.
 #[derive(Serialize, Deserialize)]
@@ -54,6 +56,12 @@ impl Report {
         reports
     }
 
+    /// Returns the processor time of a phase without that of the updates, which the first phase has measured.
+    fn own_cpu_seconds(&self, phase: &Phase) -> f64 {
+        let updates = &self.phases[0];
+        (phase.cpu_seconds - updates.cpu_seconds / updates.seconds * phase.seconds).max(0.0)
+    }
+
     fn phase(&self, name: &str) -> Option<&Phase> {
         self.phases.iter().find(|phase| phase.name == name)
     }
@@ -72,8 +80,10 @@ pub fn misses(reports: &[Report]) -> Vec<String> {
     let mut misses = Vec::new();
     for phase in &large.phases {
         let (theirs, smaller) = (etcd.phase(&phase.name), small.phase(&phase.name));
-        let cpu_max =
-            |smaller: &Phase| smaller.cpu_seconds * GROWTH_MAX * large.gigabytes / small.gigabytes;
+        let cpu_max = |smaller: &Phase| {
+            small.own_cpu_seconds(smaller).max(OWN_CPU_SECONDS_MIN) * GROWTH_MAX * large.gigabytes
+                / small.gigabytes
+        };
         let checks = [
             (!phase.is_finished, "it does not end"),
             (phase.failed_updates > 0, "updates fail"),
@@ -89,7 +99,7 @@ pub fn misses(reports: &[Report]) -> Vec<String> {
                 "it takes longer than with etcd",
             ),
             (
-                smaller.is_some_and(|smaller| phase.cpu_seconds > cpu_max(smaller)),
+                smaller.is_some_and(|smaller| large.own_cpu_seconds(phase) > cpu_max(smaller)),
                 "the processor time grows too fast",
             ),
         ];
@@ -106,7 +116,9 @@ pub fn misses(reports: &[Report]) -> Vec<String> {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {} x {} GB", self.program, self.members, self.gigabytes)?;
-        self.phases.iter().try_for_each(|phase| write!(f, "\n{phase}"))
+        self.phases.iter().try_for_each(|phase| {
+            write!(f, "\n{phase}, own CPU {:.1} s", self.own_cpu_seconds(phase))
+        })
     }
 }
 
