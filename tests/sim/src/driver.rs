@@ -416,7 +416,14 @@ impl World {
         }
         self.oracle.sent(&message);
         let link = (message.from(), message.to());
-        let delays = self.network.delays(link, &self.plan.network_faults, &mut self.rng);
+        let mut delays = self.network.delays(link, &self.plan.network_faults, &mut self.rng);
+        // The request has no term, so even a leader that was replaced in the meantime accepts these copies.
+        if message.r#type() == MessageType::MsgReadIndex
+            && self.plan.repeats_read_requests()
+            && !self.recovering
+        {
+            delays.extend((1..=12).map(|copy| copy * 50));
+        }
         if delays.is_empty() {
             return self.message_lost(&message);
         }

@@ -93,6 +93,12 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Returns true if requests for the read index arrive again for several election timeouts. In these runs, a replaced
+    /// leader does not step down by itself, and is a quorum with one follower.
+    pub(crate) fn repeats_read_requests(&self) -> bool {
+        self.voters == 3 && !self.check_quorum && self.network_faults.duplicated >= 100
+    }
+
     pub(crate) fn random(rng: &mut Rng) -> Self {
         let check_quorum = rng.coin();
         Self {
