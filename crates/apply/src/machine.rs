@@ -290,6 +290,14 @@ impl StateMachine {
         Ok(Some(AppliedRequest { id, op: Op::of(&request), reply }))
     }
 
+    /// Reserves memory for the records that a batch of entries will probably write.
+    #[doc(hidden)]
+    pub fn reserve_for(&mut self, entries: &[Entry]) {
+        /// About how much longer the record of a put is than its entry.
+        const ADDED_BYTES: usize = 48;
+        self.store.reserve(entries.iter().map(|entry| entry.data().len() + ADDED_BYTES).sum());
+    }
+
     /// Ends a batch: commits its changes to the store atomically, and makes them visible to readers. `index` and `term`
     /// are those of the batch's last entry. Does nothing if the store already includes that entry.
     pub fn commit(&mut self, index: u64, term: u64) {

@@ -53,12 +53,9 @@ const _: () = assert!(HEAD_BYTES == 24 && TRAILER_BYTES == 20, "the file format 
 /// The first bytes of a footer, which follows the last frame of a segment that has ended.
 pub(crate) const FOOTER_MAGIC: &[u8; 4] = b"QFTR";
 
-/// Maximum number of bytes that a `FrameBuilder` reserves in advance for its next frame.
-const FRAME_CAPACITY_MAX: usize = 1 << 20;
-
 limits::limit! {
-    /// Bytes of a segment that a scan reads at once, unless a frame is larger. A lower limit needs more system calls.
-    const SCAN_READ_BYTES: usize = 1 << 20, random_min 1;
+    /// Bytes of a segment that a scan reads at once, unless a frame is larger. They should fit into the processor's cache.
+    const SCAN_READ_BYTES: usize = 256 << 10, random_min 1;
 }
 
 /// The type of a frame.
@@ -194,6 +191,10 @@ impl FrameBuilder {
         self.bytes.len()
     }
 
+    pub(crate) fn reserve(&mut self, record_bytes: usize) {
+        self.bytes.reserve_exact(record_bytes + TRAILER_BYTES);
+    }
+
     /// Appends a record. Returns its offset in the frame and its size.
     pub(crate) fn push(&mut self, kind: Kind, key: &[u8], value: &[u8]) -> (usize, usize) {
         let at = self.bytes.len();
@@ -219,11 +220,7 @@ impl FrameBuilder {
         position: RaftPosition,
     ) -> Vec<u8> {
         let body_len = self.bytes.len() - HEAD_BYTES;
-        // The next frame will probably have a similar size, and also needs a trailer.
-        let next_capacity = self.bytes.len() + self.bytes.len() / 8 + TRAILER_BYTES;
-        let next = Vec::with_capacity(next_capacity.min(FRAME_CAPACITY_MAX));
-        let mut bytes = std::mem::replace(&mut self.bytes, next);
-        self.bytes.resize(HEAD_BYTES, 0);
+        let mut bytes = std::mem::replace(&mut self.bytes, vec![0; HEAD_BYTES]);
         let body_bytes = u32::try_from(body_len).expect("frames are smaller than 4 GiB");
         let head = Head { kind, body_bytes, records: self.records, durable };
         let head = head.encode(segment, u64::from(offset));
@@ -316,8 +313,9 @@ pub(crate) struct FrameScan<'a> {
     /// Offset of the next frame.
     at: u64,
     end: u64,
-    /// Bytes that were read in advance, starting at the offset `window_at`.
+    /// Starts with `window_len` bytes that were read in advance, from the offset `window_at`.
     window: Vec<u8>,
+    window_len: usize,
     window_at: u64,
     /// The offset from which on nothing is read in advance.
     pause_at: u64,
@@ -326,7 +324,16 @@ pub(crate) struct FrameScan<'a> {
 impl<'a> FrameScan<'a> {
     /// Creates a scan of the bytes from `from` to `end`. `segment` is the first segment in the file.
     pub(crate) fn new(file: &'a dyn File, segment: u32, from: u64, end: u64) -> Self {
-        Self { file, segment, at: from, end, window: Vec::new(), window_at: 0, pause_at: end }
+        Self {
+            file,
+            segment,
+            at: from,
+            end,
+            window: Vec::new(),
+            window_len: 0,
+            window_at: 0,
+            pause_at: end,
+        }
     }
 
     /// Announces that the caller drops the scan after about `bytes`, so that later ones are not read in advance.
@@ -425,14 +432,17 @@ impl<'a> FrameScan<'a> {
         if at + len as u64 > self.end {
             return Ok(None);
         }
-        let window_end = self.window_at + self.window.len() as u64;
+        let window_end = self.window_at + self.window_len as u64;
         if at + len as u64 > window_end {
             let remaining = usize::try_from(self.pause_at.saturating_sub(at)).unwrap_or(usize::MAX);
-            self.window.resize(len.max(SCAN_READ_BYTES.get().min(remaining)), 0);
-            self.window_at = at;
-            let read = read_sectors(self.file, &mut self.window, at)?;
-            self.window.truncate(read);
-            if read < len {
+            let passed = usize_of(at - self.window_at).min(self.window_len);
+            self.window.copy_within(passed..self.window_len, 0);
+            (self.window_at, self.window_len) = (at, self.window_len - passed);
+            let wanted = len.max(SCAN_READ_BYTES.get().min(remaining));
+            self.window.resize(self.window.len().max(wanted), 0);
+            let unread = &mut self.window[self.window_len..wanted];
+            self.window_len += read_sectors(self.file, unread, at + self.window_len as u64)?;
+            if self.window_len < len {
                 return Ok(None);
             }
         }
@@ -491,17 +501,10 @@ mod tests {
         }
         let first = FIRST_FRAME as u64;
         assert_eq!(ends, [first, first + 100, first + 190, first + 340, first + 420]);
-        // Offset and length of each read. The frame of 150 bytes is read again, once its head has shown its length.
+        // Offset and length of each read. No byte is read twice, and the buffer holds the frame of 150 bytes as a whole.
         assert_eq!(
             store.accesses(Operation::Read),
-            [
-                (32, 100),
-                (first, 100),
-                (first + 100, 100),
-                (first + 190, 100),
-                (first + 190, 150),
-                (first + 340, 80)
-            ]
+            [(32, 100), (132, 44), (176, 100), (276, 90), (366, 50), (416, 80)]
         );
     }
 

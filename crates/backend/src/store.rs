@@ -86,6 +86,12 @@ impl Store {
         }
     }
 
+    /// Reserves memory for the next records, so that their frame is not copied as it grows.
+    #[doc(hidden)]
+    pub fn reserve(&mut self, bytes: usize) {
+        self.frame.reserve(bytes);
+    }
+
     /// Appends a revision. `value` is the encoded `mvccpb.KeyValue`. For a deletion, it contains only the key.
     ///
     /// # Panics

@@ -22,6 +22,9 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 
+/// With the default of rustls, each large write to a peer would take three system calls, which all wake the receiver.
+const PEER_WRITE_BYTES_MAX: usize = 512 << 10;
+
 const TRY_HTTPS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nThis port requires TLS: try https.\n";
 
 /// Accepts TLS connections on one kind of port.
@@ -144,6 +147,9 @@ impl Acceptor {
                 return Err(Rejected { server_name, socket: Some(socket), ..rejected(error) });
             }
         };
+        if self.port_kind == PortKind::Peer {
+            stream.get_mut().1.set_buffer_limit(Some(PEER_WRITE_BYTES_MAX));
+        }
         let presented = stream.get_ref().1.peer_certificates().unwrap_or_default();
         // The verifier has already parsed these certificates, so parsing them again does not fail.
         let presented: Vec<_> =

@@ -163,6 +163,10 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Starts to read a range into the system's cache, and does not wait. Errors are left to the later read.
     fn prefetch(&self, _offset: u64, _len: u64) {}
 
+    /// Advises the system to drop the synced content from its cache.
+    #[doc(hidden)]
+    fn evict(&self) {}
+
     /// Writes all of `bytes` at `offset`, and extends the file if necessary.
     ///
     /// # Errors

@@ -158,6 +158,8 @@ mod system {
 
     pub(super) fn prefetch(_: &File, _: u64, _: u64) {}
 
+    pub(super) fn evict(_: &File) {}
+
     pub(super) fn lock(_: &File) -> Result<()> {
         Err(Errno::ENOSYS)
     }
@@ -245,6 +247,10 @@ impl File for OsFile {
 
     fn is_cached(&self, offset: u64) -> bool {
         system::is_cached(&self.file, offset)
+    }
+
+    fn evict(&self) {
+        system::evict(&self.file);
     }
 
     fn prefetch(&self, offset: u64, len: u64) {

@@ -294,7 +294,8 @@ impl Wal {
     pub fn release_lock_to(&mut self, index: u64) {
         let later = self.segments.iter().position(|segment| segment.name.index >= index);
         let keep_from = later.unwrap_or(self.segments.len()).saturating_sub(1);
-        self.segments.drain(..keep_from);
+        // Their pages would displace those of the store from the system's cache.
+        self.segments.drain(..keep_from).for_each(|segment| segment.file.evict());
     }
 
     /// Syncs all data, removes the prepared file and releases the locks.

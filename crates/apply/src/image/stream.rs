@@ -26,7 +26,7 @@ const LENGTHS_BYTES: usize = 7;
 
 limits::limit! {
     /// Bytes of a store stream that the receiver writes and syncs at once. Other syncs on the disk wait for them.
-    const STREAM_SYNC_BYTES: u64 = 1 << 20, random_min 1;
+    const STREAM_SYNC_BYTES: u64 = 4 << 20, random_min 1;
 }
 
 /// Writes an image as a stream. The receiver uses `estimated_bytes` for its progress and its free space.
@@ -140,6 +140,7 @@ impl Head {
             if is_due(STREAM_SYNC_BYTES.get()) {
                 store.commit(0, 0);
                 write_and_sync(flusher).map_err(io::Error::other)?;
+                store.reserve(usize::try_from(STREAM_SYNC_BYTES.get() * 9 / 8).unwrap_or_default());
             }
             if is_due(IMPORT_REPORT_BYTES.get()) {
                 let total_bytes = self.estimated_bytes;

@@ -158,6 +158,7 @@ impl Rewrite {
             let at = u32::try_from(self.written).expect("segments stay below 4 GiB");
             // The argument 0 means that the frame declares no bytes of the file as synced.
             let bytes = self.frame.finish(FrameKind::Copied, self.name.first, at, 0, self.position);
+            self.frame.reserve(bytes.len() * 9 / 8);
             self.file.write_at(&bytes, self.written).map_err(Failure::NewFile)?;
             self.written += bytes.len() as u64;
             self.periodic_sync.add(&*self.file, bytes.len()).map_err(Failure::NewFile)?;

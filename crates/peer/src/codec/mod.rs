@@ -1,7 +1,7 @@
 //! The formats of raft messages in the streams between members.
 //!
 //! There are two codecs, as in etcd: [`message`] and [`msgappv2`]. Both write to a buffer, and decode complete messages
-//! from a buffer. They allocate no memory for an announced length before the data is received.
+//! from a buffer. An announced length reserves at most `RESERVED_BYTES_MAX` before the data is received.
 
 pub mod message;
 pub mod msgappv2;
@@ -19,6 +19,9 @@ limits::limit! {
     /// announced length can be any number.
     const STREAM_MESSAGE_BYTES_MAX: u64 = MESSAGE_BYTES_MAX, random_min 64 << 20;
 }
+
+/// More than an entry has with the default of `--max-request-bytes`.
+const RESERVED_BYTES_MAX: usize = 2 << 20;
 
 /// The bytes are not a stream of messages. The stream must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +66,7 @@ fn put_message(out: &mut BytesMut, message: &impl prost::Message) {
 }
 
 /// Removes `skip` bytes and the frame after them from `input`, and returns the frame without its 8 bytes of length.
-/// Returns `None`, and removes nothing, if the frame is incomplete.
+/// If the frame is incomplete, reserves space for its rest, and returns `None`.
 fn take_frame(input: &mut BytesMut, skip: usize) -> Result<Option<Bytes>, CodecError> {
     let Some(head) = input.get(skip..skip + 8) else { return Ok(None) };
     let length = u64::from_be_bytes(head.try_into().expect("eight bytes"));
@@ -74,6 +77,7 @@ fn take_frame(input: &mut BytesMut, skip: usize) -> Result<Option<Bytes>, CodecE
     }
     let length = usize::try_from(length).map_err(|_| too_long)?;
     if input.len() - skip - 8 < length {
+        input.reserve((skip + 8 + length).min(RESERVED_BYTES_MAX).saturating_sub(input.len()));
         return Ok(None);
     }
     input.advance(skip + 8);

@@ -55,6 +55,9 @@ impl Encoder {
             && self.0.term == message.log_term()
             && message.log_term() == message.term();
         if continues {
+            let entry_bytes: usize =
+                message.entries.iter().map(|entry| 8 + entry.encoded_len()).sum();
+            out.reserve(1 + 8 + entry_bytes + 8);
             out.put_u8(CONTINUATION);
             out.put_u64(message.entries.len() as u64);
             for entry in &message.entries {

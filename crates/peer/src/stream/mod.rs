@@ -75,11 +75,58 @@ enum Decoder {
     Message,
 }
 
+/// Bytes that are buffered at once before the length of the next frame is known.
+const UNANNOUNCED_BYTES_MAX: usize = 4 << 10;
+
 impl Decoder {
-    fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Message>, CodecError> {
-        match self {
-            Decoder::Append(decoder) => decoder.decode(input),
-            Decoder::Message => message::decode(input),
+    /// Returns the next message, and moves bytes from `received` to `buffer` as it needs them.
+    ///
+    /// Entries are slices of the buffer, and stay in raft's log. So the buffer gets no more than the codec has reserved: a
+    /// large entry is then copied once, and keeps only its own memory alive.
+    fn decode(
+        &mut self,
+        buffer: &mut BytesMut,
+        received: &mut &[u8],
+    ) -> Result<Option<Message>, CodecError> {
+        loop {
+            let message = match self {
+                Decoder::Append(decoder) => decoder.decode(buffer)?,
+                Decoder::Message => message::decode(buffer)?,
+            };
+            if message.is_some() || received.is_empty() {
+                return Ok(message);
+            }
+            let reserved = buffer.capacity() - buffer.len();
+            let count =
+                received.len().min(if reserved > 0 { reserved } else { UNANNOUNCED_BYTES_MAX });
+            buffer.extend_from_slice(&received[..count]);
+            *received = &received[count..];
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftpb::Entry;
+
+    #[test]
+    fn a_large_entry_keeps_only_its_own_memory_alive() {
+        for (value_bytes, read_bytes) in [(15_000, 1), (15_000, 128 << 10), (600_000, 50_000)] {
+            let entry = Entry { data: Some(vec![7; value_bytes].into()), ..Entry::default() };
+            let append = Message { entries: vec![entry; 5], ..Message::default() };
+            let (mut sent, mut buffer) = (BytesMut::new(), BytesMut::new());
+            Encoder::new(StreamKind::Append).encode(&mut sent, &append);
+            let mut decoder = Decoder::Append(msgappv2::Decoder::new(1, 2));
+            let decode = |mut read| decoder.decode(&mut buffer, &mut read).unwrap();
+            let entries = sent.chunks(read_bytes).find_map(decode).unwrap().entries;
+            assert_eq!(entries, append.entries);
+            for entry in entries {
+                let mut memory =
+                    entry.data.unwrap().try_into_mut().expect("the memory is not shared");
+                memory.clear();
+                assert!(!memory.try_reclaim(value_bytes + 100));
+            }
         }
     }
 }

@@ -131,9 +131,9 @@ async fn read(
             };
         let Some(data) = frame.data_ref() else { continue };
         peer.report_traffic(Traffic::Received { bytes: data.len() as u64 });
-        buffer.extend_from_slice(data);
+        let mut received = &data[..];
         loop {
-            match decoder.decode(&mut buffer) {
+            match decoder.decode(&mut buffer, &mut received) {
                 // A link heartbeat only keeps the stream from timing out, and is not a message for raft.
                 Ok(Some(message)) if is_link_heartbeat(&message) => {}
                 Ok(Some(message)) => raft_queues.push(message),

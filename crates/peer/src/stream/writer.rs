@@ -24,8 +24,8 @@ limits::limit! {
     /// Maximum number of messages that are encoded before a stream sends them. Further ones go into the next batch.
     const STREAM_BATCH_MESSAGES_MAX: usize = 2048, random_min 1;
     /// Number of bytes of encoded messages at which a stream sends them before it encodes further ones. The last
-    /// message can exceed the limit. A higher limit would delay heartbeats.
-    const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, random_min 1;
+    /// message can exceed the limit. A larger buffer would be copied as it grows.
+    const STREAM_BATCH_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
 /// The maximum size of a write. The write timeout applies to each, so that it ends no transfer that makes progress.

@@ -161,6 +161,10 @@ impl File for FailpointFile {
     }
 
     /// Releases the disk space of the file in the background, if the file was removed and is large.
+    fn evict(&self) {
+        self.file.evict();
+    }
+
     fn free(&self) {
         self.file.free();
     }

@@ -240,6 +240,10 @@ impl File for MeasuredFile {
         self.file.try_lock()
     }
 
+    fn evict(&self) {
+        self.file.evict();
+    }
+
     fn free(&self) {
         self.file.free();
     }

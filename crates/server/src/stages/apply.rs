@@ -220,6 +220,7 @@ impl<O: EventHandler> ApplyStage<O> {
             if let Some(stall) = resumed.take() {
                 (applied, replies, done) = (stall.applied, stall.replies, stall.position + 1);
             }
+            self.machine.reserve_for(&message.entries);
             let started = self.last_applied_at;
             for (position, entry) in message.entries.iter().enumerate().skip(done) {
                 let previous_term = if self.term > 0 { self.term } else { self.machine.term() };

@@ -136,15 +136,15 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         if let Some(last_id) = out.lost_up_to.take() {
             self.shared.waiters.fail_lost(self.shared.now(), last_id);
         }
-        let (snapshots, messages): (Vec<_>, Vec<_>) = std::mem::take(&mut out.to_peers)
-            .into_iter()
-            .partition(|message| message.r#type() == raftpb::MessageType::MsgSnap);
+        let mut messages = std::mem::take(&mut out.to_peers);
         for message in &messages {
             if message.r#type() == raftpb::MessageType::MsgHeartbeat {
                 self.warn_if_heartbeat_late(message.to());
             }
         }
-        for message in snapshots {
+        for message in
+            messages.extract_if(.., |message| message.r#type() == raftpb::MessageType::MsgSnap)
+        {
             self.peers.send_snapshot(message);
         }
         if !messages.is_empty() {

@@ -29,6 +29,8 @@ pub(crate) struct LogRetention {
     silence_ticks_max: u64,
     /// The share of the memory budget for followers that only lag.
     pub lagging_bytes_max: u64,
+    /// The index up to which all members have the log, from the leader's last heartbeat.
+    pub replicated: u64,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl LogRetention {
             followers: FxHashMap::default(),
             silence_ticks_max,
             lagging_bytes_max: memory_budget / 4,
+            replicated: 0,
         }
     }
 

@@ -23,6 +23,11 @@ pub(super) fn prefetch(file: &File, offset: u64, len: u64) {
     let _ = fadvise(file, offset, NonZeroU64::new(len), Advice::WillNeed);
 }
 
+pub(super) fn evict(file: &File) {
+    // The advice only saves memory.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
 /// Acquires an open file description lock for the whole file, without waiting.
 pub(super) fn lock(file: &File) -> Result<()> {
     set_lock(file, libc::F_WRLCK)

@@ -1,6 +1,6 @@
 //! Facts that members add to raft's messages (`docs/formats/peer.md`).
 //!
-//! They use the fields `reject_hint` and `index`, which no raft reads in these kinds of messages. So etcd and earlier
+//! They use the fields `reject_hint`, `index` and `log_term`, which no raft reads in these kinds of messages. So etcd and earlier
 //! releases ignore them. A hint arrives with its term, and is lost, delayed and simulated like any message.
 
 use raftpb::Message;
@@ -33,6 +33,8 @@ pub(super) struct LeaderHint {
     pub serves: bool,
     /// The leader's commit index. Raft's own field is limited to the receiver's log.
     pub committed: u64,
+    /// The index up to which all members have the log, or 0.
+    pub replicated: u64,
     pub pause: PauseHint,
     /// The receiver's position among the voters that follow, from the nearest one, which has 1. 0 if it has none.
     pub position: u16,
@@ -46,7 +48,7 @@ impl LeaderHint {
             [self.pause.remaining, self.pause.next, self.position],
         );
         message.reject_hint = Some(message.reject_hint() | (SERVES * u64::from(self.serves)));
-        message.index = Some(self.committed);
+        (message.index, message.log_term) = (Some(self.committed), Some(self.replicated));
     }
 
     pub(super) fn add_promise(vote_request: &mut Message) {
@@ -58,7 +60,14 @@ impl LeaderHint {
         let [remaining, next, position] = numbers(bits);
         let pause = PauseHint { remaining, next };
         let [hears_receiver, serves] = [FLAG, SERVES].map(|flag| bits & flag != 0);
-        Some(Self { hears_receiver, serves, committed: message.index(), pause, position })
+        Some(Self {
+            hears_receiver,
+            serves,
+            committed: message.index(),
+            replicated: message.log_term(),
+            pause,
+            position,
+        })
     }
 }
 

@@ -10,7 +10,7 @@ limits::limit! {
     /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
     /// Followers that need older entries receive a snapshot. A quarter of the memory budget is a second maximum.
     pub(super) const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
-    /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. The leader removes entries beyond this maximum only if all members
+    /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. A member removes entries beyond this maximum only if all members
     /// have acknowledged them, so that no follower needs a snapshot as a result.
     pub(super) const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
 }
@@ -36,13 +36,14 @@ pub(super) fn compact(
             )
             .max(index.saturating_sub(keep))
             .max(1);
-        // Empty unless this member leads. Other members do not know which entries the others have.
+        // Empty unless this member leads.
         let progress = raw.status().progress;
-        let matched_by_all = progress.values().map(|progress| progress.matched).min();
+        let replicated =
+            if progress.is_empty() { retention.replicated } else { replicated_index(raw) };
         let acknowledged_to = raw
             .storage()
             .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
-            .min(matched_by_all.unwrap_or_default());
+            .min(replicated);
         // Entries after the snapshot may have left the memory too.
         let compact_to = over_limits_to.max(acknowledged_to).min(index);
         let matched = |id| progress.get(&id).map(|progress| progress.matched);
@@ -58,4 +59,11 @@ pub(super) fn compact(
             );
         }
     }
+}
+
+/// Returns the index up to which all members have acknowledged a leader's log.
+pub(super) fn replicated_index(raw: &Node) -> u64 {
+    let mut index = raw.last_index();
+    raw.with_progress(|_, progress| index = index.min(progress.matched));
+    index
 }

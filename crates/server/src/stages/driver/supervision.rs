@@ -82,6 +82,7 @@ impl Driver {
                     hears_receiver: self.peer_activity.is_active(message.to()),
                     serves: self.service.applies(self.ticks),
                     committed: self.raw.basic_status().hard_state.commit(),
+                    replicated: super::log_compaction::replicated_index(&self.raw),
                     pause: self.leadership.pause_hint(self.now),
                     position: self.leadership.position(message.to()),
                 }
@@ -106,6 +107,7 @@ impl Driver {
         match message.r#type() {
             MessageType::MsgHeartbeat => {
                 self.late_sync.position = hint.map_or(0, |hint| hint.position);
+                self.log_retention.replicated = hint.map_or(0, |hint| hint.replicated);
                 self.service.heartbeat_received(hint, self.ticks);
                 *checks_terms = hint.map_or(*checks_terms, |_| sender);
             }

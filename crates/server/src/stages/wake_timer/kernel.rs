@@ -38,12 +38,15 @@ impl KernelTimer {
             set(timer, deadline);
             *set_to = deadline;
         }
-        while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        let is_early = || deadline.is_none_or(|deadline| Instant::now() < deadline);
+        while is_early() {
             let expired = timer.readable().await;
             expired.expect("the runtime exists while its tasks run").clear_ready();
             // The timer may have expired for an earlier deadline. It also expires before `deadline` if a test has
-            // paused tokio's clock. So set it again, and check the time.
-            set(timer, deadline);
+            // paused tokio's clock.
+            if is_early() {
+                set(timer, deadline);
+            }
         }
     }
 }

@@ -267,6 +267,34 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
         settle(&mut driver, Input::Compact { snapshot, keep: 5000 });
         let first = raft::Storage::first_index(driver.raw.storage_mut()).unwrap();
         assert_eq!(last + 1 - first, lacking);
+        let heartbeat = settle(&mut driver, Input::Tick).iter().find_map(hints::LeaderHint::of);
+        assert_eq!(heartbeat.unwrap().replicated, last - lacking);
+    }
+}
+
+#[test]
+fn a_follower_keeps_the_entries_that_another_member_may_lack() {
+    let _limit = CAUGHT_UP_LOG_BYTES_MAX.set(1);
+    for (replicated, first) in [(None, 11), (Some(12), 13), (Some(15), 16)] {
+        let mut driver = member_from(log_start(10, vec![1, 2, 3], vec![]));
+        let entry = |index| Entry { index: Some(index), term: Some(2), ..Entry::default() };
+        let (index, log_term, commit) = (Some(10), Some(1), Some(15));
+        let entries = (11..=15).map(entry).collect();
+        let append =
+            Message { index, log_term, commit, entries, ..from_leader(MessageType::MsgApp) };
+        let heartbeat = Message {
+            reject_hint: Some(1),
+            log_term: replicated,
+            ..from_leader(MessageType::MsgHeartbeat)
+        };
+        for message in [append, heartbeat] {
+            settle(&mut driver, Input::Step(Box::new(message)));
+        }
+        settle(
+            &mut driver,
+            Input::Compact { snapshot: Box::new(log_start(15, vec![1, 2, 3], vec![])), keep: 5000 },
+        );
+        assert_eq!(raft::Storage::first_index(driver.raw.storage_mut()).unwrap(), first);
     }
 }
 

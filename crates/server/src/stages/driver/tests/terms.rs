@@ -6,8 +6,15 @@ use super::*;
 /// Returns a heartbeat of member 3 in term 2, from a release that adds hints.
 pub(super) fn heartbeat_with_hint(hears_receiver: bool, committed: u64) -> Input {
     let mut heartbeat = Message { from: Some(3), ..from_leader(MessageType::MsgHeartbeat) };
-    LeaderHint { hears_receiver, serves: true, committed, pause: <_>::default(), position: 0 }
-        .add_to_heartbeat(&mut heartbeat);
+    LeaderHint {
+        hears_receiver,
+        serves: true,
+        committed,
+        replicated: 0,
+        pause: <_>::default(),
+        position: 0,
+    }
+    .add_to_heartbeat(&mut heartbeat);
     Input::Step(Box::new(heartbeat))
 }
 
