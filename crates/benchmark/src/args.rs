@@ -1,10 +1,11 @@
 //! The command line: the sub-commands, flags and defaults of etcd's `benchmark` tool, and additional ones.
 //!
-//! These parts of etcd's tool are rejected like any unknown argument: the flags for TLS and users, the flag
-//! `--auto-sync-interval`, and the sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces.
+//! These parts of etcd's tool are rejected like any unknown argument: the flag `--auto-sync-interval`,
+//! and the sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces.
 //!
 //! The doc comments below are the text of `--help`.
 
+use crate::credentials::Credentials;
 use crate::values::{at_least_one, duration, rate};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -29,7 +30,9 @@ pub(crate) struct Common {
     /// gRPC endpoints
     #[arg(long, global = true, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub(crate) endpoints: Vec<String>,
-    /// Total number of gRPC connections
+    #[command(flatten)]
+    pub(crate) credentials: Credentials,
+    /// Total number of gRPC connections; each endpoint gets one if there are enough clients
     #[arg(long, global = true, default_value_t = 1, value_parser = at_least_one)]
     pub(crate) conns: usize,
     /// Total number of gRPC clients
@@ -212,6 +215,8 @@ pub(crate) struct TxnPut {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TxnMixed {
+    /// Ignored, as in etcd
+    pub(crate) range: Vec<String>,
     /// Key size of mixed txn
     #[arg(long, default_value_t = 8)]
     pub(crate) key_size: usize,
@@ -536,9 +541,6 @@ pub(crate) struct RwHeatmaps {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Restart {
-    /// The key to read
-    #[arg(long, default_value = "foo")]
-    pub(crate) key: String,
     /// Fail if the key does not exist
     #[arg(long)]
     pub(crate) expect_key: bool,

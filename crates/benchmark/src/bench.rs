@@ -27,19 +27,21 @@ pub(crate) struct Bench {
 }
 
 /// The timeout for connecting if `--dial-timeout` is 0, which is its default.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bench {
     /// Connects to the servers. `name` identifies the sub-command in the JSON output.
     pub(crate) fn start(name: &str, common: &Common) -> Result<Self> {
         let timeout =
             if common.dial_timeout.is_zero() { DIAL_TIMEOUT } else { common.dial_timeout };
-        let pool = Pool::connect(&common.endpoints, common.conns, timeout)?;
+        // A connection of etcd's tool spreads its calls over all endpoints.
+        let conns = common.conns.max(common.endpoints.len().min(common.clients));
+        let pool = Pool::connect(&common.endpoints, &common.credentials, conns, timeout)?;
         let meter = Meter::new(&common.server_pid)?;
         let style = Style { precise: common.precise, sample: common.sample };
         let mut json = Map::new();
         json.insert("load".into(), name.into());
-        json.insert("conns".into(), common.conns.into());
+        json.insert("conns".into(), conns.into());
         json.insert("clients".into(), common.clients.into());
         Ok(Self { common: common.clone(), pool, meter, style, json, connection_error: None })
     }
@@ -115,6 +117,7 @@ impl Bench {
         clients: usize,
         total: u64,
     ) -> Result<()> {
+        eprintln!("Preparing with {total} requests");
         let mut recorders = [Recorder::new("preparation", Style::default())];
         let group =
             Group { load, clients, rate: None, total: Some(total), starts_after_warmup: false };

@@ -9,6 +9,7 @@
 
 mod args;
 mod bench;
+mod credentials;
 mod empty_server;
 mod engine;
 mod heatmaps;
@@ -27,7 +28,8 @@ use clap::Parser as _;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match run(&Cli::parse()) {
+    let mut cli = Cli::parse();
+    match cli.common.credentials.complete().and_then(|()| run(&cli)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("quorate-benchmark: {error:#}");

@@ -130,6 +130,13 @@ impl Dialer {
         Ok(Dialer { tls, ..Dialer::default() })
     }
 
+    /// Returns the settings of TLS, for a caller that drives its own sockets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tls_config(&self) -> Option<Arc<ClientConfig>> {
+        self.tls.as_ref().map(|config| config.current())
+    }
+
     /// Connects to an address. `connect_timeout` limits the time to connect; the TLS handshake has its own limit.
     ///
     /// # Errors

@@ -1,11 +1,13 @@
-//! The path that shows the cost of everyday load: three members at 500 puts per second of a simulated clock.
+//! The paths that show the cost of everyday load: three members at 500 puts per second of a simulated clock.
 //!
 //! Each put arrives alone, so it has its own messages and its own turns of all stages. One follower writes its log late,
 //! for many puts at once. If it wrote each put, or if members sent more messages, the count would increase.
 
 use crate::authentication::put;
 use crate::measured;
-use api::etcdserverpb::InternalRaftRequest;
+use crate::secure_link::SecureLink;
+use api::etcdserverpb::{InternalRaftRequest, PutRequest};
+use raftpb::Message;
 use server::Config;
 use server::simulated::{Disk, Member, Stage};
 use std::path::Path;
@@ -25,15 +27,31 @@ const PUTS_PER_TICK: u64 = 50;
 
 /// Counts the work of all members for a put, without encoding and sending their messages.
 pub fn three_members(folder: &Path) -> u64 {
+    count_puts(folder, put, &mut |message| message)
+}
+
+/// Counts a put of 15 kB. The messages between the members are also encoded, encrypted, decrypted and decoded.
+pub fn three_members_tls(folder: &Path) -> u64 {
+    let (mut link, value) = (SecureLink::open(folder), bytes::Bytes::from(vec![b'v'; 15_000]));
+    count_puts(folder, |key| PutRequest { value: value.clone(), ..put(key) }, &mut |message| {
+        link.carry(&message)
+    })
+}
+
+fn count_puts(
+    folder: &Path,
+    put: impl Fn(u64) -> PutRequest,
+    carry: &mut impl FnMut(Message) -> Message,
+) -> u64 {
     let clock = Arc::new(AtomicU64::new(1000));
     let mut members = ["m1", "m2", "m3"].map(|name| start(folder, name, &clock));
     while !members[0].raft().leads {
         members[0].tick();
-        exchange(&mut members);
+        exchange(&mut members, carry);
     }
     // The leader sends further entries only after a follower has acknowledged the first, which one of them does late.
     clock.fetch_add(PUT_MILLIS * PUTS_PER_TICK, Ordering::Relaxed);
-    exchange(&mut members);
+    exchange(&mut members, carry);
     let mut put_once = |number: u64| {
         clock.fetch_add(PUT_MILLIS, Ordering::Relaxed);
         if number.is_multiple_of(PUTS_PER_TICK) {
@@ -43,7 +61,7 @@ pub fn three_members(folder: &Path) -> u64 {
         let waiter = move |outcome: server::Outcome| drop(sender.send(outcome.answer));
         let request = InternalRaftRequest { put: Some(put(number % 100)), ..Default::default() };
         members[(number % 3) as usize].submit(request, Box::new(waiter));
-        exchange(&mut members);
+        exchange(&mut members, carry);
         result.try_recv().expect("the put is applied").expect("the put succeeds");
     };
     (0..100).for_each(&mut put_once);
@@ -70,7 +88,7 @@ fn start(folder: &Path, name: &str, clock: &Arc<AtomicU64>) -> Member {
 }
 
 /// Runs the stages of all members and delivers their messages, until no member has work.
-fn exchange(members: &mut [Member; 3]) {
+fn exchange(members: &mut [Member; 3], carry: &mut impl FnMut(Message) -> Message) {
     let mut has_worked = true;
     while std::mem::take(&mut has_worked) {
         for sender in 0..members.len() {
@@ -82,7 +100,7 @@ fn exchange(members: &mut [Member; 3]) {
             }
             for message in members[sender].take_messages() {
                 let receiver = members.iter_mut().find(|member| member.id() == message.to());
-                receiver.expect("messages are for members").receive(message);
+                receiver.expect("messages are for members").receive(carry(message));
             }
         }
     }

@@ -9,6 +9,7 @@
 mod authentication;
 mod cluster;
 mod paths;
+mod secure_link;
 
 use std::hint::black_box;
 use std::path::Path;

@@ -4,7 +4,7 @@
 //! takes some millions of instructions, trees have several levels, and lists are not empty.
 
 use crate::authentication::{Credential, call_range, member_put};
-use crate::cluster::three_members;
+use crate::cluster::{three_members, three_members_tls};
 use crate::measured;
 use api::etcdserverpb::{
     InternalRaftRequest, PutRequest, PutResponse, RequestHeader, ResponseHeader,
@@ -32,7 +32,7 @@ use wal::Wal;
 type Run = fn(&Path) -> u64;
 
 /// All paths, with their names in the budget file.
-pub const PATHS: [(&str, Run); 17] = [
+pub const PATHS: [(&str, Run); 18] = [
     ("raft-step", raft_step),
     ("wal-append", wal_append),
     ("index-put", index_put),
@@ -42,6 +42,7 @@ pub const PATHS: [(&str, Run); 17] = [
     ("usage", usage),
     ("audit-put", audit_put),
     ("three-members", three_members),
+    ("three-members-tls", three_members_tls),
     ("put", |folder| member_put(folder, Credential::None)),
     ("put-simple", |folder| member_put(folder, Credential::Simple)),
     ("put-jwt", |folder| member_put(folder, Credential::Jwt)),

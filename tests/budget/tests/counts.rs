@@ -24,7 +24,7 @@ const GLIBC_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX2,-AVX512F,-AVX512VL,-AVX_Fas
                      glibc.cpu.x86_non_temporal_threshold=0x4000000";
 
 /// The operations, which the program `quorate-budget` runs.
-const PATHS: [&str; 17] = [
+const PATHS: [&str; 18] = [
     "raft-step",
     "wal-append",
     "index-put",
@@ -34,6 +34,7 @@ const PATHS: [&str; 17] = [
     "usage",
     "audit-put",
     "three-members",
+    "three-members-tls",
     "put",
     "put-simple",
     "put-jwt",

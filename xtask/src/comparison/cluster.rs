@@ -1,5 +1,6 @@
 //! The members of a cluster, each a process on this machine. Most clusters have one member.
 
+use super::production::Tls;
 use super::programs::{Program, flags, initial_cluster};
 use super::server::{Addresses, Server, Starting};
 use super::slow::{DELAY, SlowDisk};
@@ -27,13 +28,14 @@ impl Cluster {
         folder: &Path,
         addresses: &[Addresses],
         slow: Option<SlowMember<'_>>,
+        tls: &Tls,
     ) -> Result<Self> {
         let start = |(member, own_addresses): (usize, &Addresses)| {
             let slow = slow.filter(|slow| slow.member == member);
             Server::start(
                 program,
                 own_addresses.client,
-                &member_flags(member, addresses, folder),
+                &tls.secure(member_flags(member, addresses, folder)),
                 slow.map(|slow| SlowDisk { delay: DELAY, trace: slow.trace }),
             )
         };
@@ -89,7 +91,7 @@ impl Cluster {
         Ok((ids.collect::<Result<_>>()?, number(0, "leader")?))
     }
 
-    fn run_etcdctl(&self, etcdctl: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
+    pub fn run_etcdctl(&self, etcdctl: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
         let mut command = Command::new(etcdctl);
         command.arg(format!("--endpoints={}", self.endpoints())).args(arguments);
         let output = command.stdin(Stdio::null()).output();

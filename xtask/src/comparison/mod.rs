@@ -8,6 +8,7 @@
 
 mod cluster;
 mod figures;
+mod production;
 mod programs;
 mod results;
 mod rows;
@@ -69,10 +70,11 @@ pub fn run(name: Option<&str>, options: &Options) -> Result<()> {
     if !cells.is_empty() {
         return surroundings::run(&cells, options);
     }
+    let all = || production::ROWS.iter().chain(ROWS);
     let is_selected = |row: &&Row| name.is_none_or(|name| row.group == name || row.name == name);
-    let rows: Vec<&Row> = ROWS.iter().filter(is_selected).collect();
+    let rows: Vec<&Row> = all().filter(is_selected).collect();
     if rows.is_empty() {
-        let known: Vec<_> = ROWS.iter().map(|row| format!("{} {}", row.group, row.name)).collect();
+        let known: Vec<_> = all().map(|row| format!("{} {}", row.group, row.name)).collect();
         bail!("unknown group or row; the rows are: {}, surroundings", known.join(", "));
     }
     let programs = Programs::find(options)?;

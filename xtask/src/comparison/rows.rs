@@ -36,6 +36,8 @@ pub struct Row {
 pub enum ServerSetup {
     /// On a running server.
     Running,
+    /// On a running server with TLS.
+    Secure { has_users: bool },
     /// On a running server, with a delay for every sync of one member: of the leader if `leads`, or of a follower.
     SlowDisk { leads: bool },
     /// The load generator starts the server. The data comes from an earlier server, which was stopped, or killed if
@@ -56,7 +58,7 @@ impl Row {
 pub const WARMUP_SECONDS: u32 = 1;
 
 /// 10,000 keys for loads that read.
-const KEYS: &str = "put --batch 100 --total 10000 --sequential-keys --key-space-size 10000 \
+pub const KEYS: &str = "put --batch 100 --total 10000 --sequential-keys --key-space-size 10000 \
                     --val-size 256 --conns 1 --clients 1";
 
 /// 1,000,000 keys with a common prefix.
@@ -76,7 +78,7 @@ const REVISIONS: &str = "put --batch 100 --total 1000000 --sequential-keys \
                          --key-space-size 10000 --val-size 256 --conns 4 --clients 16";
 
 /// The default values of a row.
-const ROW: Row = Row {
+pub const ROW: Row = Row {
     group: "",
     name: "",
     title: "",
@@ -90,7 +92,7 @@ const ROW: Row = Row {
     additional_figures: CLOSED_LOAD,
 };
 
-/// All rows, by group.
+/// The rows without TLS, by group.
 pub const ROWS: &[Row] = &[
     Row {
         group: "cpu",

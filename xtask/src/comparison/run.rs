@@ -1,6 +1,7 @@
 //! A single run: starts a server with new data, prepares it, and runs the load generator.
 
 use super::cluster::{Cluster, SlowMember, etcdctl, member_flags};
+use super::production::{ENABLE_USERS, Tls};
 use super::programs::{Program, Programs};
 use super::results;
 use super::rows::{Row, ServerSetup, WARMUP_SECONDS};
@@ -25,10 +26,14 @@ pub fn once(
     let folder = empty_folder()?;
     let file = folder.join("figures.json");
     let addresses = (0..row.members).map(|_| Addresses::free()).collect::<Result<_>>()?;
-    let run = Run { row, program, programs, addresses, rate };
+    let is_secure = matches!(row.server_setup, ServerSetup::Secure { .. });
+    let tls = if is_secure { Tls::create(&folder)? } else { Tls::default() };
+    let run = Run { row, program, programs, addresses, rate, tls };
     let first_ticks = CpuTicks::now()?;
     let result = match row.server_setup {
-        ServerSetup::Running => run.run_on_cluster(&folder, &file, seconds, None),
+        ServerSetup::Running | ServerSetup::Secure { .. } => {
+            run.run_on_cluster(&folder, &file, seconds, None)
+        }
         ServerSetup::SlowDisk { leads } => run.run_on_cluster(&folder, &file, seconds, Some(leads)),
         ServerSetup::StartedByLoad { killed } => run.run_with_start(&folder, &file, killed),
     };
@@ -73,6 +78,7 @@ struct Run<'a> {
     programs: &'a Programs,
     addresses: Vec<Addresses>,
     rate: Option<f64>,
+    tls: Tls,
 }
 
 impl Run<'_> {
@@ -87,7 +93,8 @@ impl Run<'_> {
     ) -> Result<Option<SyncCounts>> {
         let trace = folder.join("trace");
         let slow_member = slow_leads.map(|_| SlowMember { member: SLOW_MEMBER, trace: &trace });
-        let mut cluster = Cluster::start(self.program, folder, &self.addresses, slow_member)?;
+        let mut cluster =
+            Cluster::start(self.program, folder, &self.addresses, slow_member, &self.tls)?;
         if let Some(leads) = slow_leads.filter(|_| self.addresses.len() > 1) {
             cluster.set_leadership(&etcdctl(&self.programs.etcd), SLOW_MEMBER, leads)?;
         }
@@ -112,7 +119,8 @@ impl Run<'_> {
         killed: bool,
     ) -> Result<Option<SyncCounts>> {
         if !self.row.prepare.is_empty() {
-            let mut cluster = Cluster::start(self.program, folder, &self.addresses, None)?;
+            let mut cluster =
+                Cluster::start(self.program, folder, &self.addresses, None, &self.tls)?;
             self.prepare(&cluster)?;
             if killed { cluster.kill()? } else { cluster.stop()? }
         }
@@ -126,6 +134,13 @@ impl Run<'_> {
     }
 
     fn prepare(&self, cluster: &Cluster) -> Result<()> {
+        if self.row.server_setup == (ServerSetup::Secure { has_users: true }) {
+            for command in ENABLE_USERS {
+                let words =
+                    command.split(' ').chain(self.tls.client_flags.iter().map(String::as_str));
+                cluster.run_etcdctl(&etcdctl(&self.programs.etcd), &words.collect::<Vec<_>>())?;
+            }
+        }
         for load in self.row.prepare {
             self.load(cluster, load, &[]).with_context(|| format!("preparing with {load}"))?;
         }
@@ -135,7 +150,7 @@ impl Run<'_> {
     /// Runs the load generator on a cluster, whose processes it measures.
     fn load(&self, cluster: &Cluster, load: &str, additional: &[String]) -> Result<()> {
         let mut command = Command::new(&self.programs.load_generator);
-        command.args(load.split_whitespace()).args(additional);
+        command.args(load.split_whitespace()).args(additional).args(&self.tls.client_flags);
         command.arg(format!("--endpoints={}", cluster.endpoints()));
         command.arg(format!("--server-pid={}", cluster.pids()));
         run_successfully(command)

@@ -27,7 +27,9 @@ impl Load for Puts {
 /// Sends puts during the warmup, and then `total` more. Returns the number of recorded puts. `rate` is in puts per
 /// second. Without a rate, each of two clients sends its next put as soon as it receives a response.
 fn run_puts(total: u64, rate: Option<f64>, warmup: Duration) -> u64 {
-    let mut pool = Pool::connect(&[empty_server::start()], 2, Duration::from_secs(10)).unwrap();
+    let mut pool =
+        Pool::connect(&[empty_server::start()], &<_>::default(), 2, Duration::from_secs(10))
+            .unwrap();
     let mut recorders = [Recorder::new("put", Style::default())];
     let group =
         Group { load: &mut Puts, clients: 2, rate, total: Some(total), starts_after_warmup: false };

@@ -9,7 +9,8 @@ use client::{Client, EtcdError};
 
 pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let client = Client::connect(common.endpoints.clone()).context("--endpoints")?;
+    let client =
+        common.credentials.client_config(&common.endpoints).connect().context("--endpoints")?;
     let ratios = flags.ratios.iter().map(|text| parse_ratio(text)).collect::<Result<Vec<f64>>>()?;
     let mut table = Table {
         name: common.endpoints.join(","),
@@ -29,6 +30,7 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                 let mut rates = Vec::new();
                 for _ in 0..flags.repeat {
                     let mixed = TxnMixed {
+                        range: Vec::new(),
                         key_size: flags.key_size,
                         val_size: *value_size,
                         // No fixed rate: each client sends its next request after the response.

@@ -26,7 +26,7 @@ pub(crate) fn run_restart(common: &Common, flags: &Restart) -> Result<()> {
     // `filled` is the number of keys that an earlier `put --sequential-keys` has written. The request reads the last of
     // them, or `--key` if the number is 0.
     let key = match flags.filled {
-        0 => flags.key.clone().into(),
+        0 => common.credentials.key.clone().unwrap_or_else(|| "foo".into()).into(),
         filled => key("", FILLED_KEY_BYTES, filled - 1),
     };
     let request = RangeRequest { key, ..RangeRequest::default() }.encode_to_vec();
@@ -99,7 +99,7 @@ impl Drop for KillOnDrop {
 fn first_response(common: &Common, request: &[u8], deadline: Instant) -> Option<u64> {
     let left = deadline.saturating_duration_since(Instant::now());
     // Open one connection, which has the index 0.
-    let mut pool = Pool::connect(&common.endpoints, 1, left).ok()?;
+    let mut pool = Pool::connect(&common.endpoints, &common.credentials, 1, left).ok()?;
     let response = pool.call_until(deadline, 0, Method::Range, request).ok()?;
     Some(crate::scan::number(&response, COUNT).unsigned_abs())
 }

@@ -5,7 +5,7 @@
 //! the client library instead, because it measures that library. The measured CPU time of this program therefore
 //! includes the time of the library. `--warmup` is ignored.
 
-use crate::args::{Locker, Stm};
+use crate::args::{Common, Locker, Stm};
 use crate::bench::Bench;
 use crate::keys::{Rng, key};
 use crate::recorder::Recorder;
@@ -15,12 +15,15 @@ use api::Code;
 use api::v3lockpb::lock_client::LockClient;
 use api::v3lockpb::{LockRequest, UnlockRequest};
 use bytes::Bytes;
+use client::Client;
 use client::concurrency::Session;
-use client::{Client, Config};
+use futures_util::TryFutureExt as _;
+use hyper_util::rt::TokioIo;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::LocalSet;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
 /// The name of the lock.
@@ -43,13 +46,20 @@ pub(crate) fn run(mut bench: Bench, flags: &Stm) -> Result<()> {
     let recorders = Rc::new(RefCell::new([bench.recorder("stm")]));
     let before = bench.meter.read()?;
     let result = runtime.block_on(LocalSet::new().run_until(async {
-        let connect = |_| Config::new(common.endpoints.clone()).connect().context("--endpoints");
+        let connect = |_| {
+            common.credentials.client_config(&common.endpoints).connect().context("--endpoints")
+        };
         let connections = (0..common.conns).map(connect).collect::<Result<Vec<_>>>()?;
+        let mut metadata = MetadataMap::new();
+        if let Some(token) = bench.pool.auth_token() {
+            metadata.insert("token", token.parse()?);
+        }
         let next_txn_number = Rc::new(Cell::new(0));
         let ends_at = common.seconds.map(|duration| Instant::now() + duration);
         let tasks = (0..common.clients).map(|number| {
             let stm_client = StmClient {
                 client: connections[number % connections.len()].clone(),
+                metadata: metadata.clone(),
                 flags: flags.clone(),
                 value: Rng::new(number as u64).bytes(flags.val_size),
                 rng: Rng::new(number as u64 + 1),
@@ -57,7 +67,7 @@ pub(crate) fn run(mut bench: Bench, flags: &Stm) -> Result<()> {
                 ends_at,
                 recorders: Rc::clone(&recorders),
             };
-            tokio::task::spawn_local(stm_client.run())
+            tokio::task::spawn_local(stm_client.run(common.clone()))
         });
         for task in tasks.collect::<Vec<_>>() {
             task.await??;
@@ -73,6 +83,18 @@ pub(crate) fn run(mut bench: Bench, flags: &Stm) -> Result<()> {
     bench.finish()
 }
 
+/// Returns a connection to the first endpoint.
+fn channel(common: &Common) -> Result<Channel> {
+    let (address, dialer) =
+        (common.credentials.address(&common.endpoints[0])?, common.credentials.dialer()?);
+    let connector = tower::service_fn(move |_| {
+        let (address, dialer) = (address.clone(), dialer.clone());
+        async move { dialer.connect(&address, crate::bench::DIAL_TIMEOUT).await }
+            .map_ok(TokioIo::new)
+    });
+    Ok(Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector))
+}
+
 /// The lock that a client holds during its transactions.
 enum Lock {
     /// No lock: a transaction is retried after a conflict.
@@ -86,6 +108,8 @@ enum Lock {
 /// A client of the load, which runs one transaction at a time.
 struct StmClient {
     client: Client,
+    /// The headers for the server's Lock service.
+    metadata: MetadataMap,
     flags: Stm,
     value: Bytes,
     rng: Rng,
@@ -97,21 +121,13 @@ struct StmClient {
 }
 
 impl StmClient {
-    async fn run(mut self) -> Result<()> {
+    async fn run(mut self, common: Common) -> Result<()> {
         let mut lock = match self.flags.stm_locker {
             Locker::Stm => Lock::None,
             Locker::LockClient => Lock::Client(Session::new(&self.client, LOCK_TTL).await?),
             Locker::LockRpc => {
                 let session = Session::new(&self.client, LOCK_TTL).await?;
-                let endpoint = self
-                    .client
-                    .endpoints()
-                    .first()
-                    .map_or(String::new(), |endpoint| endpoint.to_string());
-                let url =
-                    if endpoint.contains("://") { endpoint } else { format!("http://{endpoint}") };
-                let channel = Endpoint::from_shared(url).context("--endpoints")?.connect_lazy();
-                Lock::Server(session, LockClient::new(channel))
+                Lock::Server(session, LockClient::new(channel(&common)?))
             }
         };
         let started_at = Instant::now();
@@ -181,10 +197,14 @@ impl StmClient {
             )
         };
         let request = LockRequest { name: LOCK_NAME.into(), lease: session.lease() };
-        let key = service.lock(request).await.map_err(failure)?.into_inner().key;
+        let key = service.lock(self.request(request)).await.map_err(failure)?.into_inner().key;
         let result = self.run_txn(accesses).await;
-        service.unlock(UnlockRequest { key }).await.map_err(failure)?;
+        service.unlock(self.request(UnlockRequest { key })).await.map_err(failure)?;
         result
+    }
+
+    fn request<T>(&self, message: T) -> tonic::Request<T> {
+        tonic::Request::from_parts(self.metadata.clone(), <_>::default(), message)
     }
 
     /// Reads or writes the keys in one transaction, which the client library retries after a conflict.

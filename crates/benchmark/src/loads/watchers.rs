@@ -91,7 +91,10 @@ pub(crate) fn create(
                         }
                         ensure!(
                             scan::number(message, CANCELED) == 0,
-                            "the server has rejected a watcher"
+                            "the server has rejected a watcher: {}",
+                            String::from_utf8_lossy(
+                                scan::bytes(message, CANCEL_REASON).unwrap_or_default()
+                            )
                         );
                         recorder.succeeded(state.requested_at, event.at);
                         state.created += 1;
@@ -141,6 +144,7 @@ pub(crate) fn is_delete(event: &[u8]) -> bool {
 const WATCH_ID: u64 = 2;
 const CREATED: u64 = 3;
 const CANCELED: u64 = 4;
+const CANCEL_REASON: u64 = 6;
 const EVENTS: u64 = 11;
 const EVENT_TYPE: u64 = 1;
 const EVENT_KV: u64 = 2;

@@ -12,17 +12,17 @@
 use super::event::{EventKind, Events, Failure};
 use super::hpack::{Decoder, Encoder};
 use super::method::Method;
+use super::socket::Socket;
 use super::stream::Stream;
 use api::Code;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Instant;
 
 #[derive(Debug)]
 pub(super) struct Conn {
-    pub(super) socket: TcpStream,
-    encoder: Encoder,
+    pub(super) socket: Socket,
+    pub(super) encoder: Encoder,
     decoder: Decoder,
     /// The bytes to write, of which the first `sent` are already written.
     out: Vec<u8>,
@@ -125,10 +125,10 @@ const STREAM_RECEIVE_WINDOW: u32 = 16 << 20;
 const CONNECTION_RECEIVE_WINDOW: u32 = 256 << 20;
 
 impl Conn {
-    pub(super) fn new(socket: TcpStream, authority: String) -> Self {
+    pub(super) fn new(socket: Socket, authority: String) -> Self {
         let mut conn = Self {
+            encoder: Encoder::new(authority, socket.tls.is_some()),
             socket,
-            encoder: Encoder::new(authority),
             decoder: Decoder::default(),
             out: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             sent: 0,
@@ -515,19 +515,14 @@ impl Conn {
         }
     }
 
-    /// Writes `out` to the socket. Returns true if all of it is written, and false if the socket buffer is full.
-    pub(super) fn flush(&mut self) -> io::Result<bool> {
+    /// Writes `out` to the socket. Fails with `WouldBlock` if the socket buffer is full.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
         while self.sent < self.out.len() {
-            match self.socket.write(&self.out[self.sent..]) {
-                Ok(written) => self.sent += written,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                Err(error) => return Err(error),
-            }
+            self.sent += self.socket.write(&self.out[self.sent..])?;
         }
         self.out.clear();
         self.sent = 0;
-        Ok(true)
+        self.socket.flush()
     }
 
     fn send_window_update(&mut self, id: u32, bytes: u32) {
@@ -589,7 +584,7 @@ fn reset_error(code: u32) -> Failure {
     Failure::new(grpc_code, format!("stream terminated by RST_STREAM with error code: {code}"))
 }
 
-fn is_transient(error: &io::Error) -> bool {
+pub(super) fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 

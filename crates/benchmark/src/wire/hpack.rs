@@ -1,7 +1,7 @@
 //! Encodes and decodes header blocks (RFC 7541), as far as a gRPC client needs it.
 //!
 //! [`Encoder`] writes the seven headers of a request. Two are in the static table, and the first request adds the other
-//! five to the server's dynamic table. So the header block of later requests has seven bytes, as with other clients.
+//! five to the server's dynamic table. So the header block of later requests has a byte for each header, as with other clients.
 //! [`Decoder`] maintains the client's dynamic table, and returns only the three headers in [`Head`].
 
 use super::huffman;
@@ -22,6 +22,9 @@ pub(crate) struct Head {
 #[derive(Debug)]
 pub(crate) struct Encoder {
     authority: String,
+    is_secure: bool,
+    /// The token of a user. It must not change once it is sent.
+    pub(super) auth_token: Option<String>,
     /// The headers in the server's table, oldest first, by their ids (see [`Encoder::header`]). The encoder assumes
     /// that the server never evicts them, because the few headers fit into a table of the default size.
     indexed: Vec<usize>,
@@ -32,8 +35,15 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    pub(crate) fn new(authority: String) -> Self {
-        Self { authority, indexed: Vec::new(), uses_table: true, sends_table_size: false }
+    pub(crate) fn new(authority: String, is_secure: bool) -> Self {
+        Self {
+            authority,
+            is_secure,
+            auth_token: None,
+            indexed: Vec::new(),
+            uses_table: true,
+            sends_table_size: false,
+        }
     }
 
     /// Handles the table size that the server announces in its settings. If it is below the default size, the encoder
@@ -53,19 +63,23 @@ impl Encoder {
             // A dynamic table size update to 0 (section 6.3).
             out.push(0x20);
         }
-        // `:method: POST` and `:scheme: http` from the static table.
-        out.extend([0x83, 0x86]);
-        self.header(FIXED.len() + 1 + path_id, STATIC_PATH, "", path, out);
+        // `:method: POST` and `:scheme` from the static table.
+        out.extend([0x83, 0x86 + u8::from(self.is_secure)]);
+        self.header(FIXED.len() + 2 + path_id, STATIC_PATH, "", path, out);
         let authority = std::mem::take(&mut self.authority);
         self.header(FIXED.len(), STATIC_AUTHORITY, "", &authority, out);
         self.authority = authority;
         for (id, (name_index, name, value)) in FIXED.iter().enumerate() {
             self.header(id, *name_index, name, value, out);
         }
+        if let Some(token) = self.auth_token.take() {
+            self.header(FIXED.len() + 1, 0, "token", &token, out);
+            self.auth_token = Some(token);
+        }
     }
 
     /// Writes a header. `id` identifies the header within this encoder, and is never sent. It is the position in
-    /// [`FIXED`] for a constant header, `FIXED.len()` for the authority, and higher for a path. `name_index` is the
+    /// [`FIXED`] for a constant header, `FIXED.len()` for the authority, and higher for the rest. `name_index` is the
     /// index of the name in the static table. If it is 0, `name` is written instead.
     fn header(&mut self, id: usize, name_index: u8, name: &str, value: &str, out: &mut Vec<u8>) {
         if let Some(age) = self.indexed.iter().rev().position(|indexed| *indexed == id) {
@@ -100,9 +114,14 @@ const FIXED: [(u8, &str, &str); 3] = [
 const STATIC_PATH: u8 = 4;
 const STATIC_AUTHORITY: u8 = 1;
 
-/// Writes a string of up to 126 bytes without Huffman coding. All strings of the encoder are shorter.
+/// Writes a string without Huffman coding.
 fn encode_string(text: &str, out: &mut Vec<u8>) {
-    out.push(seven_bits(text.len()));
+    if let Some(excess) = text.len().checked_sub(0x7f) {
+        out.push(0x7f);
+        go::push_varint(out, excess as u64);
+    } else {
+        out.push(seven_bits(text.len()));
+    }
     out.extend_from_slice(text.as_bytes());
 }
 
@@ -345,10 +364,11 @@ mod tests {
         assert!(decoder.block(&[0x40, 5, b'a']).is_err());
     }
 
-    /// The decoder accepts the output of the encoder, and the second block has seven bytes.
+    /// The decoder accepts the output of the encoder, and the second block has a byte for each header.
     #[test]
     fn repeated_request_headers_are_encoded_as_indexes() {
-        let mut encoder = Encoder::new("127.0.0.1:2379".into());
+        let mut encoder = Encoder::new("127.0.0.1:2379".into(), true);
+        encoder.auth_token = Some("t".repeat(700));
         let mut decoder = Decoder::default();
         for _ in 0..2 {
             for (path_id, path) in ["/a/Put", "/a/Range"].into_iter().enumerate() {
@@ -357,10 +377,10 @@ mod tests {
                 decoder.block(&block).unwrap();
             }
         }
-        assert_eq!(decoder.table.len(), 6);
+        assert_eq!(decoder.table.len(), 7);
         let mut block = Vec::new();
         encoder.block(0, "/a/Put", &mut block);
-        assert_eq!(block.len(), 7);
+        assert_eq!(block.len(), 8);
         encoder.set_table_size(0);
         let mut block = Vec::new();
         encoder.block(0, "/a/Put", &mut block);

@@ -16,6 +16,7 @@ pub(crate) enum Method {
     Watch,
     Status,
     HashKv,
+    Authenticate,
 }
 
 impl Method {
@@ -33,6 +34,7 @@ impl Method {
             Self::Watch => "/etcdserverpb.Watch/Watch",
             Self::Status => "/etcdserverpb.Maintenance/Status",
             Self::HashKv => "/etcdserverpb.Maintenance/HashKV",
+            Self::Authenticate => "/etcdserverpb.Auth/Authenticate",
         }
     }
 }

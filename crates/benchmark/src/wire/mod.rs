@@ -12,17 +12,21 @@ mod event;
 mod hpack;
 mod huffman;
 mod method;
+mod socket;
 mod stream;
 
 pub(crate) use event::{EventKind, Events, Failure};
 pub(crate) use method::Method;
 
+use crate::credentials::Credentials;
 use anyhow::{Context as _, Result, bail, ensure};
 use api::Code;
+use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use conn::Conn;
+use net::Dialer;
+use prost::Message as _;
 use rustix::event::{Timespec, epoll};
-use std::fmt::Write as _;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use socket::Socket;
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -59,8 +63,13 @@ const READY_MAX: usize = 1024;
 const PREPARATION_TOKEN: u32 = u32::MAX;
 
 impl Pool {
-    /// Opens `count` connections, distributed over the endpoints, and waits for the HTTP/2 settings of the servers.
-    pub(crate) fn connect(endpoints: &[String], count: usize, timeout: Duration) -> Result<Self> {
+    /// Opens `count` connections, distributed over the endpoints, waits for the servers' HTTP/2 settings, and logs in.
+    pub(crate) fn connect(
+        endpoints: &[String],
+        credentials: &Credentials,
+        count: usize,
+        timeout: Duration,
+    ) -> Result<Self> {
         ensure!(!endpoints.is_empty() && count > 0, "there are no endpoints");
         // Set the timer slack to 1 ns. By default, Linux can fire a timer 50 us late, which would distort the latencies
         // of loads that send requests on a schedule, without waiting for responses.
@@ -77,36 +86,63 @@ impl Pool {
             full: vec![false; count],
             failed: Vec::new(),
         };
+        let addresses = endpoints
+            .iter()
+            .map(|endpoint| credentials.address(endpoint))
+            .collect::<Result<Vec<_>>>()?;
+        let is_secure = addresses.iter().any(|address| address.secure);
+        let dialer = if is_secure { credentials.dialer()? } else { Dialer::plain() };
         let deadline = Instant::now() + timeout;
         for number in 0..count {
-            let endpoint = &endpoints[number % endpoints.len()];
+            let address = &addresses[number % addresses.len()];
             let left = deadline.saturating_duration_since(Instant::now());
-            pool.add(endpoint, left).with_context(|| format!("connecting to {endpoint}"))?;
+            let socket = Socket::connect(address, &dialer, left.max(Duration::from_millis(1)));
+            pool.add(socket.with_context(|| format!("connecting to {address}"))?)?;
         }
         pool.flush();
         let mut events = Events::default();
-        while !pool.conns.iter().all(|conn| conn.has_settings) {
+        while let Some(waiting) = pool.conns.iter().position(|conn| !conn.has_settings) {
+            let address = &addresses[waiting % addresses.len()];
             let left = deadline.saturating_duration_since(Instant::now());
-            ensure!(!left.is_zero(), "a server does not respond within --dial-timeout");
+            ensure!(!left.is_zero(), "{address} does not respond within --dial-timeout");
+            if let Some(Failure { text, .. }) = &pool.conns[waiting].lost {
+                bail!(
+                    "{address}: {text}: check its scheme and port, and --cacert, --cert and --key"
+                );
+            }
             let ready = pool.wait(Some(left))?;
             for nth in 0..ready {
                 pool.receive(nth, &mut events);
             }
-            if let Some(lost) = pool.conns.iter().find_map(|conn| conn.lost.as_ref()) {
-                bail!("{}", lost.text);
-            }
             pool.flush();
+        }
+        if let Some((name, password)) = credentials.name_and_password() {
+            pool.log_in(name, password)?;
         }
         Ok(pool)
     }
 
-    fn add(&mut self, endpoint: &str, timeout: Duration) -> Result<()> {
-        let (address, socket) = connect(endpoint, timeout.max(Duration::from_millis(1)))?;
-        socket.set_nodelay(true)?;
-        socket.set_nonblocking(true)?;
+    /// All connections share one token. Compat: it is no error if authentication is disabled.
+    fn log_in(&mut self, name: &str, password: &str) -> Result<()> {
+        let request = AuthenticateRequest { name: name.into(), password: password.into() };
+        let token = match self.call(0, Method::Authenticate, &request.encode_to_vec()) {
+            Ok(response) => AuthenticateResponse::decode(&response[..])?.token,
+            Err(error) if error.text.ends_with("authentication is not enabled") => return Ok(()),
+            Err(error) => bail!("--user {name}: {}", error.text),
+        };
+        self.conns.iter_mut().for_each(|conn| conn.encoder.auth_token = Some(token.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn auth_token(&self) -> Option<&str> {
+        self.conns[0].encoder.auth_token.as_deref()
+    }
+
+    fn add(&mut self, socket: Socket) -> Result<()> {
+        let address = socket.tcp.peer_addr()?;
         let number = self.conns.len();
         let data = epoll::EventData::new_u64(number as u64);
-        epoll::add(&self.epoll, &socket, data, epoll::EventFlags::IN)?;
+        epoll::add(&self.epoll, &socket.tcp, data, epoll::EventFlags::IN)?;
         self.conns.push(Conn::new(socket, address.to_string()));
         self.mark_for_flush(number);
         Ok(())
@@ -218,7 +254,7 @@ impl Pool {
         conn.receive(&mut self.buffer, events);
         if conn.closed {
             // Otherwise the socket would always be ready. Removing it twice does no harm.
-            epoll::delete(&self.epoll, &conn.socket).ok();
+            epoll::delete(&self.epoll, &conn.socket.tcp).ok();
         }
         self.mark_for_flush(number);
     }
@@ -229,16 +265,16 @@ impl Pool {
             self.needs_flush[number] = false;
             let conn = &mut self.conns[number];
             let flushed = conn.flush();
-            let full = matches!(flushed, Ok(false));
+            let full = flushed.as_ref().is_err_and(conn::is_transient);
             if full != self.full[number] {
                 self.full[number] = full;
                 let mut flags = epoll::EventFlags::IN;
                 flags.set(epoll::EventFlags::OUT, full);
                 let data = epoll::EventData::new_u64(number as u64);
                 // This fails for lost connections, which need no events.
-                epoll::modify(&self.epoll, &conn.socket, data, flags).ok();
+                epoll::modify(&self.epoll, &conn.socket.tcp, data, flags).ok();
             }
-            if let Err(error) = flushed {
+            if !full && let Err(error) = flushed {
                 let mut events = Events::default();
                 conn.close(&error.to_string(), &mut events);
                 self.failed.extend(events.list().iter().filter_map(|event| match &event.kind {
@@ -307,24 +343,3 @@ impl Pool {
 
 /// The time limit of [`Pool::call`]. It is long because such a call can list all keys from a slow disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Connects to the first address of an endpoint that accepts the connection. The endpoint is `host:port`, optionally
-/// after `http://`. `timeout` applies to each address.
-fn connect(endpoint: &str, timeout: Duration) -> Result<(SocketAddr, TcpStream)> {
-    let host = endpoint.strip_prefix("http://").unwrap_or(endpoint).trim_end_matches('/');
-    if host.contains("://") {
-        let mut text = format!("{endpoint}: only http:// is supported");
-        if endpoint.starts_with("https:") {
-            write!(text, ", without TLS")?;
-        }
-        bail!(text);
-    }
-    let mut last_error = None;
-    for address in host.to_socket_addrs().with_context(|| format!("resolving {host}"))? {
-        match TcpStream::connect_timeout(&address, timeout) {
-            Ok(socket) => return Ok((address, socket)),
-            Err(error) => last_error = Some(error),
-        }
-    }
-    Err(last_error.with_context(|| format!("{host} has no address"))?.into())
-}

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::wire::event::Event;
+use std::net::TcpStream;
 
 /// A client connection, and its other end, which the test uses.
 struct Peer {
@@ -15,7 +16,8 @@ impl Peer {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (server, _) = listener.accept().unwrap();
-        let mut peer = Self { conn: Conn::new(socket, "server".into()), server };
+        let mut peer =
+            Self { conn: Conn::new(Socket { tcp: socket, tls: None }, "server".into()), server };
         peer.send_settings(settings);
         peer
     }
