@@ -23,10 +23,18 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The end of the year 9999, which means "no expiry" (RFC 5280, 4.1.2.5).
 const NEVER: Duration = Duration::from_secs(253_402_300_799);
 
+const HEADING: &str =
+    "# The key of a Quorate cluster. Whoever has this file can read and change all data.";
+const NEWEST_COMMENT: &str = "# Newest generation: ";
+
 const REMEDY: &str = "copy the file of `quorateutl cluster-key new` again";
 
 /// The generations of a cluster's CAs. All are trusted, and the first one signs. There is at least one.
-pub struct ClusterKey(Vec<Generation>);
+pub struct ClusterKey {
+    generations: Vec<Generation>,
+    /// The id of the generation that the last rotation has added, if the file records it.
+    pub newest: Option<String>,
+}
 
 struct Generation {
     id: String,
@@ -127,7 +135,7 @@ impl Generation {
 impl ClusterKey {
     /// Creates a key with one generation.
     pub fn new() -> Result<Self, Error> {
-        Ok(Self(vec![Generation::new().map_err(failed)?]))
+        Ok(Self { generations: vec![Generation::new().map_err(failed)?], newest: None })
     }
 
     /// Reads a file.
@@ -146,51 +154,61 @@ impl ClusterKey {
     pub fn parse(file: &[u8]) -> Result<Self, String> {
         let generations: Option<Vec<_>> =
             pem_blocks(file)?.chunks(4).map(Generation::parse).collect();
-        generations
+        let generations = generations
             .filter(|all| !all.is_empty())
-            .map(Self)
-            .ok_or_else(|| "this is no cluster key, or it is incomplete".to_owned())
+            .ok_or("this is no cluster key, or it is incomplete")?;
+        let text = String::from_utf8_lossy(&crate::decode_bom(file)?).into_owned();
+        let mut marked = generations
+            .iter()
+            .filter(|generation| text.contains(&format!("{NEWEST_COMMENT}{}", generation.id)));
+        // In a file that was joined from two, the comments do not show which generation is newer.
+        let newest = marked
+            .next()
+            .filter(|_| text.matches(HEADING).count() == 1)
+            .map(|generation| generation.id.clone());
+        Ok(Self { generations, newest })
     }
 
     /// Returns the content of the file.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        let generations = self.0.iter().map(|Generation { id, peer, client }| {
+        let generations = self.generations.iter().map(|Generation { id, peer, client }| {
             let [peer, client] =
                 [peer, client].map(|ca| certificate_pem(&ca.certificate) + &ca.key.serialize_pem());
             format!("\n# Generation {id}\n{peer}{client}")
         });
-        "# The key of a Quorate cluster. Whoever has this file can read and change all data.\n"
-            .to_owned()
-            + &String::from_iter(generations)
+        let newest = self.newest.iter().map(|id| format!("{NEWEST_COMMENT}{id}\n"));
+        format!("{HEADING}\n{}", String::from_iter(newest.chain(generations)))
     }
 
     /// Returns the ids of the generations, that of the signing one first.
     #[must_use]
     pub fn generations(&self) -> Vec<String> {
-        self.0.iter().map(|generation| generation.id.clone()).collect()
+        self.generations.iter().map(|generation| generation.id.clone()).collect()
     }
 
     /// Adds a generation that is trusted, but does not sign.
     pub fn add_generation(&mut self) -> Result<(), Error> {
-        self.0.push(Generation::new().map_err(failed)?);
+        self.generations.push(Generation::new().map_err(failed)?);
+        self.newest = self.generations().pop();
         Ok(())
     }
 
     /// Makes the last generation sign.
     pub fn switch_generation(&mut self) {
-        self.0.rotate_right(1);
+        self.generations.rotate_right(1);
     }
 
     /// Keeps only the generation that signs.
     pub fn drop_other_generations(&mut self) {
-        self.0.truncate(1);
+        self.generations.truncate(1);
+        self.newest.take_if(|newest| *newest != self.generations[0].id);
     }
 
     /// Returns the certificates of the CAs that a port trusts, as PEM.
     #[must_use]
     pub fn authorities(&self, port: PortKind) -> String {
-        self.0
+        self.generations
             .iter()
             .map(|generation| certificate_pem(&generation.authority(port).certificate))
             .collect()
@@ -226,7 +244,7 @@ impl ClusterKey {
             (usages, vec![KeyUsagePurpose::DigitalSignature]);
         // Python's strict verification needs these extensions.
         (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
-        let signing = &self.0[0];
+        let signing = &self.generations[0];
         let issuer =
             Issuer::new(authority_params(port, &signing.id)?, &signing.authority(port).key);
         Ok(params.signed_by(key, &issuer)?.pem())
@@ -247,7 +265,7 @@ mod tests {
         for file in [text.replace('\n', "\r\n").into_bytes(), utf16] {
             assert_eq!(ClusterKey::parse(&file).unwrap().to_pem(), text);
         }
-        let swapped = [&key.0[0].client, &key.0[0].peer]
+        let swapped = [&key.generations[0].client, &key.generations[0].peer]
             .map(|ca| certificate_pem(&ca.certificate) + &ca.key.serialize_pem())
             .concat();
         for invalid in ["", &text[..text.len() - 40], &key.authorities(PortKind::Client), &swapped]

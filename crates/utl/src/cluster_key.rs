@@ -1,5 +1,7 @@
 //! `cluster-key`: creates and rotates the key file of a cluster, and signs certificates with it.
 
+mod rotation;
+
 use crate::new_files;
 use cli::{Call, Command, Exit, Flag, path};
 use net::{ClusterKey, Holder, PortKind};
@@ -27,9 +29,10 @@ pub(crate) static CLUSTER_KEY: Command = Command::group(
             .details("They are for etcd and for earlier releases. Name all host names and addresses of the member.")
             .examples(&["cluster-key member cluster.pem 10.0.0.3 --out m3 # also prints the flags"])
             .flags(CERTIFICATE_FLAGS),
-        &Command::leaf(add, "add", "<key-file>", "Starts a rotation: adds a generation that is trusted, but does not sign").takes_one_argument(),
-        &Command::leaf(switch, "switch", "<key-file>", "Continues a rotation: makes the other generation sign").takes_one_argument(),
-        &Command::leaf(finish, "finish", "<key-file>", "Ends a rotation: keeps only the generation that signs").takes_one_argument(),
+        &rotation::ADD,
+        &rotation::SWITCH,
+        &rotation::FINISH,
+        &rotation::ABANDON,
     ],
 )
 .only_in_quorate();
@@ -119,67 +122,4 @@ fn member(call: &mut Call) -> Result<(), Exit> {
     }
     save(call, &files)?;
     call.io.print(flags.join(" ") + "\n")
-}
-
-fn add(call: &mut Call) -> Result<(), Exit> {
-    rotate(
-        call,
-        false,
-        ClusterKey::add_generation,
-        "Then renew the files of all clients with `cluster-key client --replace`, and run `cluster-key switch`.",
-    )
-}
-
-fn switch(call: &mut Call) -> Result<(), Exit> {
-    let switch = |key: &mut ClusterKey| {
-        key.switch_generation();
-        Ok(())
-    };
-    rotate(
-        call,
-        true,
-        switch,
-        "Then renew the files of all clients again, and run `cluster-key finish`.",
-    )
-}
-
-fn finish(call: &mut Call) -> Result<(), Exit> {
-    let finish = |key: &mut ClusterKey| {
-        key.drop_other_generations();
-        Ok(())
-    };
-    rotate(
-        call,
-        true,
-        finish,
-        "Then renew the files of all clients a last time, and restart the members in turn.",
-    )
-}
-
-fn rotate(
-    call: &mut Call,
-    needs_two: bool,
-    change: impl FnOnce(&mut ClusterKey) -> Result<(), net::Error>,
-    next_step: &str,
-) -> Result<(), Exit> {
-    let path = path(&call.args[0]);
-    let mut key = ClusterKey::read(&path).map_err(failed)?;
-    match (key.generations().len() > 1, needs_two) {
-        (true, false) => {
-            return Err(Exit::error(
-                "a rotation is in progress: continue with `cluster-key switch` or `cluster-key finish`",
-            ));
-        }
-        (false, true) => {
-            return Err(Exit::error(
-                "no rotation is in progress: start one with `cluster-key add`",
-            ));
-        }
-        _ => change(&mut key).map_err(failed)?,
-    }
-    new_files::replace(&path, &key.to_pem())?;
-    call.io.print(format!(
-        "Generations: {}. The first one signs.\nCopy the file to all members, and check with `quoratectl doctor` that all have these generations. It lists them unless there is only one.\n{next_step}\n",
-        key.generations().join(", ")
-    ))
 }
