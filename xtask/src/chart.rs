@@ -69,9 +69,9 @@ fn read(page: &str) -> Result<Figures<'_>> {
 const WIDTH: f64 = 820.0;
 const BARS_LEFT: f64 = 360.0;
 /// The length of etcd's bars.
-const ETCD_WIDTH: f64 = 240.0;
+const ETCD_WIDTH: f64 = 160.0;
 /// The maximum length of Quorate's bars, relative to etcd's.
-const RATIO_MAX: f64 = 1.4;
+const RATIO_MAX: f64 = 2.1;
 const HEADER_HEIGHT: f64 = 48.0;
 const ROW_HEIGHT: f64 = 42.0;
 const FOOTER_HEIGHT: f64 = 8.0;
@@ -150,7 +150,7 @@ mod tests {
 
     const TABLE: &str = "# Page\n\n## At a glance\n\nWords.\n\n\
         | less is better | unit | quorate | etcd |\n|---|---|---:|---:|\n\
-        | a & b | ms | 1.5 | 1,000 |\n| c | MiB | 3 | 2 |\n\n| another | table |\n";
+        | a & b | ms | 1.5 | 1,000 |\n| c | MiB | 5 | 2 |\n\n| another | table |\n";
 
     #[test]
     fn the_first_table_below_the_heading_is_read() {
