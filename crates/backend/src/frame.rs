@@ -232,6 +232,10 @@ impl FrameBuilder {
         let crc = crc32c::crc32c_append(crc, &trailer[..CRC]);
         trailer[CRC..].copy_from_slice(&crc.to_le_bytes());
         bytes.extend_from_slice(&trailer);
+        // A failed transaction does not use its reservation, and the limit of the overlay counts only lengths.
+        if bytes.capacity() / 2 > bytes.len() {
+            bytes.shrink_to_fit();
+        }
         self.records = 0;
         self.crcs.clear();
         bytes
@@ -480,6 +484,14 @@ mod tests {
     use crate::testing::{FIRST_FRAME, TestStore};
     use std::path::Path;
     use vfs::{Fs as _, OpenMode, Operation};
+
+    #[test]
+    fn a_frame_does_not_keep_an_unused_reservation() {
+        let mut frame = FrameBuilder::new();
+        frame.reserve(1 << 20);
+        let bytes = frame.finish(FrameKind::Commit, 0, 0, 0, RaftPosition::default());
+        assert!(bytes.capacity() <= 2 * bytes.len());
+    }
 
     #[test]
     fn a_scan_exceeds_the_read_size_only_for_a_larger_frame() {
