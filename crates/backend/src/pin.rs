@@ -9,7 +9,7 @@ use crate::footer::Footer;
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::shared::{Shared, Slot, UnwrittenFrame};
-use crate::{KeyValue, Liveness, Revision, RevisionKey, record};
+use crate::{KeyValue, Liveness, RevisionKey, record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -128,24 +128,6 @@ impl Pin {
         Ok(false)
     }
 
-    /// Skips the rest of the scan's present file, and returns true, if its footer shows only revisions below `wanted`.
-    ///
-    /// # Errors
-    /// Disk errors.
-    #[doc(hidden)]
-    pub fn skip_file_below(&self, scan: &mut PinScan, wanted: Revision) -> crate::Result<bool> {
-        let Some((file, _)) = self.files.get(scan.file) else { return Ok(false) };
-        if scan.last_revision.is_none_or(|(of_file, _)| of_file != scan.file) {
-            let footer = Footer::read(&*file.file, file.name.first, file.file.len()?)?;
-            scan.last_revision = Some((scan.file, footer.map(|footer| footer.last_revision)));
-        }
-        let skips = matches!(scan.last_revision, Some((_, Some(last))) if last < wanted);
-        if skips {
-            (scan.file, scan.offset) = (scan.file + 1, 0);
-        }
-        Ok(skips)
-    }
-
     /// Passes the key and the length of the value of each live revision to `visit`, in ascending order. Reads only the
     /// footer of a file, if it has an intact one.
     ///
@@ -251,6 +233,4 @@ pub struct PinScan {
     offset: u64,
     /// Index of the next frame in the overlay.
     overlay_index: usize,
-    /// The file whose footer was read last, and its highest revision if it has a footer.
-    last_revision: Option<(usize, Option<Revision>)>,
 }

@@ -54,9 +54,7 @@ limits::limit! {
     pub(crate) const HASH_STEP_KEYS: usize = 1000, random_min 1;
 }
 
-/// Bytes after which [`HashJob::run`] checks whether it can skip the rest of a file.
-const RUN_STEP_BYTES: u64 = 8 << 20;
-/// From this average size on, records take less than half of the time per byte, so a step reads twice as much.
+/// From this average size on, the work for each record hardly counts, so a step reads twice as much.
 const LARGE_RECORD_BYTES: usize = 4 << 10;
 
 /// A hash computation in progress.
@@ -140,7 +138,7 @@ impl HashJob {
     /// Computes the whole hash at once.
     pub(crate) fn run(mut self, liveness: &dyn Liveness) -> Result<KeyHash> {
         loop {
-            if let Some(hash) = self.step(RUN_STEP_BYTES, Some(liveness))? {
+            if let Some(hash) = self.step(u64::MAX, Some(liveness))? {
                 return Ok(hash);
             }
         }
@@ -167,11 +165,6 @@ impl HashJob {
             }
             Stage::Scan(scan, kept) => {
                 let Parameters { compact_revision, revision, .. } = self.parameters;
-                let wanted =
-                    kept.first().unwrap_or(Revision { main: compact_revision + 1, sub: 0 });
-                if compact_revision > 0 && self.pin.skip_file_below(scan, wanted)? {
-                    return Ok(None);
-                }
                 let bytes = bytes.saturating_mul(if self.has_large_records { 2 } else { 1 });
                 let (hash, mut records, mut record_bytes) = (&mut self.hash, 0, 0);
                 let scanned = self.pin.scan_with_index(scan, bytes, liveness, |key, value| {
@@ -249,11 +242,6 @@ impl Runs {
 }
 
 impl Merge {
-    /// Returns the lowest revision that `has` has not passed.
-    fn first(&self) -> Option<Revision> {
-        self.next.peek().map(|Reverse((revision, ..))| *revision)
-    }
-
     /// Returns true if the runs contain `revision`. Must be called with ascending revisions.
     fn has(&mut self, revision: Revision) -> bool {
         while let Some(mut first) = self.next.peek_mut() {

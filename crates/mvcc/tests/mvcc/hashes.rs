@@ -1,4 +1,4 @@
-//! Hashes of keys that were deleted or replaced after a compaction.
+//! Hashes of keys that were deleted after a compaction.
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
 use crate::common::Member;
@@ -66,32 +66,4 @@ fn a_compaction_reads_its_records_once_and_no_later_ones() {
         disk.recorded().into_iter().filter(|access| access.operation == vfs::Operation::Read);
     let read: usize = reads.map(|access| access.bytes).sum();
     assert!((2_000_000..2_500_000).contains(&read), "{read} bytes");
-}
-
-#[test]
-fn a_hash_reads_no_file_whose_records_were_all_replaced() {
-    let fs = MemFs::new();
-    let (mut member, mut model) = (Member::open(&fs), Model::default());
-    let mut put = |member: &mut Member, key: usize, value: &str| {
-        member.put(&key.to_string(), value);
-        model.put(
-            Revision { main: model.revision + 1, sub: 0 },
-            key.to_string().as_bytes(),
-            value.as_bytes(),
-            0,
-        );
-    };
-    (0..60).for_each(|key| put(&mut member, key, &"v".repeat(1500)));
-    member.compact(61).unwrap();
-    member.finish_compaction();
-    (0..60).filter(|key| *key != 31).for_each(|key| put(&mut member, key, "new"));
-    member.shrink();
-    for revision in 62..=model.revision {
-        let found = member.views.latest().hash_by_revision(revision).unwrap().hash;
-        assert_eq!(found, model.hash(61, revision, false), "{revision}");
-    }
-    fs.record();
-    member.views.latest().hash_by_revision(model.revision).unwrap();
-    let read: usize = fs.recorded().iter().map(|access| access.bytes).sum();
-    assert!((1500..60_000).contains(&read), "{read} bytes were read");
 }
