@@ -2,7 +2,8 @@
 //!
 //! The server, the clients and the proxies use this crate for all their connections. The types of the TLS library are
 //! not part of the interface: other crates use a connection as a [`Stream`]. [`Address`] and [`TlsOptions`] contain the
-//! settings of the user, from which a [`Listener`] or a [`Dialer`] is created.
+//! settings of the user, from which a [`Listener`] or a [`Dialer`] is created. Only the load generator takes rustls's
+//! settings from a dialer, for its own sockets.
 //!
 //! rustls performs the handshake. `verify.rs` and `chain.rs` verify certificates as Go does, so that certificates that
 //! work with etcd are accepted. The files of certificates, keys, trusted CAs and revocation lists are read again for

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 /// The priority of a thread for long work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
-    /// The same as that of requests, for work that restores redundancy or for which a client waits.
+    /// The same as that of requests, for work that must not fall behind, such as a snapshot.
     Normal,
     /// The number to add to the thread's nice value, see nice(1). The sum is clamped to the range 0 to 19.
     Nice(i32),

@@ -30,7 +30,7 @@ limits::limit! {
     /// Bytes in each part of a store stream. Each part wakes several threads.
     const STREAM_PART_BYTES: usize = 256 << 10, random_min 1 << 10;
     /// Maximum number of buffers of a backup or snapshot that wait to be sent; then its writer waits.
-    const IMAGE_PARTS_MAX: usize = 8, random_min 1;
+    const IMAGE_BUFFERS_MAX: usize = 8, random_min 1;
     /// Time after which a backup fails if its client reads nothing. Until then, the backup keeps a thread and the disk
     /// space of replaced files. The time is long, because a slow client opens its HTTP/2 window only in large steps.
     const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(600), random_min Duration::from_secs(60);
@@ -102,7 +102,7 @@ impl ImageStream {
     /// Starts the thread that writes the image, and waits until the thread has computed the size.
     async fn of(mut image: Image, metrics: Arc<Metrics>) -> io::Result<Self> {
         let (size_sender, size) = oneshot::channel();
-        let (parts_sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
+        let (parts_sender, parts) = mpsc::channel(IMAGE_BUFFERS_MAX.get());
         let buffer_bytes = PARTS_PER_BUFFER * IMAGE_PART_BYTES.get();
         let write = move || {
             let open_image = OpenImage::new(&metrics);
@@ -129,7 +129,7 @@ impl ImageStream {
     /// Starts the thread that writes the image as a store stream. Its size is an estimate.
     fn store_stream(mut image: Image, shared: &Shared, compresses: bool) -> Self {
         let (bytes, metrics) = (shared.usage().in_use_bytes(), Arc::clone(&shared.metrics));
-        let (sender, parts) = mpsc::channel(IMAGE_PARTS_MAX.get());
+        let (sender, parts) = mpsc::channel(IMAGE_BUFFERS_MAX.get());
         let mut out = PartWriter::new(STREAM_PART_BYTES.get(), sender);
         background::start_with_priority(Priority::Normal, "image", move || {
             let open_image = OpenImage::new(&metrics);
@@ -318,7 +318,7 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_a_backup_stream_stops_its_thread() {
-        let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_PARTS_MAX.set(1));
+        let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_BUFFERS_MAX.set(1));
         let single = SingleMember::start(Config::default());
         let image = || single.member.with_machine(|machine| machine.image());
         let metrics = Arc::<Metrics>::default();
@@ -339,7 +339,7 @@ mod tests {
     async fn a_backup_that_is_not_read_stops_its_thread_and_ends_with_an_error() {
         let (_dir, running) =
             MockMember::start(|_, _| (404, Vec::new())).start_real_follower().await;
-        let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_PARTS_MAX.set(1));
+        let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_BUFFERS_MAX.set(1));
         let _timeout = BACKUP_STALL_TIMEOUT.set(Duration::from_millis(1));
         let mut single = SingleMember::start(Config::default());
         let server = single.handle(&running);
@@ -384,7 +384,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_backup_is_sent_in_parts_of_the_maximum_size() {
-        let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_PARTS_MAX.set(2));
+        let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_BUFFERS_MAX.set(2));
         let mut single = SingleMember::start(Config::default());
         single.put("key", &"value".repeat(2000));
         let image = || single.member.with_machine(|machine| machine.image());
@@ -436,7 +436,7 @@ mod tests {
     /// Without the error, the client would keep an incomplete backup.
     #[tokio::test]
     async fn a_backup_ends_with_an_error_if_the_store_cannot_be_read() {
-        let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_PARTS_MAX.set(1));
+        let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_BUFFERS_MAX.set(1));
         let disk = MemFs::new();
         let config = Config { data_dir: "/data".into(), ..Config::default() };
         let mut single = SingleMember::start_on(Arc::new(disk.clone()), config);

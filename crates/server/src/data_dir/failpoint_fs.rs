@@ -160,11 +160,11 @@ impl File for FailpointFile {
         self.file.try_lock()
     }
 
-    /// Releases the disk space of the file in the background, if the file was removed and is large.
     fn evict(&self) {
         self.file.evict();
     }
 
+    /// Releases the disk space of the file in the background, if the file was removed and is large.
     fn free(&self) {
         self.file.free();
     }
