@@ -15,6 +15,10 @@ use std::hint::black_box;
 use std::path::Path;
 use std::process::ExitCode;
 
+/// The server's allocator. With that of the C library, a count varies by 2 % with the length of the folder's name.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [name, folder] = &arguments[..] else {
