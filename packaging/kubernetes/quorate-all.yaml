@@ -1342,6 +1342,17 @@ spec:
       for: 30m
       labels:
         severity: warning
+    - alert: quorateCertificateExpires
+      annotations:
+        description: A {{ $labels.holder }} certificate at {{ $labels.instance }} in
+          {{ $labels.job }} expires soon. `quoratectl doctor` names the file or the
+          client.
+        summary: A certificate expires within two weeks.
+      expr: quorate_certificate_expiry_timestamp_seconds{namespace="default",job="quorate-peers"}
+        - time() < 14 * 86400
+      for: 1h
+      labels:
+        severity: warning
     - alert: quorateRepairWaits
       annotations:
         description: '{{ $labels.instance }} in {{ $labels.job }} cannot repair its

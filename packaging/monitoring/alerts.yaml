@@ -313,6 +313,17 @@ groups:
             {{ $labels.instance }} in {{ $labels.job }} may be unable to take over the backup, or to delete its old
             objects. It logs the reason in the line "failed to write the backup".
 
+      - alert: quorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds{job=~".*(etcd|quorate).*"} - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate expires within two weeks.
+          description: >-
+            A {{ $labels.holder }} certificate at {{ $labels.instance }} in {{ $labels.job }} expires soon.
+            `quoratectl doctor` names the file or the client.
+
       - alert: quorateRepairWaits
         expr: quorate_repair_waiting{job=~".*(etcd|quorate).*"} == 1
         for: 5m

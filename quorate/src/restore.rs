@@ -18,7 +18,7 @@ pub static RESTORE: Command = Command::leaf(
 )
 .details(
     "For several members, run the command once for each member, with the same file or --point, and the same\n\
-     --initial-cluster.",
+     --initial-cluster. For a cluster from `quorateutl prepare`, use `quorateutl recover` instead.",
 )
 .examples(&["restore backup.db --data-dir /var/lib/quorate # a cluster with one member",
 "restore --from s3://backups/prod --to-time 14:05 --dry-run # prints the value for --point"])

@@ -223,11 +223,21 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "worst-day",
+        property: "50 random sequences of the procedures for a prepared cluster keep its data and settings",
+        duration: "10 min",
+        steps: &[
+            "QUORATE_SEEDS=0..25 ./test -p quorate-process production::sequences",
+            "QUORATE_SEEDS=25..50 ./test -p quorate-process production::sequences",
+        ],
+    },
+    Long {
         name: "patroni",
         property: "Patroni keeps each new primary of PostgreSQL through ten rolling restarts of the members",
         duration: "4 min",
         steps: &[
             "scripts/prepare patroni && cargo build --release -p quorate",
+            "/usr/bin/python3 tests/interop/patroni_prepared.py target/release/quorate",
             "/usr/bin/python3 tests/interop/patroni.py --restarts target/release/quorate 10",
         ],
     },

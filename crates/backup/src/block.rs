@@ -56,6 +56,9 @@ pub(crate) struct Header {
     /// The number of keys when the block was written.
     #[prost(int64, tag = "14")]
     pub key_count: i64,
+    /// See [`lineage::History::beginning`]. It distinguishes clusters with equal ids.
+    #[prost(message, optional, tag = "15")]
+    pub beginning: Option<lineage::History>,
 }
 
 /// The time at which the writer's member had applied an entry, and the revision after it.

@@ -6,6 +6,7 @@ use crate::name::Name;
 use crate::peers::{Peers, Report};
 use crate::{Position, Settings, millis};
 use apply::{Image, StateMachine};
+use lineage::History;
 use mvcc::{KeyRange, Read as _};
 use parking_lot::{Mutex, MutexGuard};
 use raftpb::Entry;
@@ -44,6 +45,17 @@ pub struct Status {
     pub failures: u64,
     /// The reason for the last of them, if it is recent.
     pub last_error: String,
+    /// Describes an earlier backup in the target on which an operator must decide.
+    pub conflict: Option<String>,
+}
+
+/// The backup of an earlier cluster that this one would hide, or whose encryption it would end.
+#[derive(Clone)]
+pub(crate) struct Conflict {
+    /// The conflict ends when this object is gone.
+    pub object: Name,
+    pub text: String,
+    pub stops_uploads: bool,
 }
 
 /// The state after a batch of entries.
@@ -81,6 +93,8 @@ pub(crate) struct State {
     pub claimed_until: Duration,
     /// The base from which this member's writer would restore the newest state.
     pub base: Option<Name>,
+    pub history: History,
+    pub conflict: Option<Conflict>,
     in_doubt_since: Option<Duration>,
     failures: u64,
     last_error: Option<(Duration, String)>,
@@ -214,6 +228,11 @@ impl Feed {
         state.confirmed_at = state.confirmed_at.max(is_confirmed.then_some(started));
     }
 
+    /// Receives the member's present history.
+    pub fn set_history(&self, history: History) {
+        self.lock().history = history;
+    }
+
     /// Returns this member's reply to a peer's poll.
     pub fn report(&self) -> Report {
         let location =
@@ -245,6 +264,7 @@ impl Feed {
             saved_index: state.saved.max(state.saved_by_peers),
             is_writing: state.is_writing(now),
             failures: state.failures,
+            conflict: state.conflict.as_ref().map(|conflict| conflict.text.clone()),
             last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }
     }

@@ -29,6 +29,7 @@ struct Member {
     process: Option<(Arc<Feed>, Writer)>,
     id: u64,
     cluster_id: u64,
+    waits_for_restore: bool,
     /// The error of the member's clock, in milliseconds.
     clock_error: Arc<AtomicI64>,
 }
@@ -58,6 +59,7 @@ impl Member {
             process: None,
             id: 1,
             cluster_id: 1,
+            waits_for_restore: false,
             clock_error: Arc::default(),
         }
     }
@@ -143,6 +145,7 @@ impl Site {
             cluster_id: member.cluster_id,
             name: "m".into(),
             min_lease_ttl: 1,
+            waits_for_restore: member.waits_for_restore,
         };
         let random = (self.clock.load(Relaxed) << 8) + (member.id << 48);
         member.process =

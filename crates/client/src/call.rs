@@ -114,7 +114,7 @@ impl Caller {
 
     /// The part of [`unary`](Caller::unary) that is compiled only once, because it does not depend on the message
     /// types. `frame` is the encoded request with its gRPC prefix. The returned response has no prefix.
-    fn send(&self, method: Method, frame: Bytes) -> Boxed<'_, Result<Bytes>> {
+    pub(crate) fn send(&self, method: Method, frame: Bytes) -> Boxed<'_, Result<Bytes>> {
         boxed(async move {
             let code = Code::ResourceExhausted;
             let length = frame.len() - grpc::PREFIX_LEN;

@@ -28,7 +28,16 @@ impl Download {
         path: &'static str,
         request: &Q,
     ) -> Result<Download> {
-        let (caller, request) = (caller.clone(), encode(request)?);
+        Self::send(caller, path, encode(request)?).await
+    }
+
+    /// `request` is encoded, and has its gRPC prefix.
+    pub(crate) async fn send(
+        caller: &Caller,
+        path: &'static str,
+        request: Bytes,
+    ) -> Result<Download> {
+        let caller = caller.clone();
         let call = Some(caller.send_download(path, request.clone()).await?);
         Ok(Download { caller, path, request, call, can_repeat: true })
     }
@@ -39,7 +48,7 @@ impl Download {
         self.next_bytes().await?.map(decode).transpose()
     }
 
-    async fn next_bytes(&mut self) -> Result<Option<Bytes>> {
+    pub(crate) async fn next_bytes(&mut self) -> Result<Option<Bytes>> {
         loop {
             let call = match &mut self.call {
                 Some(call) => call,

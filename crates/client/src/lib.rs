@@ -51,6 +51,7 @@ mod config;
 #[cfg(feature = "yaml")]
 mod config_file;
 mod download;
+mod encoded;
 mod error;
 mod explore;
 mod keep_alive;
@@ -76,6 +77,8 @@ mod watch;
 pub use cache::Cache;
 pub use client::Client;
 pub use config::{Config, Tls};
+#[doc(hidden)]
+pub use encoded::EncodedResponses;
 pub use error::{Error, Result};
 pub use explore::Search;
 pub use keep_alive::KeepAlive;

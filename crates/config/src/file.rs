@@ -85,7 +85,7 @@ pub(super) fn read_file(path: &Path) -> Result<RawSettings, FlagError> {
 }
 
 /// Parses the text of a configuration file. `path` is the path of the file, for messages.
-pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
+pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
     let syntax_error = |reason: &dyn std::fmt::Display| {
         // Text copied from web pages may contain no-break spaces, which look like ordinary spaces.
         let line = text.lines().position(|line| line.contains(":\u{a0}"));
@@ -309,8 +309,7 @@ fn read_map(
                 Some(key) => format!("did you mean {key}?"),
                 None => "no setting has this name".to_owned(),
             };
-            let message = "unknown key in the configuration file; ignored";
-            collected.notes.push(Note { message, setting: key_path, reason });
+            collected.notes.push(Note { message: Note::UNKNOWN_KEY, setting: key_path, reason });
         }
     }
     Ok(())

@@ -48,6 +48,8 @@ mod values;
 pub use check::{Http2Limits, ServerSettings, check, options};
 pub use client_api::{Access, AuditSettings, ConsoleSettings, Tracing};
 pub use error::{ConfigError, FlagError, Phase};
+#[doc(hidden)]
+pub use file::parse as parse_file;
 pub use gates::Gates;
 pub use help::help;
 pub use logger as log;

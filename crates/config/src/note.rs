@@ -12,6 +12,8 @@ pub struct Note {
 }
 
 impl Note {
+    pub(super) const UNKNOWN_KEY: &str = "unknown key in the configuration file; ignored";
+
     /// Creates a note about a flag. `flag` is its name without the leading `--`.
     pub(super) fn new(message: &'static str, flag: &str, reason: String) -> Self {
         Self { message, setting: format!("--{flag}"), reason }

@@ -6,6 +6,7 @@
 
 use super::error::FlagError;
 use super::kind::Kind;
+use super::note::Note;
 use super::old_flags::OLD_FLAGS;
 use super::raw_settings::{AnyFlag, CollectedSettings, RawSettings};
 use super::secrets::{redact, redact_args};
@@ -54,7 +55,21 @@ pub fn parse<T: Into<OsString>>(
     let path_in_env = path_in_env.transpose()?.map(|path| normalize::path(&path).into_owned());
     let path_in_args = collected.flags.get(&Flag::ConfigFile).filter(|path| !path.is_empty());
     match path_in_args.or(path_in_env.as_ref()).filter(|path| !path.is_empty()) {
-        Some(path) => file::read_file(Path::new(path)),
+        Some(path) => file::read_file(Path::new(path)).map(|mut raw| {
+            let is_on = |value: &str| go::parse_bool(value).unwrap_or(false);
+            let is_forced =
+                collected.flags.get(&Flag::ForceNewCluster).is_some_and(|value| is_on(value))
+                    || env
+                        .get("ETCD_FORCE_NEW_CLUSTER")
+                        .is_some_and(|value| is_on(&value.to_string_lossy()));
+            if is_forced && !raw.is_on(Flag::ForceNewCluster) {
+                let reason = format!(
+                    "--config-file replaces all flags: add `force-new-cluster: true` to {path}"
+                );
+                raw.notes.push(Note::no_effect("--force-new-cluster".to_owned(), &reason));
+            }
+            raw
+        }),
         None => {
             // If the user has set a log format or a logger, the next steps must not log Quorate's sentences for
             // terminals. They log JSON, even with `--log-format=console`: `log::configure` applies the value later.

@@ -20,7 +20,7 @@ use std::fmt;
 pub struct RawSettings {
     values: BTreeMap<Flag, String>,
     file: Option<FileSettings>,
-    notes: Vec<Note>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl fmt::Debug for RawSettings {

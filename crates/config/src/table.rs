@@ -180,6 +180,12 @@ flags! {
         "Members to start the cluster with, as name=url,name=url";
     InitialClusterState: Choice(&["new", "existing", "auto"]), "initial-cluster-state" = "new",
         "'new', 'existing', or 'auto' to detect which applies";
+    InitialSnapshot: Path, "initial-snapshot" = "",
+        "With 'auto', the data of a new cluster";
+    WaitForRestore: Switch, "wait-for-restore" = "false",
+        "With 'auto', create no cluster beside a backup";
+    StayRemoved: Switch, "stay-removed" = "false",
+        "With 'auto', do not rejoin after `member remove`";
     InitialClusterToken: Exact, "initial-cluster-token" = "etcd-cluster",
         "Unique token of the new cluster";
     AdvertiseClientUrls: Urls, "advertise-client-urls" = "http://localhost:2379",

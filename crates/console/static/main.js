@@ -4,7 +4,7 @@ import { button, el, fill, keepFocus } from "./dom.js";
 import { call } from "./api.js";
 import { dialog } from "./dialog.js";
 import { health, lostQuorum, readCluster } from "./members.js";
-import { logIn, logOut, setLoginDialog, user } from "./session.js";
+import { logIn, logOut, setLoginDialog, setOperator, user } from "./session.js";
 import { askForPassword } from "./login.js";
 import { nameText } from "./bytes.js";
 import { repeat } from "./timer.js";
@@ -178,8 +178,10 @@ async function showUser() {
   const element = document.getElementById("user");
   if (user()) fill(element, el("span", null, user()), button("Log out", logOut, { class: "quiet" }));
   else {
-    const { enabled } = await call("auth/status").catch(() => ({}));
-    fill(element, enabled && button("Log in", () => logIn().then(reopen, () => {}), { class: "quiet" }));
+    const { enabled, operator } = await call("auth/status").catch(() => ({}));
+    setOperator(operator);
+    fill(element, operator ?? (enabled && button("Log in", () => logIn().then(reopen, () => {}), { class: "quiet" })));
+    if (operator) await loadRights();
   }
 }
 

@@ -10,6 +10,14 @@ let login = null;
 /** @type {() => Promise<void>} */
 let askForPassword;
 
+/** The user of `quoratectl console`, which adds its own credentials to all calls; otherwise `undefined`. */
+let operator;
+
+/** @param {string | undefined} name */
+export function setOperator(name) {
+  operator = name;
+}
+
 /** Returns the token of the user, or an empty text. */
 export function token() {
   return session?.token ?? "";
@@ -17,7 +25,7 @@ export function token() {
 
 /** Returns the name of the user, or an empty text. */
 export function user() {
-  return session?.name ?? "";
+  return session?.name ?? operator ?? "";
 }
 
 /**
@@ -38,6 +46,7 @@ export function logOut() {
 
 /** Lets the user log in, unless another call has already replaced the rejected token. */
 export function logIn(rejected = token()) {
+  if (operator !== undefined) return Promise.reject(new Error("Start `quoratectl console` again, with --user or with a certificate."));
   if (token() !== rejected) return Promise.resolve();
   login ??= askForPassword().finally(() => { login = null; });
   return login;

@@ -18,6 +18,9 @@ pub const FROM: Flag = Flag::text("from", "continuous backup: a folder or s3://b
 pub const TIMELINE: Flag = Flag::text("timeline", "history to use, if the backup has several");
 pub const PRIVATE_KEY_FILE: Flag = Flag::text("private-key-file", "key of an encrypted backup");
 
+/// The folder of the store, within the directory of [`Selection::replay_temporarily`].
+pub const TEMPORARY_STORE: &str = "store";
+
 pub static BACKUP: Command = Command::group(
     "backup",
     "Lists and checks continuous backups",
@@ -124,7 +127,7 @@ fn keygen(call: &mut Call) -> Result<(), Exit> {
     call.io.print(public + "\n")
 }
 
-pub(crate) fn terminal_progress() -> impl FnMut(u64, u64) {
+pub fn terminal_progress() -> impl FnMut(u64, u64) {
     let mut line = Progress::new();
     move |done, total| {
         line.show(|| format!("reading the backup: {} of {} MiB", done >> 20, total >> 20))
@@ -145,25 +148,27 @@ pub struct Selection {
 impl Selection {
     /// Returns `None` without `--from`. `time` and `revision` are names of flags.
     pub fn from_flags(call: &Call, time: &str, revision: &str) -> Result<Option<Self>, Exit> {
-        if call.optional_text(FROM.name)?.is_none() {
+        let Some(location) = call.optional_text(FROM.name)? else {
             return reject_flags(call, &[TIMELINE.name, PRIVATE_KEY_FILE.name], "requires --from")
                 .map(|()| None);
-        }
-        let goal = if call.is_set(time) {
+        };
+        Self::new(call, location, Self::goal(call, time, revision)?).map(Some)
+    }
+
+    /// Reads the flags with the names `time` and `revision`.
+    pub fn goal(call: &Call, time: &str, revision: &str) -> Result<Goal, Exit> {
+        Ok(if call.is_set(time) {
             reject_flags(call, &[revision], &format!("cannot be combined with --{time}"))?;
             Goal::Time(time_flag(call, time)?.timestamp_millis())
         } else if call.is_set(revision) {
             Goal::Revision(call.number(revision))
         } else {
             Goal::Newest
-        };
-        Self::new(call, goal).map(Some)
+        })
     }
 
-    /// Reads `--from`, `--timeline` and `--private-key-file`.
-    pub(crate) fn new(call: &Call, goal: Goal) -> Result<Self, Exit> {
-        let location =
-            call.optional_text(FROM.name)?.ok_or_else(|| Exit::bad_args("--from is required"))?;
+    /// Reads `--timeline` and `--private-key-file`.
+    pub fn new(call: &Call, location: &str, goal: Goal) -> Result<Self, Exit> {
         let target = backup::open(location, warn)
             .map_err(|error| Exit::bad_flag_value(format!("--from: {error}")))?;
         let timeline = call
@@ -244,7 +249,7 @@ impl Selection {
         })?;
         *directory() = Some(dir.path().to_owned());
         let replay = tokio::task::spawn_blocking(move || {
-            Ok((self.replay(&dir.path().join("store"), &mut progress)?, dir))
+            Ok((self.replay(&dir.path().join(TEMPORARY_STORE), &mut progress)?, dir))
         });
         replay.await.map_err(|error| Exit::from_error(&error))?
     }

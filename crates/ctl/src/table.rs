@@ -8,6 +8,7 @@
 
 mod additional;
 mod cluster;
+mod console;
 mod explore;
 mod keys;
 mod rehearse;
@@ -67,6 +68,7 @@ pub static ROOT: Command = {
             &explore::SEARCH,
             &explore::UNDO,
             &rehearse::REHEARSE,
+            &console::CONSOLE,
         ],
     );
     root.flags = GLOBAL;

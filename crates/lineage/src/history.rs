@@ -106,6 +106,15 @@ impl History {
         })
     }
 
+    /// Returns only the facts about the first committed entries. They are short, and stay true after `--force-new-cluster`.
+    #[must_use]
+    pub fn beginning(&self) -> Self {
+        let first =
+            self.terms.iter().find(|(_, facts)| facts.mark.is_some() && facts.high.is_some());
+        let terms = first.map(|(term, facts)| (*term, Term { high: facts.low, ..*facts }));
+        Self { origin: self.origin, terms: terms.into_iter().collect(), ..Self::default() }
+    }
+
     /// Returns true if the log has started with the data of a backup.
     #[must_use]
     pub fn is_restored(&self) -> bool {

@@ -67,6 +67,10 @@ fn params(
     end: SystemTime,
 ) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(hosts)?;
+    // By default, the number follows from the public key, which a renewal keeps.
+    let mut serial = [1; 16];
+    getrandom::fill(&mut serial[1..]).expect("the system has a source of random numbers");
+    params.serial_number = Some(serial.to_vec().into());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(name.0, name.1);
     (params.not_before, params.not_after) = (UNIX_EPOCH.into(), end.min(UNIX_EPOCH + NEVER).into());
@@ -272,5 +276,16 @@ mod tests {
         {
             assert!(ClusterKey::parse(invalid.as_bytes()).is_err());
         }
+    }
+
+    #[test]
+    fn each_certificate_of_a_key_has_its_own_serial_number() {
+        let (cluster_key, key) = (ClusterKey::new().unwrap(), KeyPair::generate().unwrap());
+        let [first, second] = [(); 2].map(|()| {
+            let pem = cluster_key.sign(Holder::Client("ann"), &key, UNIX_EPOCH + NEVER).unwrap();
+            // The number follows the lengths and the version.
+            pem_blocks(pem.as_bytes()).unwrap()[0].der[15..30].to_vec()
+        });
+        assert_ne!(first, second);
     }
 }

@@ -163,6 +163,12 @@ impl MemberKey {
         options.client_cert_auth = true;
     }
 
+    /// Returns the generation that the last rotation has added, if the file records it.
+    #[must_use]
+    pub fn newest_generation(&self) -> Option<String> {
+        self.state.lock().cluster_key.newest.clone()
+    }
+
     /// Returns the ids of the generations in use, and the reason why the file is invalid now, if it is.
     #[must_use]
     pub fn status(&self) -> (Vec<String>, Option<String>) {

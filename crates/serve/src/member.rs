@@ -175,6 +175,7 @@ impl Opened {
         let server =
             serve_peers_until_started(&ports.peers, empty_member.as_ref(), &repairs, start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
+        metrics.certificates.get_or_init(|| settings.setup.certificates.clone());
         if let Some(audit) = &audit {
             metrics.add_audit_log(Arc::clone(audit));
             // From now on, the audit log also records expired leases.

@@ -14,6 +14,16 @@ pub struct Options {
     pub leader_priority: u16,
     /// Keeps the cluster version from rising while this member runs.
     pub holds_cluster_version: bool,
+    /// The snapshot from which members without data create their cluster.
+    pub initial_snapshot: Option<PathBuf>,
+    /// Keeps this member from creating a cluster, and from starting its backup, beside a backup with other data.
+    pub waits_for_restore: bool,
+    /// Keeps this member from joining again after an operator has removed it.
+    pub stays_removed: bool,
+    /// The path of the configuration file, for the doctor.
+    pub config_file: Option<String>,
+    /// The keys in that file that name no setting.
+    pub unknown_keys: Vec<String>,
     /// The key file of the cluster, and the hosts for this member's certificates.
     pub cluster_key: Option<(PathBuf, Vec<String>)>,
     /// The certificates from that file, and the resulting settings for connections to client ports. Set with the ports.

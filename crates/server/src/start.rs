@@ -88,9 +88,16 @@ impl Server {
             .map_or(Ok(dialer.clone()), |(_, tls)| new_dialer(tls, "cert-file"))?;
         let metrics = Arc::<Metrics>::default();
         let dirs = (Dirs::new(&config, &metrics), repairs);
-        let opened =
-            boot::network::open(&config, dirs, (&dialer, client_dialer), empty.as_ref(), ports)
-                .await?;
+        let opened = boot::network::open(
+            &config,
+            &options,
+            backup_target.clone(),
+            dirs,
+            (&dialer, client_dialer),
+            empty.as_ref(),
+            ports,
+        )
+        .await?;
         if opened.is_restart && opened.booted.durable > 0 && config.check_at_start {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &opened.booted, &dialer).check().await?;

@@ -9,6 +9,8 @@
 
 mod from_json;
 mod json_values;
+#[doc(hidden)]
+pub mod routes;
 mod scan;
 mod text;
 mod to_json;

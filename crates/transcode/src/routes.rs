@@ -3,7 +3,7 @@
 use api::schema::Method;
 
 /// Each path without `/v3/`, with its gRPC method. Sorted by path, because `find` uses a binary search.
-pub(crate) const ROUTES: &[(&str, &str)] = &[
+pub const ROUTES: &[(&str, &str)] = &[
     ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
     ("auth/disable", "etcdserverpb.Auth/AuthDisable"),
     ("auth/enable", "etcdserverpb.Auth/AuthEnable"),
@@ -73,8 +73,9 @@ pub(crate) const ROUTES: &[(&str, &str)] = &[
 ];
 
 /// Returns the method for a path.
-pub(super) fn find(path: &str) -> Option<&'static Method> {
-    let path = path.strip_prefix(super::PATH)?;
+#[must_use]
+pub fn find(path: &str) -> Option<&'static Method> {
+    let path = path.strip_prefix("/v3/")?;
     let index = ROUTES.binary_search_by(|(route, _)| (*route).cmp(path)).ok()?;
     Method::by_name(ROUTES[index].1)
 }

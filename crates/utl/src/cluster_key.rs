@@ -29,6 +29,10 @@ pub(crate) static CLUSTER_KEY: Command = Command::group(
             .details("They are for etcd and for earlier releases. Name all host names and addresses of the member.")
             .examples(&["cluster-key member cluster.pem 10.0.0.3 --out m3 # also prints the flags"])
             .flags(CERTIFICATE_FLAGS),
+        &Command::leaf(proxy, "proxy", "<key-file> <host>...", "Writes the certificate of a gRPC proxy")
+            .details("It names no user, so the proxy's clients log in with passwords. Name all hosts and addresses of the proxy.")
+            .examples(&["cluster-key proxy cluster.pem 10.0.0.9 --out proxy # also prints the flags"])
+            .flags(CERTIFICATE_FLAGS),
         &rotation::ADD,
         &rotation::SWITCH,
         &rotation::FINISH,
@@ -122,4 +126,22 @@ fn member(call: &mut Call) -> Result<(), Exit> {
     }
     save(call, &files)?;
     call.io.print(flags.join(" ") + "\n")
+}
+
+fn proxy(call: &mut Call) -> Result<(), Exit> {
+    let (key, hosts) =
+        arguments(call, "specify the key file, and the host names and addresses of the proxy")?;
+    hosts.iter().try_for_each(|host| crate::names::check_host(host))?;
+    let (certificate, private_key) = key
+        .issue(Holder::Member(PortKind::Client, &hosts), end_of_validity(call)?)
+        .map_err(failed)?;
+    let files = [
+        ("ca.crt", key.authorities(PortKind::Client)),
+        ("proxy.crt", certificate),
+        ("proxy.key", private_key),
+    ]
+    .map(|(name, content)| (Path::new(call.text("out")).join(name), content));
+    save(call, &files)?;
+    let [ca, cert, key] = files.each_ref().map(|(path, _)| path.display());
+    call.io.print(format!("--cacert={ca} --cert={cert} --key={key} --trusted-ca-file={ca} --cert-file={cert} --key-file={key}\n"))
 }

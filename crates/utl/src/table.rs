@@ -43,6 +43,7 @@ pub(crate) static ROOT: Command = {
             &DUMP_DB,
             &DUMP_LOGS,
             &crate::prepare::PREPARE,
+            &crate::prepare::RECOVER,
             &crate::cluster_key::CLUSTER_KEY,
         ],
     );

@@ -2,16 +2,13 @@
 
 use crate::print_to_stderr;
 use crate::progress::Printer;
-use backup::{Goal, Replayed};
+use backup::{Goal, REVISION_MARGIN, Replayed};
 use ctl::backups::{Selection, describe_state, reject_flags};
 use ctl::{Call, Exit, block_on};
 use server::offline::{Progress, Restore, RestoredMember, clean_up_on_signals, restore_replayed};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::SystemTime;
-
-/// Clients may have seen revisions that have not reached the backup.
-const REVISION_MARGIN: i64 = 1_000_000_000;
 
 /// Everything that must be equal for all members of the restored cluster.
 #[derive(Clone, Copy)]

@@ -1467,6 +1467,21 @@ pub struct FactsResponse {
     /// The last time that this member gave way to another leader by itself.
     #[prost(message, optional, tag = "41")]
     pub handover: ::core::option::Option<Handover>,
+    /// Whether the member has the kind of configuration that `quorateutl prepare` writes.
+    #[prost(bool, tag = "42")]
+    pub is_prepared: bool,
+    #[prost(bool, tag = "43")]
+    pub has_root_password: bool,
+    #[prost(string, tag = "44")]
+    pub config_file: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "45")]
+    pub unknown_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Describes an earlier backup in the target on which an operator must decide.
+    #[prost(string, tag = "46")]
+    pub backup_conflict: ::prost::alloc::string::String,
+    /// The one of `key_generations` that the last rotation has added, if the file records it.
+    #[prost(string, tag = "47")]
+    pub newest_key_generation: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Handover {

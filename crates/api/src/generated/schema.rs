@@ -644,6 +644,12 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 39, name: "shares_authority", json_name: "sharesAuthority", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 40, name: "equal_keys", json_name: "equalKeys", kind: Kind::Message(131), repeated: true, oneof: None },
         Field { number: 41, name: "handover", json_name: "handover", kind: Kind::Message(135), repeated: false, oneof: None },
+        Field { number: 42, name: "is_prepared", json_name: "isPrepared", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 43, name: "has_root_password", json_name: "hasRootPassword", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 44, name: "config_file", json_name: "configFile", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 45, name: "unknown_keys", json_name: "unknownKeys", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 46, name: "backup_conflict", json_name: "backupConflict", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 47, name: "newest_key_generation", json_name: "newestKeyGeneration", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -126,6 +126,10 @@ fn mounts_on_the_way_to(path: &Path) -> usize {
 }
 
 impl Target for MountedFolder {
+    fn can_be_unmounted(&self) -> bool {
+        true
+    }
+
     fn list(&self) -> Result<Vec<(String, u64)>> {
         self.mounted()?.list()
     }

@@ -34,6 +34,11 @@ pub trait Target: Send + Sync {
         false
     }
 
+    /// Returns true if the location can lead to another disk for a while.
+    fn can_be_unmounted(&self) -> bool {
+        false
+    }
+
     /// Stores an object atomically and durably. After an error, the object may still appear.
     fn put(&self, name: &str, content: Bytes) -> Result<()>;
 

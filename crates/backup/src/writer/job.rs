@@ -15,6 +15,7 @@ use std::time::Duration;
 
 const CLEANUP_PERIOD_MAX: Duration = Duration::from_secs(600);
 const INTERVALS_PER_CLEANUP: u32 = 600;
+const CHECKS_PER_CLEANUP: u32 = 10;
 
 /// The base that the job has found in the target for its run.
 type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
@@ -22,7 +23,7 @@ type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
 pub(super) enum Task {
     Base(Box<Image>, Note),
     Cleanup,
-    /// Only lists the target, because the cluster is idle.
+    /// Only lists the target, to notice a lost object.
     Check,
 }
 
@@ -48,7 +49,7 @@ impl Jobs {
             next_pause: FAILURE_PAUSE,
             cleanup_period,
             cleanup_at,
-            check_at: cleanup_at + cleanup_period / 10,
+            check_at: feed.now().monotonic + cleanup_period / CHECKS_PER_CLEANUP,
             last_base: Position::default(),
         }
     }
@@ -81,12 +82,11 @@ impl Jobs {
         uploaded: Position,
         mut task: Task,
     ) -> Step {
-        let next_cleanup = context.feed.now().monotonic + self.cleanup_period;
-        // In a busy cluster, the cleanup comes first.
-        self.check_at = next_cleanup + self.cleanup_period / 10;
+        let now = context.feed.now().monotonic;
+        self.check_at = now + self.cleanup_period / CHECKS_PER_CLEANUP;
         match &mut task {
             Task::Check => {}
-            Task::Cleanup => self.cleanup_at = next_cleanup,
+            Task::Cleanup => self.cleanup_at = now + self.cleanup_period,
             Task::Base(_, Note { position, .. }) => {
                 // A second base of the same state needs other names, which sort last.
                 if position.index == self.last_base.index {

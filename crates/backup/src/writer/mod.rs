@@ -10,6 +10,7 @@
 //! ```
 
 mod base;
+mod conflict;
 mod job;
 mod probe;
 mod retention;
@@ -96,6 +97,8 @@ pub struct Source {
     pub name: String,
     /// The shortest time to live of a lease, in seconds. A replay needs it.
     pub min_lease_ttl: i64,
+    /// Whether a cluster that began empty uploads nothing beside an earlier backup.
+    pub waits_for_restore: bool,
 }
 
 /// A member's part in writing the backup.
@@ -113,12 +116,13 @@ pub struct Writer {
     unreadable_after: u64,
     /// Whether the peers have had time to continue a timeline that this member cannot continue.
     has_waited: bool,
+    waits_for_restore: bool,
 }
 
 impl Writer {
     /// Creates a writer. `random` makes the names of its runs unique.
     pub fn new(feed: Arc<Feed>, target: Arc<dyn Target>, source: Source, random: u64) -> Self {
-        let Source { fs, log_dir, cluster_id, name, min_lease_ttl } = source;
+        let Source { fs, log_dir, cluster_id, name, min_lease_ttl, waits_for_restore } = source;
         let header = Header {
             min_lease_ttl,
             release: api::version::QUORATE_VERSION.to_owned(),
@@ -138,6 +142,7 @@ impl Writer {
             saved_by_peers: 0,
             unreadable_after: 0,
             has_waited: false,
+            waits_for_restore,
         }
     }
 
@@ -245,10 +250,12 @@ impl Writer {
         self.saved_by_peers = self.context.feed.lock().saved_by_peers;
         let catalog = Catalog::read(&*self.context.target)?;
         let timelines = catalog.timelines();
+        let timelines = &timelines[timelines.len().saturating_sub(CANDIDATES_MAX)..];
+        self.context.header.beginning = Some(self.context.feed.lock().history.beginning());
         // The last header of this cluster, or else of the newest timeline.
         let mut previous: Option<Header> = None;
         let cluster_id = self.context.header.cluster_id;
-        for timeline in timelines.iter().rev().take(CANDIDATES_MAX) {
+        for timeline in timelines.iter().rev() {
             let last = block::last_block_if_intact(&*self.context.target, timeline.last_object)?;
             let Some(last) = last else { continue };
             let is_own = |header: &Header| header.cluster_id == cluster_id;
@@ -264,6 +271,7 @@ impl Writer {
             }
             if let Some(mut run) = self.try_continue(timeline, &last) {
                 self.adopt_settings(previous.as_ref())?;
+                self.check_conflict(timelines, Some(timeline))?;
                 run.base = Base::of(&catalog, timeline);
                 tracing::info!(
                     folder = timeline.folder(),
@@ -274,6 +282,7 @@ impl Writer {
             }
         }
         self.adopt_settings(previous.as_ref())?;
+        self.check_conflict(timelines, None)?;
         let has_peers = !self.context.feed.lock().peers.reports.is_empty();
         if !self.has_waited && !timelines.is_empty() && has_peers {
             self.has_waited = true;
@@ -281,6 +290,17 @@ impl Writer {
         }
         self.phase = Phase::StartsTimeline;
         Ok(Step::NeedsImage)
+    }
+
+    fn check_conflict(&self, timelines: &[Timeline], continued: Option<&Timeline>) -> Result<()> {
+        let conflict = conflict::find(&self.context, timelines, continued, self.waits_for_restore)?;
+        self.context.feed.lock().conflict.clone_from(&conflict);
+        match conflict {
+            Some(conflict) if conflict.stops_uploads => {
+                Err(Error::Other(format!("this member uploads nothing, because {}", conflict.text)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Keeps the retention and the encryption of the previous writer, unless all members agree on others.

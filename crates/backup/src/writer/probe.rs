@@ -46,6 +46,12 @@ impl Probe {
             }
             Some(Err(error)) => return Err(error),
         }
+        let conflict = context.feed.lock().conflict.clone();
+        if conflict.is_some_and(|conflict| {
+            matches!(context.target.probe(&conflict.object.to_string()), Err(Error::Missing(_)))
+        }) {
+            context.feed.lock().conflict = None;
+        }
         Ok(self.misses == 1)
     }
 
@@ -54,6 +60,8 @@ impl Probe {
         let Context { feed, target, .. } = context;
         let writer = feed.lock().peers.writer().cloned();
         let base = writer.as_ref().and_then(|writer| Name::parse(&writer.base));
+        // The member that writes reports it.
+        feed.lock().conflict.take_if(|_| base.is_some());
         let check = || {
             feed.check_may_upload()?;
             base.map_or(Ok(()), |base| target.probe(&base.to_string()))

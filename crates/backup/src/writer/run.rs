@@ -27,6 +27,7 @@ pub(super) struct OpenRun {
     pub end: Position,
     last_request: Mark,
     previous: Option<Checksum>,
+    last_part: Option<Name>,
     pub base: Option<Base>,
     /// The next base. It waits until the parts have reached it.
     pub image: Option<(Image, Note)>,
@@ -49,6 +50,7 @@ impl OpenRun {
             end,
             last_request,
             previous,
+            last_part: None,
             base: None,
             image: None,
             is_log_unreadable: false,
@@ -122,8 +124,21 @@ impl OpenRun {
         state.set_restorable(is_complete && probe.misses == 0, now);
     }
 
+    /// Fails if the folder is no longer the one with the earlier objects. The next part would leave a gap there.
+    fn check_same_disk(&self, context: &Context) -> Result<()> {
+        if context.target.can_be_unmounted() {
+            for name in self.base.map(|base| base.name).into_iter().chain(self.last_part) {
+                if let Err(missing @ Error::Missing(_)) = context.target.probe(&name.to_string()) {
+                    return Err(missing);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Uploads the next entries, if there are any. Returns true if more should follow at once.
     pub(super) fn upload_part(&mut self, context: &Context) -> Result<bool> {
+        self.check_same_disk(context)?;
         let mut notes = context.feed.lock().notes_after(self.end.index).to_vec();
         let Some(&newest) = notes.last() else { return Ok(false) };
         notes.truncate(notes.iter().take_while(|note| !note.is_unconfirmed).count());
@@ -171,7 +186,7 @@ impl OpenRun {
         };
         let (checksum, bytes) =
             block::upload(&*context.target, name, header, &items, &context.feed.settings.keys)?;
-        (self.end, self.previous) = (end, Some(checksum));
+        (self.end, self.previous, self.last_part) = (end, Some(checksum), Some(name));
         if let Some(base) = &mut self.base {
             base.later_bytes += bytes;
         }

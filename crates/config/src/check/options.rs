@@ -1,6 +1,7 @@
 //! The settings that `server::Config` lacks.
 
 use crate::error::{ConfigError, value_error};
+use crate::note::Note;
 use crate::raw_settings::RawSettings;
 use crate::table::Flag;
 use crate::values::{convert, number, urls};
@@ -27,6 +28,27 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
     options.keeps_leadership = !raw.is_on(Flag::LeaderPlacement);
     options.leader_priority = convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?;
     options.holds_cluster_version = raw.is_on(Flag::HoldClusterVersion);
+    options.waits_for_restore = raw.is_on(Flag::WaitForRestore);
+    options.stays_removed = raw.is_on(Flag::StayRemoved);
+    options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {
+        "" => None,
+        path if raw.get(Flag::InitialClusterState).eq_ignore_ascii_case("auto") => {
+            Some(path.into())
+        }
+        _ => {
+            return Err(value_error(
+                Flag::InitialSnapshot,
+                "requires --initial-cluster-state=auto",
+            ));
+        }
+    };
+    options.config_file = raw.file().map(str::to_owned);
+    options.unknown_keys = raw
+        .notes()
+        .iter()
+        .filter(|note| note.message == Note::UNKNOWN_KEY)
+        .map(|note| format!("{} ({})", note.setting, note.reason))
+        .collect();
     options.cluster_key = match raw.get(Flag::ClusterKeyFile) {
         "" if raw.list(Flag::TlsExtraNames).is_empty() => None,
         "" => return Err(value_error(Flag::TlsExtraNames, "requires --cluster-key-file")),
@@ -113,5 +135,16 @@ mod tests {
             assert!(error.contains(remedy), "{error}");
         }
         assert!(of("--cluster-key-file=k").is_err() && of("--tls-extra-names=lb").is_err());
+    }
+
+    #[test]
+    fn an_initial_snapshot_needs_members_that_look_for_their_cluster() {
+        assert!(of("--initial-snapshot=a.db").is_err());
+        let options = of("--initial-snapshot=a.db --initial-cluster-state=auto --wait-for-restore --stay-removed").unwrap();
+        assert!(
+            options.initial_snapshot.is_some()
+                && options.waits_for_restore
+                && options.stays_removed
+        );
     }
 }

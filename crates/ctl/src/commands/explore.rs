@@ -81,6 +81,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     };
     let selection = Selection::from_flags(call, "at", "revision")?;
     let dry_run = call.switch("dry-run");
+    let only_deleted = call.switch("only-deleted");
     let busy_keys = match (call.switch("include-busy"), call.switch("prefix")) {
         (true, _) => BusyKeys::Overwrite,
         (false, true) => BusyKeys::Skip,
@@ -113,14 +114,22 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         let (backup, _directory) = selection.replay_temporarily(terminal_progress()).await?;
         call.io.print_error(&format!("Note: the backup has {}", describe_state(&backup)));
         request.revision = backup.position.revision;
-        undo_from(&client, time_limit, &backup, &request).await?
+        undo_from(&client, time_limit, Some(&backup), &request, only_deleted).await?
     } else {
         request.revision = revision_at(call, &client, time).await?.unwrap_or(revision);
-        let send = async |client: &Client| client.undo_with(&request).await;
-        at_any_member(&client, time_limit, "`revert` restores a single key", send).await?
+        if only_deleted {
+            undo_from(&client, time_limit, None, &request, only_deleted).await?
+        } else {
+            let send = async |client: &Client| client.undo_with(&request).await;
+            at_any_member(&client, time_limit, "`revert` restores a single key", send).await?
+        }
     };
     let revision = request.revision;
-    call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
+    if only_deleted && response.puts == 0 && call.is_format(crate::output::Format::Simple) {
+        call.io.print(format!("There is no deleted key of revision {revision} to bring back\n"))?;
+    } else {
+        call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
+    }
     // The undo has succeeded, so a failure of these reads is no error.
     if request.range_end.is_empty()
         && let Ok(Ok(Some(note))) =

@@ -5,6 +5,7 @@ mod any_member;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod compare;
+pub(crate) mod console;
 pub(crate) mod doctor;
 pub(crate) mod endpoint;
 pub(crate) mod explore;

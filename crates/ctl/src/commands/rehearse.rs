@@ -5,6 +5,7 @@
 use super::any_member::responds;
 use crate::backups::{Selection, describe_state, terminal_progress};
 use crate::{Call, Exit};
+use api::quoratepb::{FactsRequest, FactsResponse};
 use backup::{Error, Goal, Timeline};
 use client::Client;
 use std::time::{Duration, Instant};
@@ -16,15 +17,34 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
     if !call.args.is_empty() {
         return Err(Exit::bad_args("rehearse accepts no arguments: name the backup with --from"));
     }
-    let selection = Selection::new(call, Goal::Newest)?;
+    let named = call
+        .optional_text("from")?
+        .map(|location| Selection::new(call, location, Goal::Newest))
+        .transpose()?;
     let mut config = call.prepare_config()?;
     if !call.is_set("command-timeout") {
         // The hash of a large store takes long.
         config = config.timeout(None);
     }
     let client = call.connect_with(config).await?;
+    if !responds(&client, call.duration("command-timeout")).await {
+        return Err(Exit::bad_connection("context deadline exceeded"));
+    }
+    let started = Instant::now();
+    let selection = match (named, wait_for_upload(call, &client).await) {
+        (Some(selection), _) => selection,
+        (None, Some(location)) => Selection::new(call, &location, Goal::Newest)?,
+        (None, None) => {
+            return Err(Exit::bad_args(
+                "--from is required, because the member reports no --backup-to to this user",
+            ));
+        }
+    };
+    let lag_max = call.duration("wait").saturating_sub(started.elapsed());
     loop {
-        if let Some((cluster_id, result)) = attempt(call, &client, selection.clone()).await? {
+        if let Some((cluster_id, result)) =
+            attempt(call, &client, selection.clone(), lag_max).await?
+        {
             let (plain, mut own) = (selection.clone(), selection);
             own.cluster_id = Some(cluster_id);
             let timeline = |selection: &Selection| {
@@ -40,16 +60,41 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
     }
 }
 
+/// Waits until a member reports that its present state is saved, which takes a new timeline after a restore or a change
+/// of keys. Returns the location of its backup.
+async fn wait_for_upload(call: &Call, client: &Client) -> Option<String> {
+    let (started, request) = (Instant::now(), FactsRequest::default());
+    loop {
+        // This call takes a second.
+        let facts = client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request);
+        let facts = tokio::time::timeout(call.duration("command-timeout"), facts)
+            .await
+            .ok()?
+            .ok()
+            .filter(|facts| facts.has_continuous_backup)?;
+        let waited = started.elapsed();
+        if facts.backup_lag_seconds < waited.as_secs_f64()
+            || waited >= call.duration("wait")
+            || !facts.is_serving
+            || !facts.backup_conflict.is_empty()
+        {
+            return facts
+                .shared_settings
+                .iter()
+                .find_map(|flag| Some(flag.strip_prefix("--backup-to=")?.to_owned()));
+        }
+    }
+}
+
 /// Returns the cluster's id and the report, or `None` if the backup's state has a later compaction than the hash.
 async fn attempt(
     call: &Call,
     client: &Client,
     mut selection: Selection,
+    lag_max: Duration,
 ) -> Result<Option<(u64, String)>, Exit> {
     let time_limit = call.duration("command-timeout");
-    if !responds(client, time_limit).await {
-        return Err(Exit::bad_connection("context deadline exceeded"));
-    }
+
     // A member that is cut off would have the hash of an old state.
     let read = tokio::time::timeout(time_limit, client.get("\0").count_only()).await;
     let header =
@@ -61,7 +106,7 @@ async fn attempt(
         revision => revision,
     };
     (selection.cluster_id, selection.goal) = (Some(header.cluster_id), Goal::Revision(revision));
-    wait_for(&mut selection, revision, call.duration("wait")).await?;
+    wait_for(&mut selection, revision, lag_max).await?;
 
     let started = Instant::now();
     let (mut restored, _directory) = selection.replay_temporarily(terminal_progress()).await?;
@@ -90,6 +135,14 @@ async fn attempt(
 async fn wait_for(selection: &mut Selection, revision: i64, lag_max: Duration) -> Result<(), Exit> {
     let started = Instant::now();
     loop {
+        // If the cluster was idle when its timeline began, the previous one has the revision too.
+        let mut newest = selection.clone();
+        newest.goal = Goal::Newest;
+        if let Ok(timeline) = block_in_place(|| newest.locate())
+            && timeline.end.revision >= revision
+        {
+            selection.timeline = Some(timeline.id);
+        }
         match block_in_place(|| selection.locate()) {
             Ok(Timeline { id: timeline, end, .. }) => {
                 if end.revision == revision {

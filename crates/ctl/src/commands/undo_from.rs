@@ -1,5 +1,5 @@
-//! `undo --from`: compares a state of a backup with the cluster, and sends the differences. The server treats locks,
-//! leases and busy keys as in any other undo.
+//! `undo --from` and `--only-deleted`: compares an old state with the cluster, and sends the differences. The server
+//! treats locks, leases and busy keys as in any other undo.
 
 use super::any_member::at_any_member;
 use super::pages::Pages;
@@ -19,13 +19,16 @@ const REQUEST_BYTES: usize = 128 << 10;
 /// The number of keys that each list of the result names.
 const LISTED_KEYS_MAX: usize = 1000;
 
+/// Without a backup, the old state is the cluster's own at the requested revision.
 pub(super) async fn undo_from(
     client: &Client,
     time_limit: Duration,
-    backup: &Replayed,
+    backup: Option<&Replayed>,
     undo: &FullUndoRequest,
+    only_deleted: bool,
 ) -> Result<FullUndoResponse, Exit> {
-    let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, .. } = undo.clone();
+    let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, revision, .. } =
+        undo.clone();
     let request = RestoreRequest {
         key,
         range_end,
@@ -34,9 +37,15 @@ pub(super) async fn undo_from(
         include_locks,
         ..RestoreRequest::default()
     };
-    let mut undo =
-        Undo { client, time_limit, request, bytes: 0, total: FullUndoResponse::default() };
-    match (undo.run(backup).await, undo.total.puts + undo.total.deletes) {
+    let mut undo = Undo {
+        client,
+        time_limit,
+        only_deleted,
+        request,
+        bytes: 0,
+        total: FullUndoResponse::default(),
+    };
+    match (undo.run(backup, revision).await, undo.total.puts + undo.total.deletes) {
         (Err(error), count @ 1..) if !dry_run => Err(error.map_text(|text| {
             format!("repeat the command, which has restored at least {count} keys: {text}")
         })),
@@ -47,23 +56,26 @@ pub(super) async fn undo_from(
 struct Undo<'a> {
     client: &'a Client,
     time_limit: Duration,
+    only_deleted: bool,
     request: RestoreRequest,
     bytes: usize,
     total: FullUndoResponse,
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, backup: &Replayed) -> Result<(), Exit> {
+    async fn run(&mut self, backup: Option<&Replayed>, revision: i64) -> Result<(), Exit> {
         let (start, end) = (self.request.key.clone(), self.request.range_end.clone());
         let mut pages = Pages::of_range(self.client, start.clone(), end.clone(), 0);
+        let mut old_pages = Pages::of_range(self.client, start.clone(), end.clone(), revision);
         let (mut old, mut present, mut next_old) = (VecDeque::new(), VecDeque::new(), Some(start));
         loop {
             if let Some(key) = next_old.take_if(|_| old.is_empty()) {
-                old.extend(
-                    backup
+                old.extend(match backup {
+                    Some(backup) => backup
                         .page(key, end.clone(), OLD_PAGE_KEYS)
                         .map_err(|error| Exit::from_error(&error))?,
-                );
+                    None => old_pages.next().await?.unwrap_or_default(),
+                });
                 next_old = old
                     .back()
                     .filter(|_| !end.is_empty())
@@ -80,7 +92,9 @@ impl Undo<'_> {
             };
             let [old, present] =
                 [&mut old, &mut present].map(|page| page.pop_front_if(|kv| kv.key == key));
-            if old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value) {
+            let is_kept = self.only_deleted && present.is_some();
+            if !is_kept && old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value)
+            {
                 let old = old.or(Some(KeyValue { key, ..KeyValue::default() }));
                 let change =
                     RestoredKey { old, present_revision: present.map_or(0, |kv| kv.mod_revision) };

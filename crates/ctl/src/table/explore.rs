@@ -70,6 +70,7 @@ pub(super) static UNDO: Command = Command::leaf(
     backups::TIMELINE,
     backups::PRIVATE_KEY_FILE,
     Flag::switch("prefix", "restores all keys with this prefix"),
+    Flag::switch("only-deleted", "brings back missing keys, and neither changes nor deletes any other"),
     Flag::switch("include-busy", "also overwrites keys that another client changes at the same time"),
     Flag::switch("include-locks", "also restores and deletes locks; two clients can then hold one"),
     Flag::switch("dry-run", "prints the changes without making them"),

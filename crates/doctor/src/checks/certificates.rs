@@ -32,6 +32,7 @@ pub(super) fn of_members(checks: &mut Checks<'_>) {
 
 /// It is only advice, because the client may have renewed its file since it has connected.
 pub(super) fn of_clients(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
     let clients = checks.cluster.facts().filter_map(|(member, _, facts)| {
         let client = facts.first_expiring_client.as_ref()?;
         Some((client.expiry_time.saturating_sub(facts.end_time), &client.name, member.name()))
@@ -48,7 +49,24 @@ pub(super) fn of_clients(checks: &mut Checks<'_>) {
             .evidence(format!(
                 "it is connected to {member}, and no connected client's certificate expires earlier"
             ))
-            .remedy("Give it a new one. After the end, it cannot connect again.");
+            .remedy(cluster.if_prepared("Give it a new one from `quorateutl cluster-key client <folder>/admin/cluster.pem <user> --replace`. After the end, it cannot connect again.", "Give it a new one. After the end, it cannot connect again."));
+    }
+}
+
+/// Names the members that have missed the last step of a rotation.
+pub(super) fn old_key(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let is_finished =
+        |newest: &str| cluster.facts().any(|(_, _, facts)| facts.key_generations == [newest]);
+    let behind = cluster.facts().filter(|(_, _, facts)| {
+        facts.key_generations.len() > 1 && is_finished(&facts.newest_key_generation)
+    });
+    let names = join(behind.map(|(member, ..)| member.name()));
+    if !names.is_empty() {
+        checks
+            .problem("old-key", format!("The old cluster key still works at {names}."))
+            .evidence("other members have only the new generation")
+            .remedy("Copy the finished key file to these members.");
     }
 }
 
@@ -77,7 +95,11 @@ pub(super) fn cluster_key(checks: &mut Checks<'_>) {
         ),
         Some((_, _, facts)) if facts.key_generations.len() > 1 => (
             "A rotation of the cluster key is in progress.",
-            "All members have the same file, so continue: see \"Replace the key\" in docs/production.md.",
+            if checks.cluster.members.iter().all(|member| member.observation.is_ok()) {
+                "All members have the same file, so continue: see \"Replace the key\" in docs/production.md."
+            } else {
+                "Do not continue before the missing members respond. They may lack this file."
+            },
         ),
         _ => return,
     };

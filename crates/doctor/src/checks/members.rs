@@ -7,7 +7,7 @@ use crate::{Cluster, Member};
 const DAMAGE_PREFIX: &str = "damage in ";
 
 const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. Only if their \
-    data is lost for good, see \"Recover from a lost quorum\" in docs/backups.md.";
+    data is lost for good, see";
 
 impl Member {
     pub(super) fn damage(&self) -> Option<String> {
@@ -69,7 +69,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
         checks
             .problem("unreachable", "No member responds.")
             .evidence(absent)
-            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS.");
+            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. A member that waits for a restore or for its peers says so in its log.");
     } else if !cluster.has_quorum() {
         checks
             .problem("quorum", "The cluster has no quorum, so it accepts no writes.")
@@ -78,7 +78,13 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             } else {
                 absent
             })
-            .remedy(QUORUM_REMEDY);
+            .remedy(format!(
+                "{QUORUM_REMEDY} {}",
+                cluster.if_prepared(
+                    "\"Most hosts are lost\" in docs/production.md.",
+                    "\"Recover from a lost quorum\" in docs/backups.md."
+                )
+            ));
     } else if voters < 3 || voters % 2 == 0 {
         checks
             .advice(
@@ -90,7 +96,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
                 },
             )
             .evidence(format!("voting members: {voters}"))
-            .remedy("Run three or five: see \"Add a member\" in docs/running.md.");
+            .remedy(cluster.if_prepared("Run three or five: list them in cluster.yml, and run `quorateutl prepare <folder>`.", "Run three or five: see \"Add a member\" in docs/running.md."));
     }
 }
 
@@ -160,15 +166,15 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                 checks
                     .problem("member-down", format!("{name} was added, but has not started."))
                     .evidence(reason)
-                    .remedy("Start it with the flags that `member add` has printed, or remove it.");
+                    .remedy(cluster.if_prepared("Copy its files and start it, as `quorateutl prepare <folder>` prints, or remove it.", "Start it with the flags that `member add` has printed, or remove it."));
             }
             Err(reason) => {
                 checks
                     .problem("member-down", format!("{name} does not respond."))
                     .evidence(reason)
                     .remedy(
-                        "Start it again on its data. If that is lost, see \"Replace a member \
-                     whose disk is lost\" in docs/backups.md, or \"Replace a host\" in docs/production.md.",
+                        cluster.if_prepared("Run `systemctl restart quorate` on its host, and check its clock, its cluster.pem and `journalctl -u quorate`. If the host is lost, see \"Replace a host\" in docs/production.md.", "Start it again on its data. If that is lost, see \"Replace a member \
+                     whose disk is lost\" in docs/backups.md."),
                     );
             }
             Ok(found) if found.complete_facts().is_none() => {
@@ -236,7 +242,7 @@ pub(super) fn connections(checks: &mut Checks<'_>) {
         checks
             .problem("peer-connection", "Members cannot open new connections to each other, as they must after a restart.")
             .evidence(failures)
-            .remedy("Check the certificates of the peer ports, the firewall and the MTU. Restart no member before this works.");
+            .remedy(cluster.if_prepared("Check the clocks, the firewall and the MTU, and that all hosts have the same cluster.pem. Restart no member before this works.", "Check the certificates of the peer ports, the firewall and the MTU. Restart no member before this works."));
     }
 }
 
@@ -256,7 +262,7 @@ pub(super) fn client_ports(checks: &mut Checks<'_>) {
                     format!("Clients cannot open a TLS connection to {}.", member.name()),
                 )
                 .evidence(error)
-                .remedy("Correct its --cert-file or its --trusted-ca-file.");
+                .remedy(cluster.if_prepared("It signs its own certificate. Correct its clock, and copy its files again, as `quorateutl prepare <folder>` prints.", "Correct its --cert-file or its --trusted-ca-file."));
         } else if member.observation.as_ref().is_ok_and(|found| found.url.is_empty()) {
             checks
                 .advice("client-port", format!("{} works, but was only reached through a peer.", member.name()))

@@ -14,24 +14,28 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 24] = [
+const CHECKS: [fn(&mut Checks<'_>); 28] = [
     members::quorum,
     members::damage,
     space::quota,
     space::disk,
+    settings::clocks,
     members::absent,
     rejections::members,
     speed::disks,
     speed::links,
     members::stalled,
     certificates::of_members,
+    certificates::old_key,
     certificates::cluster_key,
     certificates::of_clients,
     members::connections,
     members::client_ports,
     rejections::limits,
+    settings::authentication,
+    settings::earlier_backup,
     settings::backup,
-    settings::clocks,
+    settings::unknown_keys,
     settings::differences,
     speed::clients,
     speed::elections,
@@ -120,6 +124,22 @@ impl Cluster {
             );
         }
         Report { verdict, summary, tolerated_failures, findings }
+    }
+
+    /// Returns the remedy that fits the way in which the cluster was set up.
+    fn if_prepared<T>(&self, prepared: T, other: T) -> T {
+        if self.facts().any(|(_, _, facts)| facts.is_prepared) { prepared } else { other }
+    }
+
+    /// Names a setting of the members, and the place to change it.
+    fn setting(&self, name: &str) -> String {
+        self.if_prepared(
+            format!(
+                "`{}` in cluster.yml (`quorateutl prepare <folder>` applies it)",
+                name.replace('=', ": ")
+            ),
+            format!("--{name}"),
+        )
     }
 
     fn observed(&self) -> impl Iterator<Item = (&Member, &Observation)> {

@@ -30,6 +30,7 @@ pub(super) fn members(checks: &mut Checks<'_>) {
 }
 
 pub(super) fn limits(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
     let all = || checks.cluster.facts().map(|(_, _, facts)| facts);
     let mut rules = BTreeMap::<&str, Vec<&RuleUse>>::new();
     for rule in all().flat_map(|facts| &facts.rules).filter(|rule| !rule.is_report_only) {
@@ -78,6 +79,9 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
         checks
             .advice("overload", "Members have rejected requests, because they were overloaded.")
             .evidence(join(overloaded.into_iter().take(10)))
-            .remedy("Slow these clients down, or raise --memory-budget.");
+            .remedy(format!(
+                "Slow these clients down, or raise {}.",
+                cluster.setting("memory-budget")
+            ));
     }
 }

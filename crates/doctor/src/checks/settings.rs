@@ -5,7 +5,52 @@ use std::collections::BTreeMap;
 
 pub(super) const DAY: f64 = 86_400.0;
 
+/// A smaller difference from the operator's computer is not worth a report.
+const OWN_CLOCK_SECONDS: f64 = 60.0;
+
+pub(super) fn authentication(checks: &mut Checks<'_>) {
+    let mut all = checks.cluster.facts();
+    if let Some((member, _, facts)) = all.find(|(_, _, facts)| {
+        facts.is_serving && facts.has_root_password && !facts.has_authentication
+    }) {
+        checks
+            .add(
+                "authentication",
+                facts.is_prepared,
+                "Authentication is disabled, so every client can read and change all keys.",
+            )
+            .evidence(format!(
+                "{} has a root-password-file, which has enabled it earlier",
+                member.name()
+            ))
+            .remedy("Enable it again. Clients without a user then lose their access:")
+            .command("auth enable");
+    }
+}
+
+pub(super) fn unknown_keys(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    for (member, _, facts) in cluster.facts().filter(|(_, _, facts)| !facts.unknown_keys.is_empty())
+    {
+        checks.advice("unknown-keys", format!("{} ignores keys in {}.", member.name(), facts.config_file))
+.evidence(facts.unknown_keys.join(", "))
+.remedy(format!("{} {RESTART}", cluster.if_prepared("Put the right keys into cluster.yml, run `quorateutl prepare <folder>`, and copy the host's files.", "Correct or remove them.")));
+    }
+}
+
+pub(super) fn earlier_backup(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    if let Some((_, _, facts)) =
+        cluster.facts().find(|(_, _, facts)| !facts.backup_conflict.is_empty())
+    {
+        checks.problem("earlier-backup", "The target of the backup has the data of an earlier cluster.")
+.evidence(&facts.backup_conflict)
+.remedy(cluster.if_prepared("`quorateutl recover <folder>` restores a backup, and `quorateutl prepare <folder>` accepts --backup-to and --backup-public-key-file: see docs/production.md.", "See \"Timelines\" in docs/continuous-backup.md."));
+    }
+}
+
 pub(super) fn backup(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
     let all = Vec::from_iter(
         checks
             .cluster
@@ -25,6 +70,9 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
     let errors =
         join(failed.map(|(member, _, facts)| format!("{}: {}", member.name(), facts.backup_error)));
     let error = Some(&*errors).filter(|errors| !errors.is_empty());
+    if all.iter().any(|facts| !facts.backup_conflict.is_empty()) {
+        return;
+    }
     if lag > checks.thresholds.backup_seconds {
         checks
             .problem("backup", format!("The continuous backup lacks the last {}.", duration(lag)))
@@ -50,7 +98,10 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
                     |age| format!("the last snapshot is {} old", duration(age)),
                 ),
             )
-            .remedy("Set --backup-to (docs/continuous-backup.md), or save snapshots regularly.");
+            .remedy(format!(
+                "Set {} (docs/continuous-backup.md), or save snapshots regularly.",
+                cluster.setting("backup-to")
+            ));
     }
 }
 
@@ -61,12 +112,18 @@ pub(super) fn clocks(checks: &mut Checks<'_>) {
             .observed()
             .filter_map(|(member, found)| Some((member, found.clock.clone()?))),
     );
-    // Our own clock only decides which member is the reference.
+    // Our own clock decides which member is the reference.
     let Some((reference, base)) =
         clocks.iter().min_by(|one, other| one.1.start().abs().total_cmp(&other.1.start().abs()))
     else {
         return;
     };
+    let distance = base.start().max(-base.end());
+    if distance > OWN_CLOCK_SECONDS.max(checks.thresholds.clock_seconds) {
+        checks.advice("clock", "Either the clocks of all members are wrong, or that of this computer.")
+.evidence(format!("they differ by at least {}", duration(distance)))
+.remedy("Synchronize the machines, for example with `timedatectl set-ntp true`. Certificates and restores to a time depend on it.");
+    }
     for (member, clock) in &clocks {
         for (seconds, relation) in
             [(clock.start() - base.end(), "ahead of"), (base.start() - clock.end(), "behind")]
@@ -106,7 +163,8 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
             )
             .evidence(evidence)
             .remedy(format!(
-                "Give all members the largest of these values as --quota-backend-bytes. {RESTART}"
+                "Give all members the largest of these values as {}. {RESTART}",
+                cluster.setting("quota-backend-bytes")
             ));
     }
     let mut settings = BTreeMap::<_, Vec<_>>::new();
@@ -123,7 +181,13 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
         checks
             .advice("settings", format!("The members differ in {flag}."))
             .evidence(evidence)
-            .remedy(format!("Give all members the same value. {RESTART}"));
+            .remedy(format!(
+                "{} {RESTART}",
+                cluster.if_prepared(
+                    "Run `quorateutl prepare <folder>`, and copy the files of each host.",
+                    "Give all members the same value."
+                )
+            ));
     }
     let releases =
         cluster.observed().filter_map(|(member, found)| Some((member.name(), found.program()?)));

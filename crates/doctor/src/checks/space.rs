@@ -91,7 +91,7 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
     } else if facts.history_share >= USEFUL_HISTORY_SHARE {
         finding
             .remedy(
-                format!("Raise --quota-backend-bytes on all members, delete keys, or drop the earlier values of all keys. {COMPACTION_PRICE}"),
+                format!("Raise {} on all members, delete keys, or drop the earlier values of all keys. {COMPACTION_PRICE}", cluster.setting("quota-backend-bytes")),
             )
             .command(compact_command(found));
     } else if !found.is_quorate {
@@ -102,10 +102,11 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
             .command("defrag --cluster");
     } else {
         finding
-            .remedy(
-                "Raise --quota-backend-bytes on all members, or delete keys and compact. \
+            .remedy(format!(
+                "Raise {} on all members, or delete keys and compact. \
                      This shows the largest prefixes:",
-            )
+                cluster.setting("quota-backend-bytes")
+            ))
             .command("usage");
     }
 }
@@ -163,7 +164,7 @@ pub(super) fn compaction(checks: &mut Checks<'_>) {
                 duration(facts.seconds_since_compaction)
             ))
             .remedy(
-                format!("Restart the members in turn with --auto-compaction-retention=1h, or drop the earlier values of all keys once. {COMPACTION_PRICE}"),
+                format!("Restart the members in turn with {}, or drop the earlier values of all keys once. {COMPACTION_PRICE}", cluster.setting("auto-compaction-retention=1h")),
             )
             .command(compact_command(found));
     }

@@ -200,3 +200,10 @@ fn a_user_name_stays_one_word_of_the_command() {
         noisy.report(&Thresholds::default()).findings[0].command.ends_with(r"-- user '-a'\''; rm'")
     );
 }
+
+#[test]
+fn clocks_that_agree_can_still_be_wrong() {
+    let clock =
+        |seconds: f64| findings(move |found, _| found.clock = Some(seconds..=seconds + 1.0));
+    assert_eq!([clock(-3600.0), clock(5.0), clock(3600.0)].concat(), [("clock", false); 2]);
+}

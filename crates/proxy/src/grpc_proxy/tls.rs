@@ -99,7 +99,7 @@ fn check_no_common_name(cert: &str) -> Result<(), Exit> {
         Ok(name) if name.is_empty() => Ok(()),
         Ok(_) => Err(Exit::error(format!(
             "--cert {cert}: cert has non empty Common Name: members would authenticate every client as that \
-             user; use a certificate without a Common Name"
+             user; use a certificate without a Common Name, such as that of `quorateutl cluster-key proxy`"
         ))),
         Err(error) => Err(Exit::error(format!("--cert: {error}"))),
     }

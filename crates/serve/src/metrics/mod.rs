@@ -10,6 +10,7 @@
 //! Source: the files `metrics.go` of etcd's server.
 
 pub(crate) mod call_counter;
+pub(crate) mod certificates;
 mod connection_counts;
 mod go_runtime;
 mod names;
@@ -69,6 +70,7 @@ pub struct Metrics {
     open_scrapes: Gauge,
     /// The audit log, if there is one.
     audit: OnceLock<Arc<AuditLog>>,
+    pub(crate) certificates: OnceLock<certificates::Certificates>,
 }
 
 /// Whether the page may contain prefixes of keys.
@@ -98,6 +100,7 @@ impl Metrics {
             scrapes: Counter::default(),
             open_scrapes: Gauge::default(),
             audit: OnceLock::new(),
+            certificates: OnceLock::new(),
         }
     }
 
@@ -128,7 +131,11 @@ impl Metrics {
         prefixes: KeyPrefixes,
     ) -> Response {
         let scrape = OpenScrape::start(&self.open_scrapes);
-        let process = tokio::task::spawn_blocking(Process::read).await.unwrap_or_default();
+        let certificates = self.certificates.get().cloned().unwrap_or_default();
+        let (process, expiries) =
+            tokio::task::spawn_blocking(move || (Process::read(), certificates.first_expiries()))
+                .await
+                .unwrap_or_default();
         let mut page = Page::default();
         names::render(&mut page, server);
         process::render(&mut page, &process);
@@ -142,6 +149,12 @@ impl Metrics {
             names::usage::written_bytes(&mut page, &self.requests.usage, shows_prefixes);
         });
         self.render(&mut page);
+        let help = "Time at which the first certificate of this member, or of a connected client, expires.";
+        page.family("quorate_certificate_expiry_timestamp_seconds", "gauge", help, |family| {
+            expiries
+                .iter()
+                .for_each(|(holder, time)| family.sample(&[("holder", holder)], *time as f64));
+        });
         if let Some(audit) = self.audit.get() {
             // This metric does not exist in etcd.
             let help = "Lines that are missing in the audit log because it could not be written.";

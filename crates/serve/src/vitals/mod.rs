@@ -6,23 +6,22 @@ use crate::audit::AuditLog;
 use crate::limits::ConnectionPermits;
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
+use crate::metrics::certificates::Certificates;
 use crate::metrics::process::Memory;
 use crate::ports::Ports;
 use api::quoratepb::rejection::Cause;
 use api::quoratepb::{
-    CertificateFile, ClientCertificate, EqualKeys, FactsRequest, FactsResponse, FailedConnection,
-    Handover, Link, Rejection, Sample, SeriesResponse,
+    EqualKeys, FactsRequest, FactsResponse, FailedConnection, Handover, Link, Rejection, Sample,
+    SeriesResponse,
 };
 use config::{ServerSettings, Url, log};
 use mvcc::{Read as _, SizeQuery};
-use net::{Acceptor, Endpoint, TlsOptions};
+use net::{Endpoint, TlsOptions};
 use parking_lot::Mutex;
 use series::Series;
 use server::metrics::HistogramSnapshot;
 use server::{AutoCompaction, Config, Server};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
@@ -34,13 +33,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
     pub flags: String,
-    certificates: BTreeSet<PathBuf>,
+    pub certificates: Certificates,
     /// URLs that other machines can use without a certificate.
     open_client_urls: Vec<String>,
     open_peer_urls: Vec<String>,
     /// Whether the peer port accepts the certificates of clients.
     shares_authority: bool,
-    client_acceptor: Option<Arc<Acceptor>>,
 }
 
 impl Setup {
@@ -59,12 +57,15 @@ impl Setup {
             if settings.console.allows_without_auth { &settings.console.urls[..] } else { &[] };
         Self {
             flags: String::new(),
-            certificates: [client, peer]
-                .iter()
-                .flat_map(|tls| [&tls.cert_file, &tls.client_cert_file, &tls.trusted_ca_file])
-                .flatten()
-                .cloned()
-                .collect(),
+            certificates: Certificates {
+                paths: [client, peer]
+                    .iter()
+                    .flat_map(|tls| [&tls.cert_file, &tls.client_cert_file, &tls.trusted_ca_file])
+                    .flatten()
+                    .cloned()
+                    .collect(),
+                client_acceptor: ports.clients.iter().find_map(|port| port.listener.acceptor()),
+            },
             open_client_urls: open(
                 &[&settings.client_urls, &settings.http_urls, consoles].concat(),
                 client,
@@ -73,7 +74,6 @@ impl Setup {
             shares_authority: peer.allowed_cns.is_empty()
                 && peer.allowed_hostnames.is_empty()
                 && authorities.is_some_and(|(client, peer)| net::share_an_authority(client, peer)),
-            client_acceptor: ports.clients.iter().find_map(|port| port.listener.acceptor()),
         }
     }
 }
@@ -198,16 +198,9 @@ impl Vitals {
 
     pub(crate) async fn facts(&self, request: FactsRequest) -> FactsResponse {
         let (server, start) = (&self.server, self.totals());
-        let (paths, disk) = (self.setup.certificates.clone(), server.clone());
-        let files = tokio::task::spawn_blocking(move || {
-            let file = |path: &PathBuf| {
-                Some(CertificateFile {
-                    path: path.display().to_string(),
-                    expiry_time: net::expiry(path).ok()?.saturating_mul(1000),
-                })
-            };
-            (Vec::from_iter(paths.iter().filter_map(file)), disk.free_disk_bytes())
-        });
+        let (certificates, disk) = (self.setup.certificates.clone(), server.clone());
+        let files =
+            tokio::task::spawn_blocking(move || (certificates.files(), disk.free_disk_bytes()));
         let (links, failed_connections, write, read, history_share, files, ()) = tokio::join!(
             server.round_trips(PROBE_TIMEOUT),
             server.failed_connections(PROBE_TIMEOUT),
@@ -229,18 +222,27 @@ impl Vitals {
             self.setup.open_client_urls.iter().filter(|_| !server.is_auth_enabled());
         let (key_generations, key_error) =
             server.options().member_key.as_ref().map(|(key, _)| key.status()).unwrap_or_default();
-        let first_client = self
-            .setup
-            .client_acceptor
-            .as_ref()
-            .and_then(|acceptor| acceptor.first_expiring_client());
+        let (options, has_root_password) = (server.options(), config.root_password_file.is_some());
         FactsResponse {
+            is_prepared: options.config_file.is_some()
+                && options.cluster_key.is_some()
+                && has_root_password
+                && config.auto_join,
+            has_root_password,
+            config_file: options.config_file.clone().unwrap_or_default(),
+            unknown_keys: options.unknown_keys.clone(),
+            backup_conflict: backup
+                .as_ref()
+                .and_then(|status| status.conflict.clone())
+                .unwrap_or_default(),
+            newest_key_generation: options
+                .member_key
+                .as_ref()
+                .and_then(|(key, _)| key.newest_generation())
+                .unwrap_or_default(),
             key_generations,
             key_error: key_error.unwrap_or_default(),
-            first_expiring_client: first_client.map(|(end, name)| ClientCertificate {
-                name: name.to_string(),
-                expiry_time: end.saturating_mul(1000),
-            }),
+            first_expiring_client: self.setup.certificates.first_expiring_client(),
             shares_authority: self.setup.shares_authority,
             handover: server
                 .gave_way()

@@ -75,6 +75,7 @@ async fn poll(server: Server, feed: Arc<Feed>, needs_poll: Arc<Notify>) {
         let reports = replies.request(&server).await;
         let is_confirmed =
             matches!(timeout(2 * POLL_PERIOD, server.linearizable()).await, Ok(Ok(_)));
+        feed.set_history(server.shared.history.guard().record().history.clone());
         feed.polled(started, reports, is_confirmed);
         let rest = (started + POLL_PERIOD).saturating_sub(server.shared.now());
         let _ = timeout(rest, needs_poll.notified()).await;
@@ -144,6 +145,7 @@ pub(crate) fn backup_writer(
         cluster_id: shared.cluster_id,
         name: shared.config.name.clone(),
         min_lease_ttl: shared.config.min_lease_ttl(),
+        waits_for_restore: shared.options().waits_for_restore,
     };
     Some((Arc::clone(&feed), Writer::new(feed, target, source, random)))
 }

@@ -31,6 +31,10 @@ pub struct Findings {
     pub listened: Duration,
     /// Whether the data directory contains data that was set aside.
     pub has_set_aside_data: bool,
+    /// The id of that data, for a member that stays removed.
+    pub removed_id: Option<u64>,
+    /// Whether a new cluster would start with the data of `--initial-snapshot`.
+    pub has_snapshot: bool,
 }
 
 /// The state of another member.
@@ -126,7 +130,8 @@ impl Start<'_> {
         let may_found = !findings.has_set_aside_data
             && findings.listed.iter().all(agrees)
             && reports.iter().all(|cluster| {
-                Some(cluster.id) == findings.new_cluster_id && self.is_expected_by(cluster)
+                Some(cluster.id) == findings.new_cluster_id
+                    && self.is_expected_by(cluster, findings)
             });
         Decision::Join { reports, may_found }
     }
@@ -152,19 +157,23 @@ impl Start<'_> {
         let has_token =
             cluster.identity.as_ref().is_some_and(|identity| identity.token == self.token());
         Some(cluster.id) == findings.new_cluster_id
-            || cluster.members.iter().any(is_listed)
+            // The cluster that a snapshot replaces can still run with the same names and URLs.
+|| (!findings.has_snapshot && cluster.members.iter().any(is_listed))
             || (has_token && is_token_enough)
     }
 
-    /// Returns true if a cluster still has its initial members and no restored data, and this member has never started.
-    fn is_expected_by(&self, cluster: &KnownCluster) -> bool {
+    /// Returns true if a cluster still has its initial members and the initial data in the flags, and this member has never started.
+    fn is_expected_by(&self, cluster: &KnownCluster, findings: &Findings) -> bool {
         // A replacement of this member has not started either, but it has another id.
         let initial = self.config.initial_cluster.members(&self.config.initial_cluster_token);
         let is_initial = |own: &&Member| initial.iter().flatten().any(|member| member.id == own.id);
         let own = cluster.members.iter().find(|member| self.is_own(member)).filter(is_initial);
         cluster.members.len() == self.config.initial_cluster.urls.len()
             && own.is_some_and(|own| !self.was_active(own, cluster.version))
-            && cluster.identity.as_ref().is_none_or(|identity| !identity.history.is_restored())
+            && cluster
+                .identity
+                .as_ref()
+                .is_none_or(|identity| identity.history.is_restored() == findings.has_snapshot)
     }
 
     /// Founds a cluster if all other members have replied that they have no data and would found the same one.
@@ -181,6 +190,11 @@ impl Start<'_> {
         }
         if let Some((name, _)) = listed.iter().find(|(_, reply)| matches!(reply, Reply::Cluster(_)))
         {
+            if findings.has_snapshot {
+                return wait(format!(
+                    "{name} still runs the cluster that --initial-snapshot replaces: give it the files of the recovery, and restart it"
+                ));
+            }
             return wait(format!(
                 "the address of {name} leads to a cluster that has none of the members in --initial-cluster: correct \
                  the address. To join that cluster, list one of its members with its name and peer URL"
@@ -212,6 +226,30 @@ impl Start<'_> {
             return wait("listening for members that may have joined this one earlier".to_owned());
         }
         Decision::Found
+    }
+
+    /// Rejects the return of the removed member `id`, unless the cluster has another entry for it, or was forced.
+    pub(crate) fn check_return(&self, id: u64, reports: &[KnownCluster]) -> Result<(), Fatal> {
+        let expects_return = |cluster: &KnownCluster| {
+            cluster.members.iter().any(|member| member.id != id && self.is_own(member))
+                || cluster
+                    .identity
+                    .as_ref()
+                    .is_some_and(|identity| identity.history.has_expelled(id))
+        };
+        if reports.iter().any(expects_return) {
+            return Ok(());
+        }
+        let reason = format!("member {id:x} was removed from its cluster. {}", self.way_back());
+        Err(Fatal::Config { field: "stay-removed", reason })
+    }
+
+    /// Tells an operator what to do with a member that stays removed.
+    pub(crate) fn way_back(&self) -> String {
+        format!(
+            "To retire this host, disable its service. To let it join again, move {} away, and start the member",
+            Layout::of(self.config).set_aside().member.display()
+        )
     }
 
     /// Rejects `--force-new-cluster` if the cluster does not need it. `with_quorum` has the reports of the members that

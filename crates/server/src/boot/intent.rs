@@ -10,6 +10,8 @@ pub(crate) struct Intent {
     pub first_start: FirstStart,
     /// Whether a member that was removed, or has lost its log, joins its cluster again without an operator.
     pub rejoins: bool,
+    /// The exception from `rejoins` for a member that an operator has removed.
+    pub stays_removed: bool,
     pub repair: RepairMode,
     pub has_wal_dir: bool,
 }
@@ -59,6 +61,7 @@ impl Intent {
             force,
             first_start: FirstStart::of(config),
             rejoins: config.auto_join,
+            stays_removed: false,
             repair: config.repair,
             has_wal_dir: config.wal_dir.is_some(),
         }

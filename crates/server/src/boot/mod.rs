@@ -11,6 +11,7 @@ pub(crate) mod decisions;
 mod disk;
 pub(crate) mod etcd_directory;
 pub(crate) mod force_new_cluster;
+pub(crate) mod founding;
 mod history_record;
 pub(crate) mod initial_members;
 pub(crate) mod intent;

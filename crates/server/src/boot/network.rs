@@ -13,7 +13,7 @@ use super::opening::{Opened, Opening, Progress, Time};
 use crate::data_dir::Dirs;
 use crate::peer_api::Path;
 use crate::peers::join_all_small::join_all_small;
-use crate::{Config, Fatal, Repairs};
+use crate::{Config, Fatal, Options, Repairs};
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use hyper::StatusCode;
@@ -58,6 +58,8 @@ pub(crate) enum Ports {
 /// of a member without data.
 pub(crate) async fn open(
     config: &Config,
+    options: &Options,
+    backup: Option<Arc<dyn backup::Target>>,
     (dirs, repairs): (Dirs, Arc<Repairs>),
     (dialer, client_dialer): (&Dialer, Dialer),
     empty: Option<&EmptyMember>,
@@ -83,6 +85,7 @@ pub(crate) async fn open(
     let opening = spawn_blocking(move || Opening::new(config, dirs, repairs, random, retries));
     // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
     let mut opening = opening.await.map_err(Fatal::ended("start"))??;
+    opening.set_options(options, backup);
     let (started, mut pause, mut log) = (Instant::now(), PAUSE_MIN, WaitingLog::default());
     loop {
         let mut network = network.clone();

@@ -7,6 +7,7 @@ use super::auto_join::search::{self, Obstacle as SearchObstacle};
 use super::bootstrap::{self, Booted, Files};
 use super::decisions::{Findings, Start};
 use super::disk::Disk;
+use super::founding::Founding;
 use super::initial_members::InitialMembers;
 use super::intent::FirstStart;
 use super::join::{self, JoinedCluster};
@@ -18,7 +19,7 @@ use crate::repair::finding::Wait;
 use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;
-use crate::{Config, Fatal, Repairs};
+use crate::{Config, Fatal, Options, Repairs};
 use lineage::Record;
 use member::Version;
 use std::collections::BTreeSet;
@@ -35,6 +36,7 @@ pub(crate) struct Opening {
     /// The details of [`Peers::HaveAdmitted`].
     joined: Option<JoinedCluster>,
     search: Option<Findings>,
+    founding: Founding,
     /// The URLs at which a forced start has found no quorum.
     without_quorum: BTreeSet<String>,
     is_restart: bool,
@@ -88,10 +90,21 @@ impl Opening {
             obstacle: None,
             joined: None,
             search: None,
+            founding: Founding::default(),
             without_quorum: BTreeSet::new(),
             random,
             retries,
         })
+    }
+
+    /// `backup` is the target of the continuous backup.
+    pub(crate) fn set_options(
+        &mut self,
+        options: &Options,
+        backup: Option<Arc<dyn backup::Target>>,
+    ) {
+        self.disk.intent.stays_removed = options.stays_removed;
+        self.founding = Founding::new(options, backup);
     }
 
     /// Makes an attempt to open the member.
@@ -215,14 +228,32 @@ impl Opening {
         neighbours: &mut dyn Neighbours,
         time: Time,
     ) -> Result<Option<Progress>, Fatal> {
-        let Disk { config, dirs, .. } = &self.disk;
+        let Disk { config, dirs, intent, .. } = &self.disk;
         let findings = match &mut self.search {
             Some(findings) => findings,
-            none => none.insert(search::own_findings(config, dirs)?),
+            none => none.insert(Findings {
+                has_snapshot: self.founding.snapshot.is_some(),
+                removed_id: if intent.stays_removed {
+                    search::removed_id(config, dirs)?
+                } else {
+                    None
+                },
+                ..search::own_findings(config, dirs)?
+            }),
         };
         findings.listened = time.waited;
-        match search::round(Start { config }, findings, neighbours) {
-            Ok(None) => self.peers = Peers::WillFound,
+        match search::round(Start { config }, findings, neighbours)? {
+            Ok(None) => {
+                if let Some(reason) = self.founding.obstacle()? {
+                    return Ok(Some(Progress::Searching(SearchObstacle::NeedsRestore(reason))));
+                }
+                self.founding.restore(config, dirs)?;
+                if findings.has_snapshot {
+                    self.disk.refresh()?;
+                } else {
+                    self.peers = Peers::WillFound;
+                }
+            }
             Ok(joined) => (self.peers, self.joined) = (Peers::HaveAdmitted, joined),
             Err(obstacle) => return Ok(Some(Progress::Searching(obstacle))),
         }

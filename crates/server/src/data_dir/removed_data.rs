@@ -110,7 +110,7 @@ fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
             tracing::info!(
                 path = %path.display(),
                 aside = %target.display(),
-                "set the data of the removed member aside, so that it can join the cluster again"
+                "set the data of the removed member aside"
             );
         }
     }

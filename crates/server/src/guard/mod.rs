@@ -70,6 +70,12 @@ impl Shared {
         if (Start { config: &self.config }).sets_aside(self.removal.confirmed_at().is_some(), exit)
         {
             removed_data::set_aside(&*self.dirs.fs, &self.config);
+            if self.options().stays_removed && exit.is_none() {
+                tracing::warn!(
+                    hint = Start { config: &self.config }.way_back(),
+                    "this member was removed, and does not join again by itself"
+                );
+            }
         }
     }
 }

@@ -210,7 +210,7 @@ fn absolute(path: &Path) -> PathBuf {
 }
 
 /// Writes and syncs a new bbolt file. Reads `source` twice: to compute the layout of the pages, and to write them.
-fn write_database(
+pub(super) fn write_database(
     fs: &dyn Fs,
     path: &Path,
     source: &mut impl Source,

@@ -9,6 +9,7 @@ mod directory;
 mod entries;
 mod export;
 mod file_kind;
+mod initial_snapshot;
 mod restore;
 mod salvage;
 mod stopped;
@@ -21,6 +22,9 @@ pub use entries::first_release;
 pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
+pub(crate) use initial_snapshot::compact_revision;
+#[doc(hidden)]
+pub use initial_snapshot::write_initial_snapshot;
 pub use member::Version;
 #[doc(hidden)]
 pub use restore::restore_replayed;

@@ -12,7 +12,7 @@ use crate::boot::initial_members::InitialMembers;
 use crate::data_dir::Layout;
 use crate::data_dir::install::open_database;
 use crate::{Config, Fatal};
-use aws_lc_rs::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 use backend::{Bucket, Revision, RevisionKey};
 use bolt::{ItemCallback, ReadAt, Reader, Source};
 use member::{Cluster, InitialCluster, format_id, parse_urls, v2_store_json};
@@ -253,18 +253,9 @@ pub fn hash_error(
 ) -> Result<Option<String>, Fatal> {
     let file = OsFs.open(path, OpenMode::Read).map_err(Fatal::disk(path))?;
     let end = file.len().map_err(Fatal::disk(path))?.saturating_sub(HASH_BYTES as u64);
-    let (mut hash, mut at, mut chunk) = (Context::new(&SHA256), 0, vec![0; HASH_CHUNK_BYTES.get()]);
-    while at < end {
-        report_progress(Progress { step: "checking the hash", done: at, total: end });
-        let bytes = usize::try_from(end - at).map_or(chunk.len(), |left| left.min(chunk.len()));
-        read_available(&*file, &mut chunk[..bytes], at).map_err(Fatal::disk(path))?;
-        hash.update(&chunk[..bytes]);
-        at += bytes as u64;
-    }
-    report_progress(Progress { step: "checking the hash", done: end, total: end });
+    let actual = hash_of(&*file, end, report_progress).map_err(Fatal::disk(path))?;
     let mut expected = [0; HASH_BYTES];
     read_available(&*file, &mut expected, end).map_err(Fatal::disk(path))?;
-    let actual = hash.finish();
     if actual.as_ref() == expected {
         return Ok(None);
     }
@@ -275,6 +266,24 @@ pub fn hash_error(
         hex(actual.as_ref()),
         path.display()
     )))
+}
+
+/// Returns the hash of the first `end` bytes of a file.
+pub(super) fn hash_of(
+    file: &dyn File,
+    end: u64,
+    report_progress: &mut ProgressCallback<'_>,
+) -> vfs::Result<Digest> {
+    let (mut hash, mut at, mut chunk) = (Context::new(&SHA256), 0, vec![0; HASH_CHUNK_BYTES.get()]);
+    while at < end {
+        report_progress(Progress { step: "checking the hash", done: at, total: end });
+        let bytes = usize::try_from(end - at).map_or(chunk.len(), |left| left.min(chunk.len()));
+        read_available(file, &mut chunk[..bytes], at)?;
+        hash.update(&chunk[..bytes]);
+        at += bytes as u64;
+    }
+    report_progress(Progress { step: "checking the hash", done: end, total: end });
+    Ok(hash.finish())
 }
 
 fn read_available(file: &dyn File, buffer: &mut [u8], offset: u64) -> vfs::Result<()> {

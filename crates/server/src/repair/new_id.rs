@@ -60,6 +60,15 @@ pub(super) fn check(
         None if started.is_none() && !intent.rejoins => {
             return refusal("the member was removed from its cluster");
         }
+        None if started.is_none()
+            && intent.stays_removed
+            && start.check_return(id, std::slice::from_ref(cluster)).is_err() =>
+        {
+            return refusal(&format!(
+                "the member was removed from its cluster. To let it join again, {}",
+                start.replacement_commands(id)
+            ));
+        }
         _ => {}
     }
     if config.advertise_peer_urls.iter().any(|url| neighbours.report(url).is_some()) {

@@ -2,4 +2,5 @@
 
 mod files;
 mod output;
+mod prepare;
 mod rotation;

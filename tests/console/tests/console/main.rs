@@ -14,6 +14,7 @@ mod keys;
 mod kubernetes;
 mod layout;
 mod leases;
+mod local;
 mod login;
 mod names;
 mod overview;

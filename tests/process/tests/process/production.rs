@@ -1,5 +1,10 @@
 //! The steps of `docs/production.md`. Each host is an address of the loopback network, with the usual ports.
 
+mod access;
+mod hosts;
+mod sequences;
+mod worst_day;
+
 use client::{Config, Tls};
 use quorate_process::{Program, TIMEOUT, free_address, subject};
 use std::path::Path;
@@ -66,7 +71,7 @@ impl Site {
             }
             assert!(
                 started.elapsed() < TIMEOUT,
-                "expected {text:?}: {output}{:?}",
+                "expected {text:?} from {script}: {output}{:?}",
                 self.attempt("tail -n 5 */log")
             );
         }
@@ -105,9 +110,7 @@ const DOCTOR: &str =
 async fn a_prepared_cluster_admits_only_its_own_and_replaces_a_host() {
     let mut site = Site::start_cluster();
     assert_eq!(site.run("find cluster -perm /077"), "");
-    assert!(
-        site.attempt("quorateutl prepare cluster m1=$NET.9").unwrap_err().contains("delete it")
-    );
+    assert!(site.run("quorateutl prepare cluster").contains("No host has changed"));
     site.run(
         "quorateutl cluster-key client cluster/admin/cluster.pem app --out app --days 3
          quoratectl user add app --no-password; quoratectl role add app

@@ -4,7 +4,6 @@ use crate::audit::testing::TestLog;
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::config::Http2Limits;
-use crate::http::gateway::routes::ROUTES;
 use crate::http::{Access, Http};
 use crate::methods::Method;
 use crate::metrics::{KeyPrefixes, Metrics};
@@ -26,6 +25,7 @@ use std::time::Duration;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use transcode::routes::ROUTES;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

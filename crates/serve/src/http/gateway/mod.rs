@@ -13,14 +13,14 @@ mod deadline;
 mod openapi;
 mod request;
 mod response;
-pub(crate) mod routes;
+mod user;
 mod web_socket;
 
 use super::path::unescape;
 use super::remote::Remote;
 use super::responses::{error, respond_with};
 use crate::body::{Body, Response, whole};
-use crate::call::caller::Caller;
+use crate::call::caller::{Caller, Metadata as _};
 use crate::grpc::handler::CallReplies;
 use crate::grpc::service::GrpcService;
 use api::schema::Method;
@@ -59,19 +59,16 @@ pub(super) async fn handle(
     path: &str,
     request: Request<Body>,
 ) -> Response {
-    let server = grpc.resources.server();
-    let has_name = caller.credentials.common_name.as_ref().is_some_and(|name| !name.is_empty());
-    if has_name && server.config().client_cert_auth && server.is_auth_enabled() {
-        // Compat: only a token identifies the user of a JSON request. With `--client-cert-auth`,
-        // the client could expect that the name in its certificate is the user, as for all other
-        // calls. So the request is rejected, instead of silently ignoring that name.
-        let text = "CommonName of client sending a request against gateway will be ignored and not used \
-                    as expected";
-        return error(StatusCode::BAD_REQUEST, text);
-    }
-    let mut caller = caller.clone();
-    (caller.credentials.common_name, caller.accepts_parts) = (None, true);
-    if web_socket::is_upgrade_request(&request) {
+    let is_web_socket = web_socket::is_upgrade_request(&request);
+    let has_token = match is_web_socket {
+        true => web_socket::token(request.headers()).is_some(),
+        false => request::call_headers(request.headers()).token().is_some(),
+    };
+    let caller = match user::caller_of(grpc.resources.server(), caller, path, &request, has_token) {
+        Ok(caller) => Caller { accepts_parts: true, ..caller },
+        Err((status, text)) => return error(status, text),
+    };
+    if is_web_socket {
         return web_socket::accept_upgrade(grpc.clone(), caller, path.to_owned(), request);
     }
     call_method(grpc, &caller, path, request).await
@@ -89,7 +86,7 @@ async fn call_method(
     if path == OPENAPI_PATH && !is_post {
         return json(StatusCode::OK, whole(openapi::description()));
     }
-    let Some(method) = routes::find(path) else {
+    let Some(method) = transcode::routes::find(path) else {
         return error_response(&Status::new(Code::NotFound, "Not Found"));
     };
     if !is_post {

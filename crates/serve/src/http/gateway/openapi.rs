@@ -1,10 +1,10 @@
 //! The OpenAPI description of the gateway at `/v3/openapi.json`, for documentation tools and client
 //! generators.
 
-use super::routes::ROUTES;
 use crate::methods::Method;
 use api::schema::{Field, Kind, MESSAGES, METHODS, Message};
 use serde_json::{Map, Value, json};
+use transcode::routes::ROUTES;
 
 /// Returns the description of all routes.
 pub(super) fn description() -> String {

@@ -108,7 +108,7 @@ fn protocol(headers: &HeaderMap) -> Option<&str> {
 
 /// Returns the value `Bearer TOKEN` for the header `Authorization`. The token comes from the cookie, or else from the
 /// header `Sec-WebSocket-Protocol: Bearer, TOKEN`.
-fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+pub(super) fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies = headers.get_all(header::COOKIE).into_iter();
     let mut cookies =
         cookies.filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));

@@ -5,7 +5,7 @@ use crate::boot::decisions::{Decision, Findings, Reply, Start};
 use crate::boot::initial_members::InitialMembers;
 use crate::boot::join::JoinedCluster;
 use crate::boot::neighbours::{Neighbours, Refusal};
-use crate::data_dir::{Dirs, removed_data};
+use crate::data_dir::{Dirs, Layout, history_file, removed_data};
 use crate::{Config, Fatal};
 
 /// The reason why a member without data has to wait.
@@ -14,6 +14,8 @@ pub(crate) enum Obstacle {
     /// The cluster with this id exists, but the requests for admission have found no leader. Either an election is in
     /// progress, or no majority of the voters runs.
     NoLeader { cluster: u64 },
+    /// The members could found their cluster, but it would lack the data of its backup.
+    NeedsRestore(String),
     /// Another reason. The details can differ from round to round.
     Other { reason: String, details: String },
 }
@@ -29,13 +31,19 @@ pub(crate) fn own_findings(config: &Config, dirs: &Dirs) -> Result<Findings, Fat
     Ok(findings)
 }
 
+/// Returns the id of the data that was last set aside, unless the reason for that was a loss of votes or entries.
+pub(crate) fn removed_id(config: &Config, dirs: &Dirs) -> Result<Option<u64>, Fatal> {
+    let record = history_file::read(&*dirs.history_fs, &Layout::of(config).set_aside().history)?;
+    Ok(record.filter(|record| !record.has_forgotten).map(|record| record.id))
+}
+
 /// Puts the replies of the other members into `findings`, and requests admission if a cluster exists. Returns the joined
-/// cluster, or `None` if this member must start as an initial member, from its flags.
+/// cluster, or `None` if this member must start as an initial member, from its flags. Fails for a member that stays removed.
 pub(crate) fn round(
     start: Start<'_>,
     findings: &mut Findings,
     neighbours: &mut dyn Neighbours,
-) -> Result<Option<JoinedCluster>, Obstacle> {
+) -> Result<Result<Option<JoinedCluster>, Obstacle>, Fatal> {
     let (names, listed): (Vec<_>, Vec<_>) =
         start.other_members().map(|(name, urls)| (name.clone(), urls.clone())).unzip();
     findings.listed = names.into_iter().zip(neighbours.states(&listed)).collect();
@@ -50,13 +58,17 @@ pub(crate) fn round(
     findings.callers =
         ids.into_iter().zip(replies).filter(matters).map(|(_, reply)| reply).collect();
     let (reports, never_started): (Vec<_>, _) = match start.without_data(findings) {
-        Decision::Found => return Ok(None),
-        Decision::Wait { reason, details } => return Err(Obstacle::Other { reason, details }),
+        Decision::Found => return Ok(Ok(None)),
+        Decision::Wait { reason, details } => return Ok(Err(Obstacle::Other { reason, details })),
         Decision::Join { reports, may_found } => {
             (reports.into_iter().cloned().collect(), may_found)
         }
     };
-    match neighbours.admit(&reports, never_started) {
+    // Only the first reports count, because an admission itself can remove this member's entry.
+    if let Some(id) = findings.removed_id.take() {
+        start.check_return(id, &reports)?;
+    }
+    Ok(match neighbours.admit(&reports, never_started) {
         Ok(joined) => Ok(Some(joined)),
         Err(Refusal::NoLeader) if never_started => Ok(None),
         Err(Refusal::NoLeader) => Err(Obstacle::NoLeader { cluster: reports[0].id }),
@@ -64,5 +76,5 @@ pub(crate) fn round(
             let reason = "the cluster does not accept this member yet".to_owned();
             Err(Obstacle::Other { reason, details })
         }
-    }
+    })
 }

@@ -65,7 +65,7 @@ async fn search_as(
         (config(others), Findings { new_cluster_id, ..Findings::default() });
     let (_start, mut network) = Network::new(&config, &Dialer::plain(), None, Arc::default());
     tokio::task::spawn_blocking(move || {
-        round(Start { config: &config }, &mut findings, &mut network)
+        round(Start { config: &config }, &mut findings, &mut network).unwrap()
     })
     .await
     .unwrap()
@@ -75,7 +75,7 @@ async fn search_as(
 async fn search(others: &str) -> Result<Option<JoinedCluster>, String> {
     search_as(Some(7), others).await.map_err(|obstacle| match obstacle {
         Obstacle::NoLeader { cluster } => format!("{cluster:x} has no leader"),
-        Obstacle::Other { reason, .. } => reason,
+        Obstacle::Other { reason, .. } | Obstacle::NeedsRestore(reason) => reason,
     })
 }
 
@@ -261,8 +261,11 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     let empty =
         EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
     let dirs = (Dirs::new(&config, &Arc::default()), Arc::default());
+    let options = crate::Options::default();
     let opened = network::open(
         &config,
+        &options,
+        None,
         dirs,
         (&Dialer::plain(), Dialer::plain()),
         Some(&empty),

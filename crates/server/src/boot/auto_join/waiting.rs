@@ -26,6 +26,7 @@ impl WaitingLog {
     pub(crate) fn record(&mut self, obstacle: &Obstacle) {
         let (reason, details) = match obstacle {
             Obstacle::NoLeader { .. } => ("the cluster has no leader", ""),
+            Obstacle::NeedsRestore(reason) => (&**reason, ""),
             Obstacle::Other { reason, details } => (&**reason, &**details),
         };
         let now = Instant::now();
@@ -50,6 +51,8 @@ impl WaitingLog {
                  have lost their data, restore a backup, or restart a member that has data with --force-new-cluster; \
                  this member then joins it"
             );
+        } else if matches!(obstacle, Obstacle::NeedsRestore(_)) {
+            tracing::error!(reason, "this member waits for a restore");
         } else {
             tracing::info!(reason, details, "this member has no data and waits for the others");
         }

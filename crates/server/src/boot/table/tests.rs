@@ -17,6 +17,7 @@ fn intents() -> Vec<Intent> {
         for first_start in all!(FirstStart: Found Join Search) {
             for repair in all!(RepairMode: All KeepId Off) {
                 let intent = |bits: u8| Intent {
+                    stays_removed: false,
                     force,
                     first_start,
                     repair,

@@ -1,0 +1,191 @@
+//! Converts the console's JSON requests to gRPC calls. A member's own JSON API can be off, or reject certificates.
+
+use crate::commands::any_member::responds;
+use crate::{Call, Exit};
+use api::quoratepb::FactsRequest;
+use api::schema::{MESSAGES, METHODS, Method};
+use bytes::Bytes;
+use client::{Client, Code, Error, EtcdError};
+use futures_util::stream;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::LazyLock;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const REQUEST_BYTES_MAX: usize = 256 << 20;
+
+/// The console's calls that have a stream of responses.
+const STREAMS: [&str; 3] = ["/v3/watch", "/v3/maintenance/snapshot", "/v3/explore/search"];
+
+/// An undo of many keys takes long, and is not atomic.
+const CALL_WITHOUT_TIMEOUT: &str = "/v3/explore/undo";
+
+/// The path of each gRPC method, by its name.
+static PATHS: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
+    METHODS.iter().map(|method| (method.name, format!("/{}", method.name))).collect()
+});
+
+pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+pub(super) fn whole(bytes: impl Into<Bytes>) -> Body {
+    Full::new(bytes.into()).boxed_unsync()
+}
+
+pub(super) fn response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: Body,
+) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+pub(super) struct Calls {
+    client: Client,
+    doctor: doctor::Access,
+    time_limit: Duration,
+    /// The name of the user, or empty.
+    operator: String,
+}
+
+impl Calls {
+    pub(super) async fn connect(call: &mut Call) -> Result<Self, Exit> {
+        let (config, time_limit) = (call.prepare_config()?, call.duration("command-timeout"));
+        let client = call.connect_with(config.clone().timeout(None)).await?;
+        if !responds(&client, time_limit).await {
+            return Err(Exit::bad_connection("no member responds: `quoratectl doctor` shows why"));
+        }
+        if let Ok(Err(error @ Error::Refused(EtcdError::UserEmpty))) =
+            timeout(time_limit, client.get("\0").count_only()).await
+        {
+            return Err(Exit::from(error).map_text(|text| format!("{text}: specify --user")));
+        }
+        let operator = match call.text("user").split(':').next().unwrap_or_default() {
+            "" => net::common_name(call.text("cert").as_ref()).unwrap_or_default(),
+            name => name.to_owned(),
+        };
+        Ok(Self { client, doctor: doctor::Access::new(config)?, time_limit, operator })
+    }
+
+    pub(super) async fn respond(&self, head: &Parts, body: Incoming) -> Response<Body> {
+        let result = match head.uri.path() {
+            "/v3/doctor/report" => self.report().await,
+            // The page then shows the user, and offers no login.
+            "/v3/auth/status" => {
+                let status = timeout(self.time_limit, self.client.auth_status()).await;
+                let is_disabled = matches!(status, Ok(Ok(status)) if !status.enabled);
+                Ok(whole(json!({"enabled": !is_disabled, "operator": if is_disabled { "" } else { &self.operator }}).to_string()))
+            }
+            CALL_WITHOUT_TIMEOUT => self.forward(head, body).await,
+            _ => timeout(self.time_limit, self.forward(head, body))
+                .await
+                .unwrap_or(Err(Error::Refused(EtcdError::Timeout))),
+        };
+        match result {
+            Ok(body) => response(StatusCode::OK, "application/json", body),
+            Err(error) => response(
+                StatusCode::BAD_GATEWAY,
+                "application/json",
+                whole(error_json(&error).to_string()),
+            ),
+        }
+    }
+
+    async fn report(&self) -> client::Result<Body> {
+        let cluster = doctor::examine(&self.doctor, FactsRequest::default()).await?;
+        let mut report = cluster.report(&doctor::Thresholds::default()).to_json("quoratectl");
+        report["members"] = cluster.members_json();
+        Ok(whole(report.to_string()))
+    }
+
+    async fn forward(&self, head: &Parts, body: Incoming) -> client::Result<Body> {
+        let method = transcode::routes::find(head.uri.path()).ok_or_else(|| Error::Other {
+            code: Code::Unimplemented,
+            message: "Not Found".to_owned(),
+        })?;
+        let body =
+            Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(invalid)?.to_bytes();
+        let (request, _) =
+            transcode::from_json(&MESSAGES[method.request], &body).map_err(invalid)?;
+        let client = match head.headers.get("x-quorate-member") {
+            Some(id) => self.client_of(id).await?,
+            None => self.client.clone(),
+        };
+        let path = &PATHS[method.name];
+        if !STREAMS.contains(&head.uri.path()) {
+            return to_json(method, &client.call_encoded(path, &request).await?).map(whole);
+        }
+        // A watch reports an expired token in a response, so another call must renew it.
+        drop(client.member_list(false).await);
+        let lines = stream::unfold(
+            Some(client.download_encoded(path, &request).await?),
+            move |responses| async move {
+                let mut responses = responses?;
+                let (line, rest) = match responses
+                    .next()
+                    .await
+                    .transpose()?
+                    .and_then(|message| to_json(method, &message))
+                {
+                    Ok(result) => {
+                        ([b"{\"result\":", &result[..], b"}\n"].concat(), Some(responses))
+                    }
+                    Err(error) => {
+                        (format!("{}\n", json!({"error": error_json(&error)})).into(), None)
+                    }
+                };
+                Some((Ok(Frame::data(line.into())), rest))
+            },
+        );
+        Ok(StreamBody::new(lines).boxed_unsync())
+    }
+
+    /// Returns a client of the member with a decimal id. Behind a tunnel or a load balancer, a URL can lead to another one.
+    async fn client_of(&self, id: &HeaderValue) -> client::Result<Client> {
+        let members = self.client.member_list(false).await?.members;
+        let member = members
+            .into_iter()
+            .find(|member| *id == member.id.to_string())
+            .ok_or(Error::Refused(EtcdError::MemberNotFound))?;
+        let endpoints = self.doctor.endpoints();
+        let is_endpoint = member.client_urls.iter().any(|url| endpoints.contains(url));
+        let attempts =
+            member.client_urls.iter().chain(endpoints.iter().filter(|_| !is_endpoint)).map(|url| {
+                Box::pin(async move {
+                    let client = self.client.at(url)?;
+                    match client.status().await?.header {
+                        Some(header) if header.member_id == member.id => Ok(client),
+                        _ => Err(Error::Other {
+                            code: Code::Unavailable,
+                            message: format!("no URL leads to the member {:x}", member.id),
+                        }),
+                    }
+                })
+            });
+        Ok(futures_util::future::select_ok(Vec::from_iter(attempts)).await?.0)
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> Error {
+    Error::Invalid(error.to_string())
+}
+
+fn to_json(method: &Method, response: &[u8]) -> client::Result<Vec<u8>> {
+    let mut json = Vec::new();
+    transcode::to_json(&MESSAGES[method.response], response, &mut json).map_err(invalid)?;
+    Ok(json)
+}
+
+fn error_json(error: &Error) -> Value {
+    json!({"code": error.code() as i32, "message": error.to_string()})
+}

@@ -1,0 +1,55 @@
+//! A member and its address, and the names of the files.
+
+use crate::names::{check_host, is_word};
+use cli::Exit;
+use std::net::SocketAddr;
+
+/// The folder with the files of the administrator, and with the originals of the secrets.
+pub(super) const ADMIN: &str = "admin";
+pub(super) const CLUSTER_FILE: &str = "cluster.yml";
+pub(super) const CONFIG_FILE: &str = "quorate.yml";
+pub(super) const KEY_FILE: &str = "cluster.pem";
+pub(super) const PASSWORD_FILE: &str = "root-password";
+
+#[derive(Clone)]
+pub(super) struct Host {
+    pub name: String,
+    /// A host name or an IP address.
+    pub address: String,
+}
+
+impl Host {
+    pub(super) fn parse_all(words: &str) -> Result<Vec<Self>, Exit> {
+        let mut hosts = Vec::<Self>::new();
+        for word in
+            words.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty())
+        {
+            let (name, address) = word.split_once('=').filter(|(name, address)| is_word(name) && ![ADMIN, CLUSTER_FILE].contains(name) && !address.contains('*')).ok_or_else(|| {
+                Exit::bad_args(format!("{word:?} must be like m1=10.0.0.1, with letters and digits in a name other than {ADMIN}"))
+            })?;
+            let address = address.trim_matches(['[', ']']).to_ascii_lowercase();
+            check_host(&address)?;
+            if hosts.iter().any(|other| other.name == name || other.address == address) {
+                return Err(Exit::bad_args(format!(
+                    "{word} repeats a name or a host: give each member its own"
+                )));
+            }
+            hosts.push(Self { name: name.to_owned(), address });
+        }
+        Ok(hosts)
+    }
+
+    pub(super) fn url(&self, port: u16) -> String {
+        format!(
+            "https://{}",
+            self.address.parse().map_or_else(
+                |_| format!("{}:{port}", self.address),
+                |address| SocketAddr::new(address, port).to_string()
+            )
+        )
+    }
+
+    pub(super) fn listen_address(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.address.parse().unwrap_or([0; 4].into()), port)
+    }
+}

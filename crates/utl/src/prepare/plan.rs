@@ -1,0 +1,285 @@
+//! [`Plan`]: the checked files of all hosts, and what has changed in them.
+//!
+//! Invariants:
+//! - Nothing is written before all hosts are checked.
+//! - Each file is replaced in one step, and in an order that lets a repeated command complete an interrupted one.
+
+use super::folder::{Folder, PUBLIC_KEY_SETTING, TOKEN_FILE};
+use super::host::{CLUSTER_FILE, CONFIG_FILE, Host, KEY_FILE, PASSWORD_FILE};
+use super::settings::{Settings, read_text};
+use crate::cluster_key::{client_files, end_of_validity};
+use crate::new_files;
+use cli::{Call, Exit};
+use go::shell_word;
+use net::PortKind;
+use std::path::{Path, PathBuf};
+
+/// Starts the first line of a configuration. The checksum of the other lines shows whether they were edited.
+const CHECKSUM: &str = "# Checksum: ";
+
+/// This file exists from the first write until the next steps are printed.
+pub(super) const UNREPORTED: &str = "unreported";
+
+/// These settings apply only to a member without data.
+const KEYS_WITHOUT_RESTART: [&str; 3] = ["initial-cluster", "wait-for-restore", "stay-removed"];
+
+/// The treatment of an edited configuration, and of an unknown key.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum OnSuspect {
+    Fail,
+    /// Compat: scripts edit the hosts' files, and later add a host with the whole list of members.
+    Warn,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Action {
+    None,
+    Copy,
+    Restart,
+    Start,
+}
+
+pub(super) struct HostChange {
+    pub host: Host,
+    pub action: Action,
+    /// The keys and files that have changed.
+    pub changed: Vec<String>,
+}
+
+pub(super) struct Plan {
+    pub hosts: Vec<HostChange>,
+    pub warnings: Vec<String>,
+    /// Whether an earlier command may have changed hosts without reporting them.
+    pub was_interrupted: bool,
+    files: Vec<(PathBuf, String)>,
+    on_suspect: OnSuspect,
+}
+
+fn with_checksum(text: &str) -> String {
+    format!("{CHECKSUM}{:08x}\n{text}", crc32c::crc32c(text.as_bytes()))
+}
+
+impl Plan {
+    pub(super) fn new(call: &Call, folder: &Folder, on_suspect: OnSuspect) -> Result<Self, Exit> {
+        let (hosts, Folder { admin, key, file, .. }) = (folder.file.hosts()?, folder);
+        let mut plan = Self {
+            hosts: Vec::new(),
+            warnings: Vec::new(),
+            was_interrupted: admin.join(UNREPORTED).exists(),
+            files: vec![(admin.join(UNREPORTED), String::new())],
+            on_suspect,
+        };
+        let mut shared = vec![(KEY_FILE, key.to_pem()), (PASSWORD_FILE, folder.password.clone())];
+        if folder.password.trim().is_empty() {
+            return Err(Exit::error(format!(
+                "{} is empty: write the password of root into it",
+                admin.join(PASSWORD_FILE).display()
+            )));
+        }
+        let originals = shared.iter().cloned().chain([(TOKEN_FILE, format!("{}\n", file.token))]);
+        plan.files.extend(
+            originals
+                .map(|(name, content)| (admin.join(name), content))
+                .filter(|(path, _)| !path.exists()),
+        );
+        if let Some((path, name)) = &folder.public_key {
+            let content = read_text(path)?.unwrap_or_default();
+            plan.files.push((admin.join(name), content.clone()));
+            shared.push((name, content));
+        }
+        let root = client_files(key, "root", admin, end_of_validity(call)?)?;
+        if root.iter().any(|(path, _)| !path.exists())
+            || read_text(&admin.join("ca.crt"))? != Some(key.authorities(PortKind::Client))
+        {
+            plan.files.extend(root.into_iter().rev());
+        }
+        plan.add_variables(&hosts, admin)?;
+        for host in &hosts {
+            let config = file.configuration(host, &hosts);
+            plan.check(folder, config.clone()).map_err(|error| {
+                error.map_text(|text| format!("the settings of {} are invalid: {text}", host.name))
+            })?;
+            plan.add_host(folder, host, &config, &shared)?;
+        }
+        for (name, key) in
+            file.settings.entries.iter().filter_map(|entry| entry.key.split_once('/'))
+        {
+            if hosts.iter().all(|host| host.name != name) {
+                plan.warnings
+                    .push(format!("{CLUSTER_FILE} has {name}/{key}, but no member {name}"));
+            }
+        }
+        plan.files.push((folder.path.join(CLUSTER_FILE), file.settings.to_string()));
+        Ok(plan)
+    }
+
+    /// Only `recover` may move hosts to other data. An old copy of the cluster's file would return them to their earlier data.
+    pub(super) fn check_same_cluster(&mut self, folder: &Folder) -> Result<(), Exit> {
+        let dir = |change: &HostChange| folder.path.join(&change.host.name);
+        if let Some(change) = self
+            .hosts
+            .iter()
+            .find(|change| change.changed.iter().any(|key| key == "initial-cluster-token"))
+        {
+            return Err(Exit::error(format!(
+                "{} has another recovery or token than {CLUSTER_FILE}, so its host would start with other data. If {CLUSTER_FILE} \
+ is outdated, delete it. If the hosts have never used that recovery, or this folder is outdated, delete this folder",
+                dir(change).display()
+            )));
+        }
+        if let Some(snapshot) = folder
+            .file
+            .snapshot_name()
+            .filter(|name| self.hosts.iter().any(|change| dir(change).join(name).exists()))
+        {
+            self.warnings.push(format!(
+"these files belong to a recovery, and a host that gets them leaves its earlier data. If the recovery is complete, \
+ delete the files {snapshot}. To cancel it, remove its line from {CLUSTER_FILE}"));
+        }
+        Ok(())
+    }
+
+    fn suspect(&mut self, text: String) -> Result<(), Exit> {
+        if self.on_suspect == OnSuspect::Fail {
+            return Err(Exit::error(text));
+        }
+        self.warnings.push(text);
+        Ok(())
+    }
+
+    /// Runs the checks of a member's start, except those that need a file of its host.
+    fn check(&mut self, folder: &Folder, mut config: Settings) -> Result<(), Exit> {
+        if let Some((path, _)) = &folder.public_key {
+            config.set(PUBLIC_KEY_SETTING, &path.display().to_string());
+        } else if let Some(path) = config.text(PUBLIC_KEY_SETTING) {
+            self.warnings.push(format!("the hosts need {path}, which is not among their files: add it with --{PUBLIC_KEY_SETTING}"));
+            config.remove(PUBLIC_KEY_SETTING);
+        }
+        if config.text("auth-token").is_some_and(|options| options.contains("-key=")) {
+            config.remove("auth-token");
+        }
+        let invalid = |error: config::ConfigError| Exit::error(error.text);
+        let raw = config::parse_file(&config.to_string(), CLUSTER_FILE)
+            .map_err(|error| Exit::from_error(&error))?;
+        config::check_log(&raw).map_err(invalid)?;
+        let member = config::check(&raw).map_err(invalid)?.config;
+        if member
+            .initial_cluster
+            .urls
+            .get(&member.name)
+            .is_some_and(|urls| *urls != member.advertise_peer_urls)
+        {
+            return Err(Exit::error(
+                "initial-advertise-peer-urls must equal the member's URL in initial-cluster",
+            ));
+        }
+        if let Some(backup) = member.backup {
+            backup::open(&backup.location, |_| ())
+                .map_err(|error| Exit::error(format!("backup-to: {error}")))?;
+        }
+        config::options(&raw)
+            .map_err(invalid)?
+            .unknown_keys
+            .iter()
+            .try_for_each(|key| self.suspect(format!("unknown key {key}")))
+    }
+
+    fn add_host(
+        &mut self,
+        folder: &Folder,
+        host: &Host,
+        config: &Settings,
+        shared: &[(&str, String)],
+    ) -> Result<(), Exit> {
+        let (dir, mut changed) = (folder.path.join(&host.name), Vec::new());
+        for (name, content) in shared {
+            changed.extend(
+                (read_text(&dir.join(name))?.as_ref() != Some(content)).then(|| (*name).to_owned()),
+            );
+            self.files.push((dir.join(name), content.clone()));
+        }
+        let path = dir.join(CONFIG_FILE);
+        let mut content = with_checksum(&config.to_string());
+        let mut action = Action::Start;
+        if let Some(old_text) = read_text(&path)? {
+            let old = Settings::parse(&old_text, &path)?;
+            let mut keys = old.differing_keys(config);
+            let is_edited = !folder.is_derived
+                && old_text
+                    .split_once('\n')
+                    .is_none_or(|(_, rest)| with_checksum(rest) != old_text);
+            if is_edited && keys.is_empty() {
+                self.warnings.push(format!(
+                    "{} was edited, and is written again with the same settings",
+                    path.display()
+                ));
+            } else if is_edited {
+                self.suspect(format!("{} was edited, so it stays as it is. It differs in {}. Make the changes that you want in {CLUSTER_FILE}, and delete the edited file", path.display(), keys.join(", ")))?;
+                (content, keys) = (old_text.clone(), Vec::new());
+            }
+            let has = |key: &str| keys.iter().any(|changed| changed == key);
+            let is_new_member = has("initial-cluster-token") || has("initial-advertise-peer-urls");
+            if !is_new_member && (has("data-dir") || has("wal-dir")) {
+                self.warnings.push(format!(
+                    "{} has another folder for its data: stop it, and move the data there",
+                    host.name
+                ));
+            }
+            if has(PUBLIC_KEY_SETTING) && config.text(PUBLIC_KEY_SETTING).is_none() {
+                self.warnings.push("the backup will no longer be encrypted".to_owned());
+            }
+            changed.extend(keys);
+            let needs_restart = |name: &String| {
+                ![KEY_FILE, PASSWORD_FILE]
+                    .iter()
+                    .chain(&KEYS_WITHOUT_RESTART)
+                    .any(|other| name == other)
+            };
+            action = if is_new_member {
+                Action::Start
+            } else if changed.iter().any(needs_restart) {
+                Action::Restart
+            } else if changed.is_empty() && content == old_text {
+                Action::None
+            } else {
+                Action::Copy
+            };
+        }
+        self.files.push((path, content));
+        self.hosts.push(HostChange { host: host.clone(), action, changed });
+        Ok(())
+    }
+
+    /// Keeps the other lines of the file `env`.
+    fn add_variables(&mut self, hosts: &[Host], admin: &Path) -> Result<(), Exit> {
+        let path = admin.join("env");
+        let mut lines =
+            Vec::from_iter(read_text(&path)?.unwrap_or_default().lines().map(str::to_owned));
+        let endpoints = Vec::from_iter(hosts.iter().map(|host| host.url(2379))).join(",");
+        let files = [("CACERT", "ca.crt"), ("CERT", "root.crt"), ("KEY", "root.key")]
+            .map(|(name, file)| (name, admin.join(file).display().to_string()));
+        for (name, value) in [("ENDPOINTS", endpoints)].into_iter().chain(files) {
+            let start = format!("export ETCDCTL_{name}=");
+            let new = start.clone() + &shell_word(&value);
+            match lines.iter_mut().find(|line| line.starts_with(&start)) {
+                Some(line) if *line == new => {}
+                Some(line) => self.warnings.push(format!(
+                    "{} has changed, so read it again. It had: {}",
+                    path.display(),
+                    std::mem::replace(line, new)
+                )),
+                None => lines.push(new),
+            }
+        }
+        self.files.push((path, lines.join("\n") + "\n"));
+        Ok(())
+    }
+
+    pub(super) fn write(&self) -> Result<(), Exit> {
+        self.files.iter().try_for_each(|file @ (path, content)| match read_text(path)? {
+            Some(present) if present == *content => Ok(()),
+            Some(_) => new_files::replace(path, content),
+            None => new_files::create(std::slice::from_ref(file)),
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! [`Settings`]: the top-level keys of a YAML file, with their text. Libraries for YAML drop the operator's comments.
+
+use cli::Exit;
+use saphyr::{LoadableYamlNode as _, Yaml};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::Path;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Settings {
+    pub entries: Vec<Entry>,
+    pub last_comment: String,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Entry {
+    /// The comments and empty lines before the key.
+    pub comment: String,
+    pub key: String,
+    /// The text after the colon, with the lines that continue it.
+    pub value: String,
+}
+
+/// Returns `None` if the file does not exist.
+pub(super) fn read_text(path: &Path) -> Result<Option<String>, Exit> {
+    match std::fs::read(path) {
+        Ok(bytes) => match net::decode_text(&bytes) {
+            Ok(text) => Ok(Some(text.replace("\r\n", "\n").replace('\r', "\n"))),
+            Err(reason) => Err(Exit::error(format!("{}: {reason}", path.display()))),
+        },
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Exit::error(go::path_error_text("open", path, &error))),
+    }
+}
+
+impl Settings {
+    /// `path` is for errors.
+    pub(super) fn parse(text: &str, path: &Path) -> Result<Self, Exit> {
+        let (mut entries, mut comment) = (Vec::<Entry>::new(), String::new());
+        let is_key = |key: &str| key.split('/').all(crate::names::is_word);
+        for (number, line) in (1..)
+            .zip(text.lines().map(str::trim_end))
+            .filter(|(_, line)| !["---", "..."].contains(line))
+        {
+            let pair = line
+                .split_once(':')
+                .map(|(key, value)| (key.trim_end().trim_matches(['"', '\'']), value));
+            match (pair, entries.last_mut()) {
+                _ if line.is_empty() || line.trim_start().starts_with('#') => {
+                    comment += &format!("{line}\n")
+                }
+                (_, Some(entry)) if line.starts_with([' ', '\t', '-', ']', '}']) => {
+                    entry.value += &format!("\n{}{line}", std::mem::take(&mut comment))
+                }
+                (Some((key, value)), _)
+                    if is_key(key) && (value.is_empty() || value.starts_with([' ', '\t'])) =>
+                {
+                    // The name of a member keeps its case.
+                    let (member, name) = key.split_at(key.rfind('/').unwrap_or(0));
+                    let key = member.to_owned() + &name.to_ascii_lowercase();
+                    entries.push(Entry {
+                        comment: std::mem::take(&mut comment),
+                        key,
+                        value: value.to_owned(),
+                    });
+                }
+                _ => {
+                    return Err(Exit::error(format!(
+                        "{}: line {number} must be like `key: value`, with an ordinary space after the colon",
+                        path.display()
+                    )));
+                }
+            }
+        }
+        Yaml::load_from_str(&String::from_iter(
+            text.lines().map(|line| format!("{}\n", line.trim_end())),
+        ))
+        .err()
+        .filter(|error| !error.info().contains("duplicate"))
+        .map_or(Ok(Self { entries, last_comment: comment }), |error| {
+            Err(Exit::error(format!("{}: {error}", path.display())))
+        })
+    }
+
+    /// As for a member, the last of several equal keys counts.
+    pub(super) fn get(&self, key: &str) -> Option<&Entry> {
+        self.entries.iter().rfind(|entry| entry.key == key)
+    }
+
+    /// Returns a value without its quotes and its comment, unless it is empty.
+    pub(super) fn text(&self, key: &str) -> Option<String> {
+        let value = &self.get(key)?.value;
+        let text =
+            match Yaml::load_from_str(value).unwrap_or_default().first().and_then(Yaml::as_str) {
+                Some(text) => text.to_owned(),
+                None if value.contains(['\n', '"']) => value.trim().to_owned(),
+                None => value.split(" #").next()?.trim().to_owned(),
+            };
+        Some(text).filter(|text| !text.is_empty())
+    }
+
+    /// An existing key keeps its place and its comment.
+    pub(super) fn insert(&mut self, new: Entry) {
+        match self.entries.iter_mut().rfind(|entry| entry.key == new.key) {
+            Some(entry) => entry.value = new.value,
+            None => self.entries.push(Entry {
+                comment: std::mem::take(&mut self.last_comment) + &new.comment,
+                ..new
+            }),
+        }
+    }
+
+    pub(super) fn set(&mut self, key: &str, text: &str) {
+        if self.text(key).as_deref() != Some(text) {
+            self.insert(Entry {
+                comment: String::new(),
+                key: key.to_owned(),
+                value: format!(" {}", go::quote_json(text)),
+            });
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &str) {
+        self.entries.retain(|entry| entry.key != key);
+    }
+
+    pub(super) fn differing_keys(&self, other: &Self) -> Vec<String> {
+        let keys =
+            BTreeSet::from_iter(self.entries.iter().chain(&other.entries).map(|entry| &entry.key));
+        keys.into_iter().filter(|key| self.text(key) != other.text(key)).cloned().collect()
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.entries
+            .iter()
+            .try_for_each(|Entry { comment, key, value }| writeln!(f, "{comment}{key}:{value}"))?;
+        f.write_str(&self.last_comment)
+    }
+}

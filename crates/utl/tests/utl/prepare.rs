@@ -1,0 +1,129 @@
+//! The folder of `prepare`, without members.
+#![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
+
+use std::process::Command;
+use tempfile::TempDir;
+
+/// A folder `c` with three members, and its copy `before`.
+struct Folder(TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        folder
+            .run("prepare a=10.0.0.1 B=db.test 3=fd00:: --backup-to /backup; cp -r c before")
+            .unwrap();
+        folder
+    }
+
+    fn run(&self, script: &str) -> Result<String, String> {
+        let script = format!("exec 2>&1; prepare() {{ \"$0\" prepare c \"$@\"; }}; {script}");
+        let output = Command::new("bash")
+            .args(["-ec", &script, env!("CARGO_BIN_EXE_quorateutl")])
+            .current_dir(&self.0)
+            .output()
+            .unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    fn prints(&self, script: &str, expected: &str) {
+        let text = self.run(script).unwrap();
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn changes_reach_their_hosts_and_any_one_host_rebuilds_the_folder() {
+    let folder = Folder::new();
+    folder.prints(
+        "echo 'B/leader-priority: 5' >>c/cluster.yml; prepare",
+        "B has changed in leader-priority",
+    );
+    let more = r"# mine\nleader-priority: 1\nlog-outputs:\n- stderr\na/data-dir: /mnt/x\nrecovery: recovery-1\n";
+    folder.prints(&format!("rm -r c/?; printf '{more}' >>c/cluster.yml; prepare --tls-extra-names lb.test; mv c lost; cat lost/cluster.yml"), "# mine");
+    for host in ["a", "B", "3"] {
+        folder
+            .prints(&format!("rm -rf c; mkdir c; cp -r lost/{host} c; prepare"), "complete again");
+        let compare = "for file in {a,B,3}/{quorate.yml,cluster.pem,root-password} admin/token; do diff <(grep '^[^#]' c/$file | sort) <(grep '^[^#]' lost/$file | sort); done";
+        folder.run(compare).unwrap();
+    }
+}
+
+#[test]
+fn an_invalid_file_changes_no_host() {
+    let folder = Folder::new();
+    for (line, expected) in [
+        ("quota-backend-byte: 1", "did you mean quota-backend-bytes"),
+        ("max-txn-ops: many", "max-txn-ops"),
+        ("3/backup-interval: 1h", "from 10ms to 1m"),
+        ("backup-to: gs://x", "must be a folder or s3"),
+        ("log-level: loud", "loud"),
+        ("max-txn-ops:5", "line "),
+        ("name: x", "must differ"),
+        ("force-new-cluster: true", "only on the host"),
+        ("members: a", "like m1="),
+    ] {
+        let error = folder
+            .run(&format!("(cat before/cluster.yml; echo '{line}') >c/cluster.yml; prepare"))
+            .unwrap_err();
+        assert!(error.contains(expected), "{line}: {error}");
+        folder.run("diff -r -x cluster.yml before c").unwrap();
+    }
+    assert!(
+        folder
+            .run("rm c/admin/cluster.pem; prepare")
+            .unwrap_err()
+            .contains("cluster.pem is missing")
+    );
+}
+
+#[test]
+fn no_edit_is_dropped() {
+    let folder = Folder::new();
+    folder.prints(
+        r"(printf '\xef\xbb\xbf'; sed 's/$/\r/' before/cluster.yml) >c/cluster.yml; prepare",
+        "No host has changed",
+    );
+    let error = folder
+        .run("echo export OWN=1 >>c/admin/env; echo max-txn-ops: 9 >>c/a/quorate.yml; prepare")
+        .unwrap_err();
+    assert!(error.contains("differs in max-txn-ops"), "{error}");
+    folder.prints("prepare a=10.0.0.1 B=db.test d=10.0.0.4 --data-dir /other", "stays as it is");
+    folder.run("grep max-txn c/a/*.yml; grep OWN c/admin/env; grep /backup c/d/*.yml; grep /other/d c/d/*.yml; grep /var/lib c/B/*.yml").unwrap();
+}
+
+#[test]
+fn a_folder_without_the_cluster_file_keeps_the_edits_of_its_hosts() {
+    let folder = Folder::new();
+    folder.run("rm c/cluster.yml; sed -i '1d; /stay-rem/d; /wait-for/d; /^auto-compaction/d; $a max-txn-ops: 9' c/*/*.yml; echo leader-priority: 1 >>c/a/quorate.yml").unwrap();
+    let printed = folder.run("prepare a=10.0.0.1 B=db.test d=10.0.0.4").unwrap();
+    assert_eq!(printed.matches("systemctl").count(), 1, "{printed}");
+    assert_eq!(
+        folder
+            .run("grep -E '^(max-txn|leader-|auto-comp)' c/[ad]/*.yml | cut -d : -f 1,2")
+            .unwrap(),
+        "c/a/quorate.yml:max-txn-ops\nc/a/quorate.yml:leader-priority\nc/d/quorate.yml:max-txn-ops\n"
+    );
+}
+
+#[test]
+fn a_change_that_was_not_printed_is_printed_by_the_next_command() {
+    let folder = Folder::new();
+    folder.run("echo a/max-txn-ops: 9 >>c/cluster.yml; prepare >/dev/full").unwrap_err();
+    folder.prints(
+        "echo B/max-txn-ops: 9 >>c/cluster.yml; prepare",
+        "ssh 10.0.0.1 sudo systemctl restart",
+    );
+}
+
+#[test]
+fn an_old_cluster_file_does_not_undo_a_recovery() {
+    let folder = Folder::new();
+    folder.prints(
+        "rm -r c/?; echo recovery: r >>c/cluster.yml; prepare; touch c/a/r.db; prepare",
+        "belong to a recovery",
+    );
+    assert!(folder.run("cp before/cluster.yml c; prepare").unwrap_err().contains("other data"));
+    folder.prints("rm c/cluster.yml; prepare; cat c/cluster.yml", "recovery: \"r\"");
+}

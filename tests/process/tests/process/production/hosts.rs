@@ -1,0 +1,94 @@
+//! Runs the commands that `prepare` prints. The disk of a host is a folder with its address as the name.
+
+use super::{DOCTOR, QUORATE, Site};
+use std::collections::BTreeMap;
+
+const SSH: &str = r#"ssh() { mkdir -p $1; (cd $1; shift 2; "$@"); }"#;
+pub const PREPARE: &str = "quorateutl prepare cluster";
+pub const RECOVER: &str = "quorateutl recover cluster --private-key-file backup.key";
+pub const REHEARSE: &str = "quoratectl rehearse --private-key-file backup.key";
+
+pub struct Hosts {
+    pub site: Site,
+    /// The place in `Site::members` of each host's process, by the last part of its address.
+    processes: BTreeMap<u8, usize>,
+}
+
+pub fn list(hosts: &[u8]) -> String {
+    hosts.iter().map(|host| format!(" m{host}=$NET.{host}")).collect()
+}
+
+impl Hosts {
+    /// Starts a cluster with an encrypted backup.
+    pub fn first_day(hosts: &[u8]) -> Self {
+        let mut all = Self { site: Site::new(), processes: BTreeMap::new() };
+        all.follow(&format!(
+            "quorate backup keygen backup.key >backup.pub
+             {PREPARE} {} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub",
+            list(hosts)
+        ));
+        all.wait_until_well(hosts.len());
+        all
+    }
+
+    pub fn wait_until_well(&self, voters: usize) {
+        self.site.wait_for(DOCTOR, &format!("is well. {voters} of {voters}"));
+    }
+
+    pub fn stop(&mut self, host: u8) {
+        if let Some(place) = self.processes.remove(&host) {
+            let process = &mut self.site.members[place];
+            process.kill().and_then(|()| process.wait()).expect("the process is ours");
+        }
+    }
+
+    pub fn lose(&mut self, hosts: &[u8]) {
+        hosts.iter().for_each(|host| self.stop(*host));
+        self.site.run(&String::from_iter(hosts.iter().map(|host| format!("rm -r $NET.{host}\n"))));
+    }
+
+    pub fn restart(&mut self, host: u8) {
+        self.stop(host);
+        self.processes.insert(host, self.site.members.len());
+        self.site.run(&format!(": >$NET.{host}/log"));
+        let process = self.site.shell(&format!("cd $NET.{host}; exec {QUORATE} 2>log")).spawn();
+        self.site.members.push(process.expect("the shell starts"));
+    }
+
+    pub fn wait_for_log(&self, host: u8, text: &str) {
+        self.site.wait_for(&format!("cat $NET.{host}/log"), text);
+    }
+
+    pub fn remove(&self, host: u8) {
+        self.site.wait_for(&format!("quoratectl member remove $(quoratectl member list | grep ' m{host},' | cut -d , -f 1)"), "removed from");
+    }
+
+    /// Runs a script, and the commands that it prints.
+    pub fn follow(&mut self, script: &str) {
+        self.install(&self.site.run(script), |_| true);
+    }
+
+    pub fn install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) {
+        for line in printed.lines() {
+            let Some((before, rest)) = line.split_once(&format!(" ssh {}.", self.site.network))
+            else {
+                continue;
+            };
+            let host = rest
+                .split(' ')
+                .next()
+                .and_then(|host| host.parse().ok())
+                .expect("it is an address");
+            if !is_selected(host) {
+                continue;
+            } else if let Some(check) = before.strip_suffix("&&") {
+                self.site.wait_for(&format!("{check} && echo agreed"), "agreed");
+            }
+            if rest.contains("systemctl restart") {
+                self.restart(host);
+            } else {
+                self.site.run(&format!("set -o pipefail; {SSH}; {line}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Random sequences of the page's procedures, whose commands are repeated, left out and killed.
+
+use super::DOCTOR;
+use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, list};
+use parking_lot::Mutex;
+use testkit::Rng;
+
+const PROCEDURES: usize = 4;
+
+/// A sequence mostly waits.
+const CONCURRENT_SEQUENCES: usize = 5;
+
+struct Operator {
+    hosts: Hosts,
+    rng: Rng,
+    members: Vec<u8>,
+    last_host: u8,
+    quota: u64,
+    /// The folders with certificates of root from keys that were replaced.
+    old_certificates: Vec<String>,
+}
+
+impl Operator {
+    /// Returns the output of the last complete run.
+    fn carelessly(&mut self, command: &str) -> String {
+        match self.rng.below(3) {
+            0 => drop(
+                self.hosts
+                    .site
+                    .attempt(&format!("timeout -s KILL 0.{:03} {command}", 1 + self.rng.below(60))),
+            ),
+            1 => drop(self.hosts.site.run(command)),
+            _ => {}
+        }
+        self.hosts.site.run(command)
+    }
+
+    fn any_member(&mut self) -> u8 {
+        self.rng.pick(&self.members)
+    }
+
+    /// Gives the hosts new addresses and names, in half of the cases.
+    fn successors(&mut self, lost: &[u8]) -> Vec<u8> {
+        let is_moved = self.rng.one_in(2);
+        let slots = self.members.iter_mut().filter(|host| lost.contains(host));
+        slots
+            .map(|host| {
+                self.last_host += 1;
+                *host = if is_moved { self.last_host } else { *host };
+                *host
+            })
+            .collect()
+    }
+
+    fn prepare(&mut self) -> String {
+        self.carelessly(&format!("{PREPARE} {}", list(&self.members)))
+    }
+
+    fn change_setting(&mut self) {
+        self.quota += 1;
+        self.hosts
+            .site
+            .run(&format!("echo quota-backend-bytes: {} >>cluster/cluster.yml", self.quota));
+        let (printed, forgotten) = (self.prepare(), self.any_member());
+        self.hosts.install(&printed, |host| host != forgotten);
+        self.hosts.site.wait_for(DOCTOR, "different quotas");
+        self.hosts.install(&printed, |host| host == forgotten);
+    }
+
+    fn replace_key(&mut self) {
+        let old = format!("old{}", self.old_certificates.len());
+        self.hosts.site.run(&format!("cp -rT cluster/admin {old}"));
+        let command = |step| format!("quorateutl cluster-key {step} cluster/admin/cluster.pem");
+        let steps = self.rng.pick(&[
+            &["add", "switch", "finish"][..],
+            &["add", "switch", "finish"],
+            &["add", "switch", "switch --back", "abandon"],
+        ]);
+        for &step in steps {
+            if step == "switch" {
+                assert!(
+                    self.hosts
+                        .site
+                        .attempt(&command("finish"))
+                        .is_err_and(|error| error.contains("cluster-key switch"))
+                );
+            }
+            self.carelessly(&command(step));
+            let (printed, forgotten) = (self.prepare(), self.any_member());
+            self.hosts.install(&printed, |host| host != forgotten);
+            if step == "finish" {
+                self.hosts.site.wait_for(
+                    DOCTOR,
+                    &format!("PROBLEM  The old cluster key still works at m{forgotten}."),
+                );
+                self.hosts.site.wait_for(DOCTOR, "3 of 3");
+                assert_eq!(self.hosts_that_accept(&old), [forgotten]);
+                self.old_certificates.push(old.clone());
+            } else {
+                self.hosts.site.wait_for(DOCTOR, "different cluster keys");
+            }
+            self.hosts.install(&printed, |host| host == forgotten);
+            self.hosts.site.wait_for(
+                &format!("{DOCTOR} >report; grep -q 'different cluster' report || cat report"),
+                "is well. 3 of 3",
+            );
+            if self.rng.one_in(4) {
+                self.rng.pick(&[Self::lose_folder, Self::lose_one, Self::lose_all])(self);
+                self.hosts.wait_until_well(3);
+            }
+        }
+    }
+
+    fn hosts_that_accept(&self, folder: &str) -> Vec<u8> {
+        let accepts = |host: &u8| {
+            self.hosts.site.attempt(&format!("curl -sfk --cert {folder}/root.crt --key {folder}/root.key https://$NET.{host}:2379/version")).is_ok()
+        };
+        self.members.iter().copied().filter(accepts).collect()
+    }
+
+    fn lose_one(&mut self) {
+        let lost = self.any_member();
+        self.hosts.lose(&[lost]);
+        if self.successors(&[lost]) != [lost] {
+            self.hosts.remove(lost);
+        }
+        let printed = self.prepare();
+        self.hosts.install(&printed, |_| true);
+    }
+
+    fn lose_two(&mut self) {
+        let survivor = self.any_member();
+        let lost = Vec::from_iter(self.members.iter().copied().filter(|host| *host != survivor));
+        // A killed follower may not have saved the last commit index.
+        self.hosts.site.run(REHEARSE);
+        self.hosts.lose(&lost);
+        self.hosts.site.run(&format!("echo force-new-cluster: true >>$NET.{survivor}/quorate.yml"));
+        self.hosts.restart(survivor);
+        self.hosts.site.wait_for(DOCTOR, "1 of 1");
+        self.hosts.site.run(&format!("sed -i /force-new-cluster/d $NET.{survivor}/quorate.yml"));
+        self.hosts.restart(survivor);
+        self.hosts.site.wait_for(DOCTOR, "1 of 1");
+        self.successors(&lost);
+        let printed = self.prepare();
+        self.hosts.install(&printed, |_| true);
+    }
+
+    fn lose_all(&mut self) {
+        self.hosts.site.run(REHEARSE);
+        self.hosts.lose(&self.members);
+        self.successors(&self.members.clone());
+        if self.rng.one_in(2) {
+            let printed = self.prepare();
+            self.hosts.install(&printed, |_| true);
+            self.hosts.wait_for_log(self.members[0], "quorateutl recover");
+        }
+        let printed = self.carelessly(&format!("{RECOVER} {}", list(&self.members)));
+        for _ in 0..=self.rng.below(2) {
+            self.hosts.install(&printed, |_| true);
+        }
+    }
+
+    fn lose_folder(&mut self) {
+        let host = self.any_member();
+        self.hosts.site.run(&format!("rm -r cluster; mkdir -p cluster/m{host}; cd $NET.{host}; cp *.yml *.pem *.pub root-password ../cluster/m{host}"));
+        self.carelessly(PREPARE);
+    }
+
+    fn check(&self, keys: usize) {
+        let site = &self.hosts.site;
+        self.hosts.wait_until_well(3);
+        for host in &self.members {
+            let at_host = format!("ETCDCTL_ENDPOINTS=https://$NET.{host}:2379 quoratectl");
+            assert_eq!(
+                site.run(&format!("{at_host} get key --prefix --print-value-only")),
+                "value\n".repeat(keys)
+            );
+            assert!(
+                site.run(&format!("{at_host} endpoint status -w json"))
+                    .contains(&format!("\"dbSizeQuota\":{}", self.quota))
+            );
+        }
+        self.old_certificates
+            .iter()
+            .for_each(|old| assert!(self.hosts_that_accept(old).is_empty()));
+        assert!(site.run("quoratectl auth status").contains("true"));
+        assert!(site.run(REHEARSE).contains(&format!("with {keys} keys")));
+        assert!(!site.run("quorate backup list mount/backup").contains("not encrypted"));
+    }
+}
+
+fn run(seed: u64) {
+    let members = vec![1, 2, 3];
+    let mut operator = Operator {
+        hosts: Hosts::first_day(&members),
+        rng: Rng::new(seed),
+        members,
+        last_host: 3,
+        quota: 2 << 30,
+        old_certificates: Vec::new(),
+    };
+    let procedures = [
+        Operator::change_setting,
+        Operator::replace_key,
+        Operator::lose_one,
+        Operator::lose_two,
+        Operator::lose_all,
+        Operator::lose_folder,
+    ];
+    for number in 1..=PROCEDURES {
+        operator.hosts.site.run(&format!("quoratectl put key{number} value"));
+        operator.rng.pick(&procedures)(&mut operator);
+        operator.check(number);
+    }
+}
+
+#[test]
+fn a_careless_operator_loses_neither_data_nor_settings() {
+    let (seeds, failed) = (Mutex::new(testkit::seeds(2)), Mutex::new(Vec::new()));
+    std::thread::scope(|scope| {
+        for _ in 0..CONCURRENT_SEQUENCES {
+            scope.spawn(|| {
+                for seed in std::iter::from_fn(|| seeds.lock().next()) {
+                    let sequence = std::thread::Builder::new()
+                        .name(format!("QUORATE_SEED={seed}"))
+                        .spawn(move || run(seed));
+                    let result = sequence.unwrap().join();
+                    failed.lock().extend(result.is_err().then_some(seed));
+                }
+            });
+        }
+    });
+    assert_eq!(failed.into_inner(), [0; 0], "these seeds have failed");
+}
