@@ -1,6 +1,6 @@
 //! `release`: builds all files of a release in `target/package/release`, for one processor or several.
 //!
-//! In addition to the packages of `cargo xtask package`, these are an archive that replaces etcd's, a wheel for Python,
+//! In addition to the packages of `cargo xtask package`, these are archives that replace etcd's, a wheel for Python,
 //! the lists of the libraries in the program, and the checksums of all files. `packaging/releasing.md` has the commands
 //! that publish them.
 
@@ -35,22 +35,40 @@ pub fn run(platforms: Vec<Platform>, dirty: bool) -> Result<()> {
     for platform in platforms {
         let files = Files::build(&home, platform)?;
         files.pack(&out)?;
-        println!("{}", etcd_archive(&files, &out)?.display());
+        for archive in etcd_archives(&files, &out)? {
+            println!("{}", archive.display());
+        }
         println!("{}", wheel::build(&files, &out)?.display());
         fs::copy(files.folder.join(SBOM), out.join(format!("{}-sbom.cdx.json", files.name()?)))?;
     }
+    write_checksums(&out)
+}
+
+/// Writes `SHA256SUMS` for all files in `out`.
+fn write_checksums(out: &Path) -> Result<()> {
     let sums = "LC_ALL=C; export LC_ALL; sha256sum -- * >../SHA256SUMS; mv ../SHA256SUMS .";
     let mut sums = shell::command("sh", &["-euc", sums]);
-    sums.current_dir(&out);
+    sums.current_dir(out);
     shell::run(sums)?;
     println!("{}", out.join("SHA256SUMS").display());
     Ok(())
 }
 
+/// Writes the archive that replaces etcd's under Quorate's version, and under the version that the server reports.
+/// Kubespray derives the folder from one version, and restarts the members if `etcd --version` reports another.
+fn etcd_archives(files: &Files, out: &Path) -> Result<[PathBuf; 2]> {
+    let mut command = files.platform.command(&files.folder.join("etcd"));
+    command.arg("--version");
+    let output = shell::read(command)?;
+    let reported = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let reported = reported.context("`etcd --version` reports no version")?;
+    Ok([etcd_archive(files, out, &files.version)?, etcd_archive(files, out, reported)?])
+}
+
 /// Writes the archive that replaces etcd's: the same files in a folder with etcd's name. The programs are separate
 /// files instead of links, because users and tools extract single ones.
-fn etcd_archive(files: &Files, out: &Path) -> Result<PathBuf> {
-    let name = files.name()?.replacen("quorate-", "etcd-", 1);
+fn etcd_archive(files: &Files, out: &Path, version: &str) -> Result<PathBuf> {
+    let name = format!("etcd-v{version}-linux-{}", files.platform.arch);
     let rename = format!("--transform=flags=r;s,^{},{name},", files.name()?);
     files.archive(out, &name, &["--hard-dereference", &rename])
 }

@@ -1,7 +1,7 @@
 //! Installs the archive and the wheel in the documented way, and starts a server. Both contain the debug build, which
 //! takes less time than a release build.
 
-use super::{etcd_archive, wheel};
+use super::{etcd_archive, etcd_archives, wheel, write_checksums};
 use crate::comparison::Addresses;
 use crate::package::{Files, Platform};
 use crate::{root, shell};
@@ -127,10 +127,37 @@ fn single_programs_can_be_extracted_from_the_archive_with_etcds_name() {
     }
     let platform = "amd64".parse().expect("there are packages for this processor");
     let files = Files { platform, version: "1.2.3".into(), time: "0".into(), folder };
-    let archive = etcd_archive(&files, home.path()).expect("the archive can be created");
+    let archive = etcd_archive(&files, home.path(), "1.2.3").expect("the archive can be created");
     assert!(archive.ends_with("etcd-v1.2.3-linux-amd64.tar.gz"));
     let extract = "tar xzf etcd-*.tar.gz etcd-v1.2.3-linux-amd64/etcdctl && cat etcd-*/etcdctl";
     assert_eq!(run(extract, home.path()), "program");
+}
+
+#[test]
+fn the_version_in_the_settings_for_kubespray_names_an_archive_its_folder_and_its_checksum() {
+    let home = tempfile::tempdir().expect("a temporary directory can be created");
+    let files = files(home.path());
+    let out = home.path().join("out");
+    fs::create_dir(&out).expect("the directory can be created");
+    etcd_archives(&files, &out).expect("the archives can be created");
+    write_checksums(&out).expect("the checksums can be written");
+    let page = fs::read_to_string(root().join("docs/installers.md")).expect("the page exists");
+    let (_, rest) = page.split_once("`etcd_version: ").expect("the page has the setting");
+    let (version, _) = rest.split_once('`').expect("the setting has an end");
+    let [own, name] = [&*files.version, version]
+        .map(|version| format!("etcd-v{version}-linux-{}", files.platform.arch));
+    let install = format!(
+        "LC_ALL=C sha256sum --check SHA256SUMS
+        tar xzf {name}.tar.gz
+        for program in etcd etcdctl etcdutl; do mv {name}/$program .; done
+        rm -r {name}
+        {{ ./etcd --version; ./etcdctl version; ./etcdutl version; }} | grep ^etcd"
+    );
+    let expected = format!(
+        "{own}.tar.gz: OK\n{name}.tar.gz: OK\netcd Version: {version}\n\
+         etcdctl version: {version}\netcdutl version: {version}\n"
+    );
+    assert_eq!(run(&install, &out), expected);
 }
 
 #[test]
