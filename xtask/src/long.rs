@@ -257,6 +257,15 @@ pub const TESTS: &[Long] = &[
         ],
     },
     Long {
+        name: "bitnami",
+        property: "in real pods, the chart takes over etcd with Bitnami's layout and returns it, and loses no write",
+        duration: "15 min",
+        steps: &[
+            "cargo xtask peers && cargo xtask package",
+            "tests/kubernetes/from-bitnami \"${TMPDIR:-/tmp}/quorate-bitnami\"",
+        ],
+    },
+    Long {
         name: "backup",
         property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
         duration: "20 min",

@@ -48,8 +48,22 @@ tls:
 auth:
   # Clients need a user and a password. The members create the user root before they serve clients.
   enabled: false
-  # A secret with the key "password", which has the password of the user root.
+  # A secret with the password of the user root, and its key in that secret.
   existingSecret: ""
+  passwordKey: password
+
+# Takes over a release of Bitnami's chart for etcd. Follow docs/bitnami.md.
+bitnami:
+  # The matchLabels of its StatefulSet, whose name belongs in fullnameOverride. Keep both values after the takeover.
+  selector: {}
+  # Its secret with the key for signed tokens.
+  tokenSecret: ""
+  # Set it when all members run Quorate. Until then, no member can be added or removed.
+  finished: false
+  # A release of etcd, such as "3.5". It stops all members, and converts their volumes for that release.
+  exportTo: ""
+  # An image with a shell for that conversion, such as Bitnami's.
+  shellImage: ""
 
 backup:
   enabled: false

@@ -11,6 +11,21 @@ app.kubernetes.io/name: quorate
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{/* After a takeover, the members keep Bitnami's labels, so that the services select both old and new pods. */}}
+{{- define "quorate.memberSelector" -}}
+{{- with (.Values.bitnami).selector }}
+{{- toYaml . }}
+{{- else }}
+{{- include "quorate.selector" . }}
+app.kubernetes.io/component: member
+{{- end }}
+{{- end }}
+
+{{/* Not empty during a takeover of Bitnami's chart. */}}
+{{- define "quorate.isTakeover" -}}
+{{ if and (.Values.bitnami).selector (not (.Values.bitnami).finished) }}true{{ end }}
+{{- end }}
+
 {{- define "quorate.labels" -}}
 {{ include "quorate.selector" . }}
 app.kubernetes.io/version: {{ include "quorate.labelValue" .Chart.AppVersion }}
@@ -41,9 +56,13 @@ securityContext:
     drop: [ALL]
 {{- end }}
 
-{{/* The domain of the pods' names. */}}
+{{- define "quorate.peerService" -}}
+{{ include "quorate.name" . }}-{{ if (.Values.bitnami).selector }}headless{{ else }}peers{{ end }}
+{{- end }}
+
+{{/* The domain of the pods' names in the members' URLs. */}}
 {{- define "quorate.peers" -}}
-{{ include "quorate.name" . }}-peers.{{ .Release.Namespace }}.svc
+{{ include "quorate.peerService" . }}.{{ .Release.Namespace }}.svc{{ if (.Values.bitnami).selector }}.{{ .Values.clusterDomain }}{{ end }}
 {{- end }}
 
 {{/* The members as name=url,..., for --initial-cluster. */}}
@@ -65,6 +84,10 @@ securityContext:
 {{ required "auth.existingSecret is empty: create a secret with the key \"password\", and set its name" .Values.auth.existingSecret }}
 {{- end }}
 
+{{- define "quorate.passwordKey" -}}
+{{ .Values.auth.passwordKey | default "password" }}
+{{- end }}
+
 {{/* Variables with the certificate of etcdctl and quoratectl. */}}
 {{- define "quorate.clientTls" -}}
 {{- if .Values.tls.enabled -}}
@@ -77,25 +100,30 @@ securityContext:
 {{- end }}
 {{- end }}
 
-{{/* The specification of a pod that runs quoratectl once. Arguments: root, args, mounts and volumes. */}}
-{{- define "quorate.command" -}}
-{{- $auth := .root.Values.auth -}}
+{{/* The settings that the pods of all jobs share. */}}
+{{- define "quorate.jobSettings" -}}
 restartPolicy: OnFailure
 automountServiceAccountToken: false
 enableServiceLinks: false
-{{- with .root.Values.serviceAccountName }}
+{{- with .Values.serviceAccountName }}
 serviceAccountName: {{ . }}
 {{- end }}
-{{- with .root.Values.imagePullSecrets }}
+{{- with .Values.imagePullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with .root.Values.nodeSelector }}
+{{- with .Values.nodeSelector }}
 nodeSelector: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with .root.Values.tolerations }}
+{{- with .Values.tolerations }}
 tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
-securityContext: {{- toYaml .root.Values.podSecurityContext | nindent 2 }}
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- end }}
+
+{{/* The specification of a pod that runs quoratectl once. Arguments: root, args, mounts and volumes. */}}
+{{- define "quorate.command" -}}
+{{- $auth := .root.Values.auth -}}
+{{ include "quorate.jobSettings" .root }}
 containers:
   - name: quoratectl
     {{- include "quorate.image" .root | nindent 4 }}
@@ -115,7 +143,7 @@ containers:
         valueFrom:
           secretKeyRef:
             name: {{ include "quorate.authSecret" .root }}
-            key: password
+            key: {{ include "quorate.passwordKey" .root }}
       {{- end }}
     {{- if or .mounts .root.Values.tls.enabled }}
     volumeMounts:
@@ -142,5 +170,19 @@ volumes:
         {{- end }}
       {{- end }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The items of a list by their names, as JSON. */}}
+{{- define "quorate.byName" -}}
+{{- $items := dict }}
+{{- range . }}{{ $items = set $items .name . }}{{ end }}
+{{- toJson $items }}
+{{- end }}
+
+{{/* Not empty for a pod that is ready. */}}
+{{- define "quorate.isReady" -}}
+{{- range dig "status" "conditions" list . }}
+{{- if and (eq .type "Ready") (eq .status "True") (not $.metadata.deletionTimestamp) }}true{{ end }}
 {{- end }}
 {{- end }}

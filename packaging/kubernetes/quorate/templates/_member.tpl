@@ -6,8 +6,7 @@
 {{- $privateKey := and .Values.restore.point .Values.restore.privateKeySecret }}
 {{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "quorate.peers" .) -}}
 metadata:
-  labels: {{- include "quorate.selector" . | nindent 4 }}
-    app.kubernetes.io/component: member
+  labels: {{- include "quorate.memberSelector" . | nindent 4 }}
   {{- with .Values.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -43,8 +42,7 @@ spec:
           podAffinityTerm:
             topologyKey: kubernetes.io/hostname
             labelSelector:
-              matchLabels: {{- include "quorate.selector" . | nindent 16 }}
-                app.kubernetes.io/component: member
+              matchLabels: {{- include "quorate.memberSelector" . | nindent 16 }}
     {{- end }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   {{- if or .Values.restore.file .Values.restore.point }}
@@ -107,7 +105,13 @@ spec:
       args:
         - --name=$(POD_NAME)
         - --data-dir=/var/lib/etcd/data
+        {{- if include "quorate.isTakeover" . }}
+        # Members that find no data must not create an empty cluster.
+        - --initial-cluster-state=existing
+        - --hold-cluster-version
+        {{- else }}
         - --initial-cluster-state=auto
+        {{- end }}
         - --initial-cluster-token={{ $name }}
         - --listen-peer-urls={{ $scheme }}://{{ .Values.listenAddress }}:2380
         - --initial-advertise-peer-urls={{ $url }}:2380
@@ -117,7 +121,7 @@ spec:
         {{- if .Values.tls.clusterKeySecret }}
         {{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
         - --cluster-key-file=/etc/quorate/tls/cluster.pem
-        - --tls-extra-names={{ $name }},{{ $service }},{{ $service }}.{{ .Values.clusterDomain }},$(POD_NAME).{{ include "quorate.peers" . }}.{{ .Values.clusterDomain }}
+        - --tls-extra-names={{ $name }},{{ $service }},{{ $service }}.{{ .Values.clusterDomain }},$(POD_NAME).{{ include "quorate.peerService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
         {{- else if .Values.tls.enabled }}
         - --cert-file=/etc/quorate/tls/tls.crt
         - --key-file=/etc/quorate/tls/tls.key
@@ -233,9 +237,20 @@ spec:
           mountPath: /etc/quorate/backup
           readOnly: true
         {{- end }}
+        {{- if (.Values.bitnami).tokenSecret }}
+        - name: token-key
+          mountPath: /opt/bitnami/etcd/certs/token
+          readOnly: true
+        {{- end }}
   volumes:
     - name: temporary
       emptyDir: {}
+    {{- with (.Values.bitnami).tokenSecret }}
+    - name: token-key
+      secret:
+        secretName: {{ . }}
+        defaultMode: 0440
+    {{- end }}
     {{- with $backup.publicKeySecret }}
     - name: public-key
       secret:
@@ -251,7 +266,7 @@ spec:
       secret:
         secretName: {{ include "quorate.authSecret" . }}
         items:
-          - key: password
+          - key: {{ include "quorate.passwordKey" . }}
             path: password
     {{- end }}
     {{- if .Values.tls.enabled }}

@@ -57,7 +57,7 @@ spec:
     - localhost
     {{- range $suffix := list "svc" (printf "svc.%s" .Values.clusterDomain) }}
     - {{ printf "%s.%s.%s" $name $.Release.Namespace $suffix }}
-    - {{ printf "*.%s-peers.%s.%s" $name $.Release.Namespace $suffix | quote }}
+    - {{ printf "*.%s.%s.%s" (include "quorate.peerService" $) $.Release.Namespace $suffix | quote }}
     {{- end }}
   ipAddresses: [127.0.0.1]
   issuerRef:

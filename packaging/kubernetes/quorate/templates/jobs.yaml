@@ -1,5 +1,6 @@
 {{- $name := include "quorate.name" . }}
-{{- if and (gt (int .Values.replicaCount) 0) (not .Values.firstPod) }}
+{{- $keepsMembers := or .Values.firstPod (include "quorate.isTakeover" .) (.Values.bitnami).exportTo }}
+{{- if and (gt (int .Values.replicaCount) 0) (not $keepsMembers) }}
 {{- $pod := include "quorate.command" (dict "root" . "args" (list "member" "scale-down" $name (toString .Values.replicaCount) "--dial-timeout=1m")) }}
 {{- /* kubectl treats a hook as an ordinary job, which cannot be changed and does not run again while it exists. */}}
 {{- $isOffline := include "quorate.isOffline" . }}

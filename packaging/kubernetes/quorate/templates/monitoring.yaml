@@ -29,7 +29,7 @@ metadata:
   labels: {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- $all := "job=~\".*(etcd|quorate).*\"" }}
-{{- $own := printf "namespace=%q,job=%q" .Release.Namespace (printf "%s-peers" $name) }}
+{{- $own := printf "namespace=%q,job=%q" .Release.Namespace (include "quorate.peerService" .) }}
 spec: {{- .Files.Get "files/alerts.yaml" | replace $all $own | fromYaml | toYaml | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboard }}

@@ -6,9 +6,12 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
+  {{- if (.Values.bitnami).exportTo }}
+  annotations:
+    helm.sh/resource-policy: keep
+  {{- end }}
 spec:
-  selector: {{- include "quorate.selector" . | nindent 4 }}
-    app.kubernetes.io/component: member
+  selector: {{- include "quorate.memberSelector" . | nindent 4 }}
   ports:
     - name: client
       port: 2379
@@ -18,15 +21,18 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-peers
+  name: {{ include "quorate.peerService" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
     app.kubernetes.io/component: peers
+  {{- if (.Values.bitnami).exportTo }}
+  annotations:
+    helm.sh/resource-policy: keep
+  {{- end }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "quorate.selector" . | nindent 4 }}
-    app.kubernetes.io/component: member
+  selector: {{- include "quorate.memberSelector" . | nindent 4 }}
   ports:
     - name: client
       port: 2379
@@ -48,6 +54,5 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
-      app.kubernetes.io/component: member
+    matchLabels: {{- include "quorate.memberSelector" . | nindent 6 }}
 {{- end }}

@@ -30,22 +30,21 @@ metadata:
   annotations:
     checksum/pod: {{ include "quorate.memberPod" . | sha256sum | quote }}
 spec:
-  replicas: {{ .Values.replicaCount }}
+  replicas: {{ if (.Values.bitnami).exportTo }}0{{ else }}{{ .Values.replicaCount }}{{ end }}
   {{- if .Values.firstPod }}
   ordinals:
     start: {{ .Values.firstPod }}
   {{- end }}
   {{- /* `--reuse-values` has no value from an earlier chart. */}}
   minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 35 }}
-  serviceName: {{ $name }}-peers
+  serviceName: {{ include "quorate.peerService" . }}
   # The members of a new cluster wait for each other, so they must start together.
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ .Values.persistence.whenDeleted }}
     whenScaled: Retain
   selector:
-    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
-      app.kubernetes.io/component: member
+    matchLabels: {{- include "quorate.memberSelector" . | nindent 6 }}
   template: {{- include "quorate.memberPod" . | nindent 4 }}
   volumeClaimTemplates:
     - metadata:

@@ -24,8 +24,7 @@ spec:
       matchLabels:
         kubernetes.io/metadata.name: {{ .Release.Namespace | quote }}
     objectSelector:
-      matchLabels: {{- include "quorate.selector" . | nindent 8 }}
-        app.kubernetes.io/component: member
+      matchLabels: {{- include "quorate.memberSelector" . | nindent 8 }}
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
@@ -75,11 +74,7 @@ spec:
 {{- range $number := untilStep (int (max $start .Values.firstPod)) (int $end) 1 }}
   {{- $podName := printf "%s-%d" $name $number }}
   {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
-  {{- $isReady := false }}
-  {{- range dig "status" "conditions" list $pod }}
-    {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}{{ $isReady = true }}{{ end }}
-  {{- end }}
-  {{- if not $isReady }}
+  {{- if not (include "quorate.isReady" $pod) }}
     {{- $down = $podName }}
   {{- else if $down }}
     {{- fail (printf "%s is not ready, and this upgrade would also stop %s: repair that pod first, or set upgradeGuard=none" $down $podName) }}

@@ -4,6 +4,7 @@
 //! The tests need `helm` and other tools, which `cargo xtask peers` installs if Go is available. The module
 //! `control_plane` has the test with a real API server.
 
+mod bitnami;
 mod chart;
 mod control_plane;
 mod pods;

@@ -1,0 +1,152 @@
+//! The takeover of Bitnami's chart. A copy of our chart reads the cluster's objects from its values. The script
+//! `from-bitnami` runs the takeover in real pods.
+
+use crate::chart::{helm, object, objects, render, root, tools};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use tempfile::TempDir;
+
+const NAME: &str = "store-etcd";
+const LOOKUP: &str = r#"{{ define "quorate.lookup" }}
+{{ dig (index . 2) (last .) dict (first .).Values.global | toJson }}{{ end }}"#;
+
+/// A release that is prepared for the takeover.
+struct Prepared {
+    tools: PathBuf,
+    folder: TempDir,
+    /// The objects by their kinds and names, as JSON.
+    cluster: String,
+}
+
+impl Prepared {
+    fn new() -> Option<Self> {
+        let (tools, folder) = (tools()?, tempfile::tempdir().unwrap());
+        let chart = root().join("packaging/kubernetes/quorate");
+        let copied = Command::new("cp").arg("-rL").arg(chart).arg(folder.path()).status();
+        assert!(copied.unwrap().success());
+        fs::write(folder.path().join("quorate/templates/_lookup.tpl"), LOOKUP).unwrap();
+
+        let old = helm(&tools, &["template", "store", "../../tests/kubernetes/bitnami"]);
+        let mut cluster = json!({});
+        for mut object in objects(&tools, &String::from_utf8_lossy(&old.stdout)) {
+            object["metadata"]["annotations"] =
+                json!({"meta.helm.sh/release-name": "store", "helm.sh/resource-policy": "keep"});
+            let name = object["metadata"]["name"].as_str().unwrap();
+            cluster[object["kind"].as_str().unwrap()][name] = object.clone();
+        }
+        for number in 0..3 {
+            let (name, claim) = (format!("{NAME}-{number}"), format!("data-{NAME}-{number}"));
+            let mut pod = cluster["StatefulSet"][NAME]["spec"]["template"].clone();
+            pod["metadata"]["name"] = json!(name);
+            pod["metadata"]["annotations"] = json!({"quorate/stop-hook": "disarmed"});
+            pod["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": claim}});
+            pod["spec"]["volumes"].as_array_mut().unwrap().push(volume);
+            cluster["Pod"][name] = pod;
+            cluster["PersistentVolumeClaim"][claim] = json!({"metadata": {"ownerReferences": []}});
+        }
+        Some(Self { tools, folder, cluster: json!({"global": cluster}).to_string() })
+    }
+
+    /// Returns the objects of our chart, or Helm's errors.
+    fn take_over(&self, cluster: &str, values: &str) -> Result<Vec<Value>, String> {
+        let [chart, file] = ["quorate", "cluster.json"]
+            .map(|name| self.folder.path().join(name).display().to_string());
+        fs::write(&file, cluster).unwrap();
+        let command = ["template", "store", &chart, "--api-versions=apps/v1/StatefulSet"];
+        let values = ["-f", "from-bitnami.yaml", "-f", &file, "--set", values];
+        let output = helm(&self.tools, &[&command[..], &values].concat());
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
+        Ok(objects(&self.tools, &String::from_utf8_lossy(&output.stdout)))
+    }
+}
+
+#[test]
+fn a_takeover_keeps_the_names_and_cannot_create_a_cluster() {
+    let Some(old) = Prepared::new() else { return };
+    let new = old.take_over(&old.cluster, "").unwrap();
+    let set = &object(&new, "StatefulSet", NAME)["spec"];
+    assert_eq!(set["serviceName"], "store-etcd-headless");
+    let labels = &set["template"]["metadata"]["labels"];
+    assert_eq!(labels["app.kubernetes.io/name"], "etcd");
+    for service in [NAME, "store-etcd-headless"] {
+        assert_eq!(&object(&new, "Service", service)["spec"]["selector"], labels);
+    }
+    for text in ["-state=existing", ".store-etcd-headless.default.svc.cluster.local:2380"] {
+        assert!(set.to_string().contains(text), "{text}: {set}");
+    }
+    assert!(new.iter().all(|object| object["kind"] != "Job"), "no job removes members");
+}
+
+#[test]
+fn unsupported_layouts_are_rejected() {
+    let Some(old) = Prepared::new() else { return };
+    for (from, to, expected) in [
+        ("disarmed", "", "would remove its member"),
+        ("prestop.sh", "other.sh", "unknown stop hook"),
+        ("True", "False", "is not ready"),
+        ("keep", "", "Helm would delete the Secret store-etcd-jwt-token"),
+        ("/bitnami/etcd/data", "/bitnami/etcd", "ETCD_DATA_DIR is"),
+        (r#""/bitnami/etcd""#, r#""/bitnami/etcd","subPath":"a""#, "mount at /bitnami/etcd"),
+        (r#""persistentVolumeClaim""#, r#""emptyDir""#, "is not on the claim"),
+        (r#"References":[]"#, r#"References":[{}]"#, "deleted with their owner"),
+        ("certs/token/", "conf/", "mount at /opt/bitnami/etcd/conf"),
+        (r#""image":"#, r#""args":["a"],"image":"#, "a command, arguments"),
+        ("http://0.0.0.0:2379", "https://0.0.0.0:2379", "ETCD_LISTEN_CLIENT_URLS is"),
+        ("http://$", "https://$", "ETCD_INITIAL_ADVERTISE_PEER_URLS is"),
+        (r#""no""#, r#""yes""#, "ETCD_DISASTER_RECOVERY is"),
+        ("ETCD_LOG_LEVEL", "ETCD_WAL_DIR", "ETCD_WAL_DIR is"),
+        ("ETCD_LOG_LEVEL", "ETCD_CFG_DATA_DIR", "use etcd's own variable"),
+        ("ETCD_LOG_LEVEL", "ETCD_QUOTA_BACKEND_BYTES", "to extraEnv"),
+        ("ETCD_ROOT_PASSWORD", "OTHER", "set auth.enabled to false"),
+        ("ClusterIP", "LoadBalancer", "only a cluster IP"),
+    ] {
+        let errors = old.take_over(&old.cluster.replace(from, to), "").expect_err(expected);
+        assert!(errors.contains(expected), "{expected}: {errors}");
+    }
+}
+
+#[test]
+fn values_that_do_not_fit_the_release_are_rejected() {
+    let Some(old) = Prepared::new() else { return };
+    for (values, expected) in [
+        ("fullnameOverride=other", "there is no pod other-0"),
+        ("fullnameOverride=other,bitnami.finished=true", "would create an empty cluster"),
+        ("replicaCount=2", "set replicaCount"),
+        ("replicaCount=4", "there is no pod store-etcd-3"),
+        ("bitnami.selector.a=b", "set bitnami.selector"),
+        ("bitnami.selector=null", "bitnami.selector is empty"),
+        ("bitnami.tokenSecret=", "set bitnami.tokenSecret"),
+        ("bitnami.finished=true", "still runs etcd"),
+        ("bitnami.exportTo=3.5", "still runs etcd"),
+        ("auth.passwordKey=password", "there is no password"),
+        ("podSecurityContext.runAsUser=65532", "runAsUser to 1001"),
+        ("persistence.whenDeleted=Delete", "must have their defaults"),
+    ] {
+        let errors = old.take_over(&old.cluster, values).expect_err(values);
+        assert!(errors.contains(expected), "{values}: {errors}");
+    }
+}
+
+#[test]
+fn an_export_stops_the_members_and_keeps_the_services() {
+    let Some(tools) = tools() else { return };
+    let values = ["bitnami.finished=true", "bitnami.exportTo=3.5", "bitnami.shellImage=a"];
+    let new = objects(&tools, &render(&tools, &values, &["-f", "from-bitnami.yaml"]));
+    assert_eq!(object(&new, "StatefulSet", NAME)["spec"]["replicas"], 0);
+    let annotations = &object(&new, "Service", NAME)["metadata"]["annotations"];
+    assert_eq!(annotations["helm.sh/resource-policy"], "keep");
+    assert_eq!(new.iter().filter(|object| object["kind"] == "Job").count(), 3);
+}
+
+/// `--reuse-values` has only the values of the earlier chart.
+#[test]
+fn other_releases_need_no_values_of_the_takeover() {
+    let Some(tools) = tools() else { return };
+    let without = [&crate::ALL[..], &["bitnami=null", "auth.passwordKey=null"]].concat();
+    assert_eq!(render(&tools, &without, &[]), render(&tools, &crate::ALL, &[]));
+}
