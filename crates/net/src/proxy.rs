@@ -1,7 +1,7 @@
 //! Connections through an HTTP proxy, for command lines.
 
-use crate::address::host_of;
-use hyper_util::client::proxy::matcher::Matcher;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ipnet::IpNet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,7 +13,10 @@ const RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The settings of `HTTPS_PROXY` and `NO_PROXY`. Compat: as in gRPC for Go, they also apply to endpoints without TLS, and
 /// never to this machine.
 #[derive(Clone)]
-pub struct HttpProxy(Arc<Matcher>);
+pub struct HttpProxy {
+    url: Arc<str>,
+    exceptions: Arc<str>,
+}
 
 /// The way to one endpoint.
 pub(crate) struct Tunnel {
@@ -26,28 +29,67 @@ impl HttpProxy {
     /// Takes the values of the two variables.
     #[must_use]
     pub fn new(url: &str, exceptions: &str) -> Self {
-        Self(Arc::new(
-            Matcher::builder().https(url.trim().to_owned()).no(exceptions.to_owned()).build(),
-        ))
+        Self { url: url.trim().into(), exceptions: exceptions.to_lowercase().into() }
     }
 
     pub(crate) fn tunnel(&self, authority: &str) -> Option<Tunnel> {
-        let host = host_of(authority);
-        if host.eq_ignore_ascii_case("localhost")
-            || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-        {
+        let (host, port) = host_and_port(authority);
+        let mut exceptions =
+            self.exceptions.split(',').chain(["127.0.0.0/8", "::1"]).map(str::trim);
+        let host = host.to_lowercase();
+        if host == "localhost" || exceptions.any(|exception| excludes(exception, &host, port)) {
             return None;
         }
-        let proxy = self.0.intercept(&format!("https://{authority}").parse::<http::Uri>().ok()?)?;
-        let login = proxy.basic_auth().and_then(|value| value.to_str().ok());
-        let login =
-            login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
+        let rest = self.url.split_once("://").map_or(&*self.url, |(_, rest)| rest);
+        let rest = rest.split(['/', '?', '#']).next().filter(|rest| !rest.is_empty())?;
+        let (login, proxy) =
+            rest.rsplit_once('@').map_or((String::new(), rest), |(login, proxy)| {
+                let decoded = percent_encoding::percent_decode_str(login)
+                    .chain((!login.contains(':')).then_some(b':'));
+                (
+                    format!(
+                        "Proxy-Authorization: Basic {}\r\n",
+                        BASE64_STANDARD.encode(Vec::from_iter(decoded))
+                    ),
+                    proxy,
+                )
+            });
+        let proxy = match host_and_port(proxy).1 {
+            // Go ignores an invalid URL. This text can be a part of the password, which no error may show.
+            Some(port) => port.parse::<u16>().ok().map(|_| proxy.to_owned())?,
+            None => format!("{proxy}:443"),
+        };
         Some(Tunnel {
-            proxy: format!("{}:{}", proxy.uri().host()?, proxy.uri().port_u16().unwrap_or(443)),
+            proxy,
             request: format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\n{login}\r\n")
                 .into(),
         })
     }
+}
+
+fn host_and_port(text: &str) -> (&str, Option<&str>) {
+    let split =
+        text.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
+    let (host, port) = split.map_or((text, None), |(host, port)| (host, Some(port)));
+    (host.trim_matches(['[', ']']), port)
+}
+
+/// Compat: applies an entry of `NO_PROXY` as Go does. Libraries for Rust follow curl, whose wildcards and ports differ.
+fn excludes(entry: &str, host: &str, port: Option<&str>) -> bool {
+    let (pattern, only_port) = host_and_port(entry);
+    let matches = match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(address) => {
+            pattern.parse() == Ok(address)
+                || entry.parse().is_ok_and(|network: IpNet| network.contains(&address))
+        }
+        Err(_) if pattern.starts_with('.') || pattern.starts_with("*.") => {
+            host.ends_with(pattern.trim_start_matches('*'))
+        }
+        Err(_) => {
+            !pattern.is_empty() && (host == pattern || host.ends_with(&format!(".{pattern}")))
+        }
+    };
+    entry == "*" || (matches && (only_port.is_none() || only_port == port))
 }
 
 impl Tunnel {
@@ -137,5 +179,33 @@ mod tests {
         let error =
             tokio::join!(connect(), respond("HTTP/1.1 403 No\r\n\r\n")).0.unwrap_err().to_string();
         assert!(error.contains("HTTPS_PROXY") && error.contains("403"), "{error}");
+    }
+
+    #[test]
+    fn the_variables_are_read_as_in_go() {
+        let hosts = ["a.test", "DB.a.test", "ba.test", "192.0.2.1", "[fd00::1]"];
+        for (exceptions, direct) in [
+            ("*", &hosts[..]),
+            ("*.a.test", &hosts[1..2]),
+            (".A.test", &hosts[1..2]),
+            ("a.test", &hosts[..2]),
+            ("a.test:1, ba.test:2379", &hosts[2..3]),
+            ("192.0.2.1:2379,fd00::/8", &hosts[3..]),
+            ("[fd00::1]:2379", &hosts[4..]),
+            (",.2.1", &[]),
+        ] {
+            let proxy = HttpProxy::new("proxy.test", exceptions);
+            let found =
+                hosts.into_iter().filter(|host| proxy.tunnel(&format!("{host}:2379")).is_none());
+            assert_eq!(Vec::from_iter(found), direct, "{exceptions}");
+        }
+        let tunnel =
+            HttpProxy::new("http://ann:p@s%73@[fd00::2]:80/", "").tunnel("a.test:1").unwrap();
+        assert_eq!(tunnel.proxy, "[fd00::2]:80");
+        assert!(
+            String::from_utf8(tunnel.request)
+                .unwrap()
+                .contains(&BASE64_STANDARD.encode("ann:p@ss"))
+        );
     }
 }
