@@ -6,7 +6,7 @@
 //! open requests first.
 
 use crate::connection::{Api, Client};
-use crate::limits::ConnectionPermits;
+use crate::limits::{ConnectionPermits, FullPortWarning, NewestConnections};
 use net::{ACCEPT_PAUSE, Listener, boxed};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -17,10 +17,35 @@ pub async fn run(
     listener: Listener,
     permits: ConnectionPermits,
     api: Api,
+    stopping: watch::Receiver<bool>,
+) {
+    serve(listener, permits, None, api, stopping).await;
+}
+
+/// Like [`run`], for a port with metrics and health checks.
+pub(crate) async fn run_for_probes(listener: Listener, api: Api, stopping: watch::Receiver<bool>) {
+    serve(
+        listener,
+        ConnectionPermits::unlimited(),
+        Some(NewestConnections::default()),
+        api,
+        stopping,
+    )
+    .await;
+}
+
+async fn serve(
+    listener: Listener,
+    permits: ConnectionPermits,
+    mut newest: Option<NewestConnections>,
+    api: Api,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut warning) = (JoinSet::new(), FullPortWarning::default());
     loop {
+        if permits.available() == 0 {
+            warning.log("new ones wait");
+        }
         let next = async {
             let permit = permits.acquire().await;
             (listener.accept().await, permit)
@@ -39,7 +64,7 @@ pub async fn run(
             }
         };
         let (api, mut stopping) = (api.clone(), stopping.clone());
-        connections.spawn(boxed(async move {
+        let task = connections.spawn(boxed(async move {
             let address = incoming.remote_address();
             let opened = tokio::select! {
                 opened = incoming.open() => opened.ok(),
@@ -51,6 +76,9 @@ pub async fn run(
                 api.serve_with_permit(Some(permit), stream, client, stopping).await;
             }
         }));
+        if let Some(newest) = &mut newest {
+            newest.add(task).await;
+        }
     }
     // Close the port first, so that new clients try another member instead of waiting in the backlog.
     drop(listener);

@@ -5,8 +5,12 @@
 //! Source: etcd `embed/serve.go`, `embed/etcd.go: configureClientListeners`.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
 
 /// Open files that a member needs itself (etcd `reservedInternalFDNum`).
 const RESERVED_FILES: u64 = 150;
@@ -50,9 +54,9 @@ impl ConnectionPermits {
         Self(Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))))
     }
 
-    /// Creates the permits for one port for metrics and health checks.
-    pub(crate) fn for_metrics_port() -> Self {
-        Self(Arc::new(Semaphore::new(METRICS_CONNECTIONS_MAX.get())))
+    /// Creates the permits for a port that has [`NewestConnections`] instead.
+    pub(crate) fn unlimited() -> Self {
+        Self(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)))
     }
 
     #[cfg(test)]
@@ -69,6 +73,51 @@ impl ConnectionPermits {
     pub(crate) async fn acquire(&self) -> OwnedSemaphorePermit {
         let permits = Arc::clone(&self.0);
         permits.acquire_owned().await.expect("the semaphore is never closed")
+    }
+}
+
+/// The time for its request that a connection has before it makes way for a new one.
+const PROTECTED_TIME: Duration = Duration::from_secs(1);
+
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+/// Limits a port for short requests by closing its oldest connection, so that idle ones cannot lock out a probe or a peer.
+#[derive(Default)]
+pub(crate) struct NewestConnections {
+    tasks: VecDeque<(Instant, AbortHandle)>,
+    warning: FullPortWarning,
+}
+
+impl NewestConnections {
+    /// Takes the task of a new connection, and returns when the port is within its limit again.
+    pub(crate) async fn add(&mut self, task: AbortHandle) {
+        self.tasks.push_back((Instant::now(), task));
+        loop {
+            self.tasks.retain(|(_, task)| !task.is_finished());
+            if self.tasks.len() <= METRICS_CONNECTIONS_MAX.get() {
+                return;
+            }
+            if let Some((_, oldest)) =
+                self.tasks.pop_front_if(|(opened, _)| opened.elapsed() >= PROTECTED_TIME)
+            {
+                self.warning.log("the oldest one is closed");
+                return oldest.abort();
+            }
+            sleep(PROTECTED_TIME / 100).await;
+        }
+    }
+}
+
+/// The time of a port's last warning.
+#[derive(Default)]
+pub(crate) struct FullPortWarning(Option<Instant>);
+
+impl FullPortWarning {
+    pub(crate) fn log(&mut self, effect: &str) {
+        if self.0.is_none_or(|logged| logged.elapsed() >= WARNING_PERIOD) {
+            self.0 = Some(Instant::now());
+            tracing::warn!(effect, "a port has too many connections");
+        }
     }
 }
 

@@ -318,8 +318,11 @@ impl Member {
         let metrics_api = Api::http(http.for_metrics_port(), *http2);
         for (listener, address) in metrics_ports {
             tracing::info!(address, "serving metrics");
-            let (permits, api) = (ConnectionPermits::for_metrics_port(), metrics_api.clone());
-            self.tasks.spawn(boxed(accept::run(listener, permits, api, self.stop.subscribe())));
+            self.tasks.spawn(boxed(accept::run_for_probes(
+                listener,
+                metrics_api.clone(),
+                self.stop.subscribe(),
+            )));
         }
     }
 
@@ -509,7 +512,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn health_checks_succeed_while_clients_use_all_connections_of_another_metrics_port() {
+    async fn health_checks_succeed_while_clients_use_all_connections_of_a_metrics_port() {
         let _limit = METRICS_CONNECTIONS_MAX.set(2);
         let folder = tempfile::tempdir().expect("a temporary folder");
         let [client, busy, other] = [(); 3].map(|()| free_address().to_string());
@@ -524,6 +527,7 @@ mod tests {
         // These two connections stay open, and exhaust the limit of the port `busy`.
         let _idle = [send(&busy, HEALTH).await, send(&busy, HEALTH).await];
         drop(send(&other, HEALTH).await);
+        drop(send(&busy, HEALTH).await);
         member.stop().await;
     }
 

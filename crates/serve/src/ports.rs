@@ -5,6 +5,7 @@
 //! Source: etcd `server/embed/etcd.go: configurePeerListeners, configureClientListeners`.
 
 use crate::config::{ServerSettings, Tls, Url};
+use crate::limits::NewestConnections;
 use futures_util::future::join_all;
 use net::{
     ACCEPT_PAUSE, Acceptor, Endpoint, Error, Listener, PortKind, Security, SocketOptions,
@@ -159,22 +160,19 @@ pub(crate) async fn serve_peers_until_started<T>(
     }
 }
 
-/// Maximum number of connections of peers that a member serves at the same time while its start repairs it.
-const REPAIR_CONNECTIONS_MAX: usize = 64;
-
 /// Accepts and closes connections, until the future is dropped. `empty_member`, if any, serves each connection first.
 async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>, repairs: &Arc<Repairs>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut newest) = (JoinSet::new(), NewestConnections::default());
     loop {
         match port.accept().await {
             Ok(incoming) => {
                 if let Some(empty_member) = empty_member {
-                    tokio::spawn(empty_member.clone().respond(incoming));
+                    newest
+                        .add(tokio::spawn(empty_member.clone().respond(incoming)).abort_handle())
+                        .await;
                 } else if !repairs.status().damage.is_empty() {
                     while connections.try_join_next().is_some() {}
-                    if connections.len() < REPAIR_CONNECTIONS_MAX {
-                        connections.spawn(Arc::clone(repairs).respond(incoming));
-                    }
+                    newest.add(connections.spawn(Arc::clone(repairs).respond(incoming))).await;
                 }
             }
             Err(error) => {

@@ -7,7 +7,7 @@
 use super::health::{health_response, is_serializable};
 use super::responses::{PLAIN, error, respond};
 use crate::body::Response;
-use crate::limits::ConnectionPermits;
+use crate::limits::NewestConnections;
 use crate::{damage, metrics};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -66,14 +66,15 @@ impl DuringRepair {
     }
 
     async fn accept(&self, port: &Listener) {
-        let permits = ConnectionPermits::for_metrics_port();
+        let mut newest = NewestConnections::default();
         loop {
-            let permit = permits.acquire().await;
             match port.accept().await {
                 Ok(incoming) => {
                     let serving = timeout(CONNECTION_TIMEOUT, self.clone().serve(incoming));
                     // An error only concerns this client.
-                    tokio::spawn(boxed(async move { drop((serving.await, permit)) }));
+                    newest
+                        .add(tokio::spawn(boxed(async move { drop(serving.await) })).abort_handle())
+                        .await;
                 }
                 Err(error) => {
                     tracing::warn!(error = go::error_text(&error), "cannot accept a connection");
