@@ -51,7 +51,7 @@ const START_FAILED_MESSAGE: &str = "failed to start the server";
 fn main() -> ExitCode {
     // The name under which the executable was started can select another program: the container's entry point
     // (`container::run`), or a tool such as `etcdctl` (`names::run`).
-    if let Some(code) = container::run().or_else(names::run) {
+    if let Some(code) = system::run_priority_trial().or_else(container::run).or_else(names::run) {
         return code;
     }
     prepare_process();
@@ -92,6 +92,7 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
     };
     report::log_data_directory(&raw, &settings);
     raise_open_files();
+    server::allow_priorities_if(system::priority_trial_succeeds);
     let memory_locked = if settings.lock_memory { system::lock_memory() } else { Ok(()) };
     let result = memory_locked.and_then(|()| {
         let runtime = tokio::runtime::Runtime::new().context("starting threads")?;

@@ -3,6 +3,8 @@
 use anyhow::{Context as _, Result};
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use std::ops::RangeInclusive;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use tokio::signal::unix::SignalKind;
 
@@ -27,6 +29,25 @@ const SIGPWR: i32 = 30;
 
 /// The real-time signals that the C library does not use itself.
 const REAL_TIME: RangeInclusive<i32> = 34..=64;
+
+/// The name under which the program only tries to change its priority.
+const PRIORITY_TRIAL: &str = "quorate-priority-trial";
+
+/// Returns true if a child process survives a change of its priority. No call shows what a filter would do.
+pub fn priority_trial_succeeds() -> bool {
+    let child = Command::new("/proc/self/exe").arg0(PRIORITY_TRIAL).status();
+    child.is_ok_and(|status| status.success())
+}
+
+/// Returns `None` unless this process is that child.
+pub fn run_priority_trial() -> Option<ExitCode> {
+    std::env::args_os().next().filter(|name| name == PRIORITY_TRIAL)?;
+    // If this fails, a killed child can leave a core dump.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_dumpable(false);
+    server::try_priorities();
+    Some(ExitCode::SUCCESS)
+}
 
 /// Locks all present and future memory, so that it is never swapped out.
 pub fn lock_memory() -> Result<()> {

@@ -220,7 +220,7 @@ impl StateMachine {
         } else {
             quota::GRANT_COST
         };
-        self.size_bytes().saturating_add(u64::try_from(cost).unwrap_or_default()) < quota
+        self.reader.has_space(u64::try_from(cost).unwrap_or_default(), quota)
     }
 }
 

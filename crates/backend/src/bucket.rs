@@ -71,6 +71,8 @@ impl Bucket {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buckets {
     entries: [BTreeMap<Bytes, Bytes>; Bucket::ALL.len()],
+    /// The total size of the keys and values.
+    bytes: usize,
 }
 
 impl Buckets {
@@ -94,16 +96,23 @@ impl Buckets {
     }
 
     pub(crate) fn set(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) {
+        self.bytes += key.len() + value.len();
         let value = Bytes::copy_from_slice(value);
         let entries = &mut self.entries[bucket as usize - 1];
         match entries.get_mut(key) {
-            Some(old) => *old = value,
+            Some(old) => self.bytes -= key.len() + std::mem::replace(old, value).len(),
             None => _ = entries.insert(Bytes::copy_from_slice(key), value),
         }
     }
 
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) {
-        self.entries[bucket as usize - 1].remove(key);
+        self.bytes -=
+            self.entries[bucket as usize - 1].remove(key).map_or(0, |old| key.len() + old.len());
+    }
+
+    /// Returns the size of all entries, if each has a head of this size.
+    pub(crate) fn bytes_with_heads(&self, head_bytes: usize) -> u64 {
+        (self.bytes + head_bytes * self.entries.iter().map(BTreeMap::len).sum::<usize>()) as u64
     }
 
     pub(crate) fn clear(&mut self) {

@@ -262,6 +262,7 @@ impl Flusher {
         }
         tail.file.write_parts_at(&parts, offset)?;
         self.unsynced_bytes += bytes;
+        tail.set_written_revision_bytes(self.footer.revision_bytes);
         self.shared.remove_written_frames(frames.len(), tail, offset + bytes);
         Ok(())
     }

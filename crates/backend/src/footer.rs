@@ -190,7 +190,7 @@ pub(crate) struct FooterBuilder {
     items: Vec<Item>,
     /// Length of the common prefix of all keys.
     prefix_len: usize,
-    revision_bytes: u64,
+    pub revision_bytes: u64,
     last_revision: Revision,
 }
 

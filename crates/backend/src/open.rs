@@ -390,6 +390,7 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
     segment.set_frames_end(offset);
     // For an unsealed segment, the flusher sets this size when it writes the footer.
     segment.set_revision_bytes(if sealed { footer.revision_bytes } else { 0 });
+    segment.set_written_revision_bytes(footer.revision_bytes);
     let has_older_format = head == HeadState::Older;
     Ok(Some(LastSegment {
         segment,

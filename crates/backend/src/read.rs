@@ -198,6 +198,17 @@ impl Reader {
         self.shared.file_bytes()
     }
 
+    /// Returns true if the store stays below `quota` with `bytes` more. Revoked leases and the like do not count, because no
+    /// compaction is needed to free their space.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_space(&self, bytes: u64, quota: u64) -> bool {
+        let size = self.file_bytes().saturating_add(bytes);
+        size < quota
+            || size - quota
+                < self.shared.snapshot().files().map(|file| self.shared.outdated_bytes(file)).sum()
+    }
+
     /// Returns true if both readers read the same store.
     #[doc(hidden)]
     #[must_use]

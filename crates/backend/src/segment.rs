@@ -123,6 +123,8 @@ pub(crate) struct StoreFile {
     frames_end: AtomicU64,
     /// Size of all records of revisions; 0 until the segment has a footer.
     revision_bytes: AtomicU64,
+    /// The same size, but also before the file has its footer.
+    written_revision_bytes: AtomicU64,
     /// Size of the unused records, without `kept_tombstone_bytes`.
     unused_bytes: AtomicU64,
     /// Size of the unused tombstones that a rewrite has kept, because older files can still contain earlier records of
@@ -151,6 +153,7 @@ impl StoreFile {
             file,
             frames_end: AtomicU64::new(HEAD_BYTES as u64),
             revision_bytes: AtomicU64::new(0),
+            written_revision_bytes: AtomicU64::new(0),
             unused_bytes: AtomicU64::new(0),
             kept_tombstone_bytes: AtomicU64::new(0),
             rewrite_revision: AtomicI64::new(i64::MIN),
@@ -234,6 +237,16 @@ impl StoreFile {
 
     pub(crate) fn set_revision_bytes(&self, bytes: u64) {
         self.revision_bytes.store(bytes, Ordering::Relaxed);
+        self.set_written_revision_bytes(bytes);
+    }
+
+    pub(crate) fn set_written_revision_bytes(&self, bytes: u64) {
+        self.written_revision_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the size of the headers, and of the records of the small buckets.
+    pub(crate) fn bytes_beside_revisions(&self) -> u64 {
+        self.frames_end().saturating_sub(self.written_revision_bytes.load(Ordering::Relaxed))
     }
 
     /// Returns true if the segment has a footer and contains revisions.

@@ -24,6 +24,8 @@ const NO_SEGMENT: u32 = u32::MAX;
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: RwLock<State>,
+    /// The size of the records in a checkpoint of the present small buckets.
+    bucket_bytes: AtomicU64,
     /// The segment to which the flusher appends (upper 32 bits), and its synced length in bytes (lower 32 bits).
     durable: AtomicU64,
     /// A large commit can span several segments. Until its last frame is synced, this is the segment in which the
@@ -149,6 +151,7 @@ impl Shared {
             early_unused: BTreeMap::new(),
         };
         Self {
+            bucket_bytes: AtomicU64::new(0),
             file_bytes: AtomicU64::new(state.file_bytes()),
             state: RwLock::new(state),
             durable: AtomicU64::new(0),
@@ -253,7 +256,7 @@ impl Shared {
     pub(crate) fn unused_in(&self, segment: u32) -> u64 {
         let state = self.read();
         match state.slots.get(&segment) {
-            Some(slot) => slot.segment.unused_bytes(),
+            Some(slot) => slot.segment.unused_bytes() + self.outdated_bytes(&slot.segment),
             None => state.early_unused.get(&segment).copied().unwrap_or_default(),
         }
     }
@@ -322,6 +325,18 @@ impl Shared {
         self.file_bytes.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_bucket_bytes(&self, buckets: &crate::Buckets) {
+        self.bucket_bytes
+            .store(buckets.bytes_with_heads(crate::record::HEAD_BYTES), Ordering::Relaxed);
+    }
+
+    /// Returns the bytes that a rewrite frees without a compaction: revoked leases, earlier states of users, and the heads of
+    /// commits. Less than a page counts as nothing, because a new segment has heads too.
+    pub(crate) fn outdated_bytes(&self, file: &StoreFile) -> u64 {
+        file.bytes_beside_revisions()
+            .saturating_sub(self.bucket_bytes.load(Ordering::Relaxed) + 4096)
+    }
+
     pub(crate) fn usage(&self) -> Usage {
         let state = self.snapshot();
         let mut usage = Usage { overlay_bytes: self.overlay_bytes(), ..Usage::default() };
@@ -330,7 +345,9 @@ impl Shared {
             usage.file_bytes += segment.frames_end();
             usage.live_bytes += segment.live_bytes();
             if !segment.has_sealed_revisions() {
-                usage.unsealed_bytes += segment.frames_end().saturating_sub(segment.unused_bytes());
+                usage.unsealed_bytes += segment
+                    .frames_end()
+                    .saturating_sub(segment.unused_bytes() + self.outdated_bytes(segment));
             }
         }
         usage

@@ -70,6 +70,7 @@ pub(crate) struct Resume {
 impl Store {
     pub(crate) fn new(shared: Arc<Shared>, options: Options, resume: Resume) -> Self {
         let segment_bytes = options.segment_bytes;
+        shared.set_bucket_bytes(&resume.buckets);
         Self {
             shared,
             segment_bytes,
@@ -125,6 +126,7 @@ impl Store {
         self.begin_record(key, value);
         self.frame.push(Kind::Set(bucket), key, value);
         self.buckets.set(bucket, key, value);
+        self.shared.set_bucket_bytes(&self.buckets);
     }
 
     /// Deletes an entry of a small bucket if it exists.
@@ -132,6 +134,7 @@ impl Store {
         self.begin_record(key, b"");
         self.frame.push(Kind::Delete(bucket), key, b"");
         self.buckets.delete(bucket, key);
+        self.shared.set_bucket_bytes(&self.buckets);
     }
 
     /// Returns the small buckets, including uncommitted changes.

@@ -33,6 +33,9 @@ pub struct History {
     /// removals are applied.
     #[prost(fixed64, repeated, tag = "4")]
     pub(crate) expelled: Vec<u64>,
+    /// Whether the log was forced beside the running cluster from which it was copied. `expelled` has that one's members.
+    #[prost(bool, tag = "5")]
+    pub is_copy: bool,
 }
 
 /// The known facts about the entries of one term.
@@ -162,6 +165,7 @@ impl History {
     /// Adds the facts of a history that is not [`Relation::Different`].
     pub(crate) fn merge(&mut self, other: &Self) {
         self.origin = self.origin.or(other.origin);
+        self.is_copy |= other.is_copy;
         if other.forced_at > self.forced_at {
             self.forced_at = other.forced_at;
             self.expelled = other.expelled.iter().take(EXPELLED_MAX).copied().collect();

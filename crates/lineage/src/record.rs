@@ -79,6 +79,11 @@ impl Record {
         (self.has_forgotten, self.split_from) = (false, None);
     }
 
+    /// Gives the history an origin that no other has, because the cluster from which it was copied still runs.
+    pub fn separate_copy(&mut self) {
+        (self.history.origin, self.history.is_copy) = (Some(self.run.process | 1), true);
+    }
+
     /// Returns the content of the file.
     #[must_use]
     pub fn to_file(&self) -> Vec<u8> {

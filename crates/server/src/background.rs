@@ -4,6 +4,7 @@
 //! - [`thread`] keeps the normal priority. It is for permanent threads, such as the stages of a member (`stages/`).
 
 use crate::sync::{Builder, JoinHandle};
+use std::sync::OnceLock;
 use thread_priority::{
     NormalThreadSchedulePolicy, ThreadPriority, ThreadPriorityValue, ThreadSchedulePolicy,
     set_thread_priority_and_policy, thread_native_id,
@@ -26,6 +27,32 @@ pub(crate) enum Priority {
 /// thread with this priority gets about a tenth of the processor's time.
 const DEFAULT_PRIORITY: Priority = Priority::Nice(10);
 
+/// A filter of system calls, such as systemd's `SystemCallFilter=~@resources`, can kill a process that changes a priority.
+static MAY_CHANGE_PRIORITY: OnceLock<bool> = OnceLock::new();
+
+fn may_have_filter() -> bool {
+    let is_unfiltered = |status: String| {
+        status
+            .lines()
+            .filter_map(|line| line.strip_prefix("Seccomp:"))
+            .all(|mode| mode.trim() == "0")
+    };
+    cfg!(target_os = "linux")
+        && !std::fs::read_to_string("/proc/self/status").is_ok_and(is_unfiltered)
+}
+
+/// Permits lower priorities under a filter of system calls if `child_survives` returns true. That function must run
+/// [`try_priorities`] in another process.
+pub fn allow_priorities_if(child_survives: impl FnOnce() -> bool) {
+    MAY_CHANGE_PRIORITY.get_or_init(|| !may_have_filter() || child_survives());
+}
+
+/// Makes the system calls of all priorities on this thread.
+pub fn try_priorities() {
+    // Both policies need the same calls, and an idle thread could take long to exit.
+    lower_priority(Priority::Nice(1));
+}
+
 /// Runs `work` on a new thread with lower priority, and returns a receiver for its result. The receiver is closed if
 /// the work panics.
 ///
@@ -46,7 +73,9 @@ pub(crate) fn start_with_priority<T: Send + 'static>(
 ) -> oneshot::Receiver<T> {
     let (result_tx, result) = oneshot::channel();
     thread(name, move || {
-        lower_priority(priority);
+        if *MAY_CHANGE_PRIORITY.get_or_init(|| !may_have_filter()) {
+            lower_priority(priority);
+        }
         // Sending fails if the caller has dropped the receiver, and then no longer needs the result.
         let _ = result_tx.send(work());
     });

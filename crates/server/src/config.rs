@@ -1,7 +1,7 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
 //! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
-use crate::container::MEMORY_LIMIT;
+use crate::container::MEMORY_BUDGET;
 use crate::{AuthToken, AutoCompaction};
 use member::InitialCluster;
 use net::TlsOptions;
@@ -198,8 +198,7 @@ impl Default for Config {
             quota_bytes: Some(2 << 30),
             compact_near_quota: false,
             backup: None,
-            // The other half is for the index of the keys, the log, and the page cache.
-            memory_budget: MEMORY_LIMIT.map_or(512 << 20, |limit| limit / 2),
+            memory_budget: *MEMORY_BUDGET,
             // 1.5 MiB.
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,

@@ -1,13 +1,35 @@
-//! The memory limit of the container.
+//! The memory of the container and of the machine.
 
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The limit in bytes, if there is one.
-pub(crate) static MEMORY_LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| {
-    group_limit(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+const BUDGET_WITHOUT_LIMIT: u64 = 512 << 20;
+
+/// No member runs in less memory, so a lower figure is wrong.
+const PLAUSIBLE_BYTES_MIN: u64 = 8 << 20;
+
+/// The default of `--memory-budget`.
+pub(crate) static MEMORY_BUDGET: LazyLock<u64> = LazyLock::new(|| {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    budget(
+        group_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup")),
+        &read("/proc/meminfo"),
+    )
 });
+
+/// Half of the memory is for the index of the keys, the log, and the page cache.
+fn budget(limit: Option<u64>, meminfo: &str) -> u64 {
+    let kib = meminfo.lines().find_map(|line| {
+        line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<u64>().ok()
+    });
+    let half = |bytes: Option<u64>| {
+        bytes.filter(|bytes| *bytes >= PLAUSIBLE_BYTES_MIN).map(|bytes| bytes / 2)
+    };
+    half(limit)
+        .unwrap_or(BUDGET_WITHOUT_LIMIT)
+        .min(half(kib.map(|kib| kib.saturating_mul(1024))).unwrap_or(u64::MAX))
+}
 
 /// Returns the lowest memory limit of the process's control groups and their parents, in version 1 or 2.
 fn group_limit(groups: &str, root: &Path) -> Option<u64> {
@@ -15,7 +37,7 @@ fn group_limit(groups: &str, root: &Path) -> Option<u64> {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let file = match controllers {
             "" => "memory.max",
-            "memory" => "memory.limit_in_bytes",
+            _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
             _ => return None,
         };
         let read = |group| {
@@ -52,6 +74,19 @@ mod tests {
         assert_eq!(
             groups.map(|groups| group_limit(groups, root.path())),
             [Some(1000), Some(2000), None, None]
+        );
+    }
+
+    #[test]
+    fn the_budget_fits_the_machine_and_ignores_impossible_figures() {
+        let small_board = "MemTotal:   262144 kB\n";
+        assert_eq!(
+            [None, Some(0), Some(1 << 40)].map(|limit| budget(limit, small_board)),
+            [128 << 20; 3]
+        );
+        assert_eq!(
+            ["", "MemTotal: 0 kB", small_board].map(|machine| budget(Some(64 << 20), machine)),
+            [32 << 20; 3]
         );
     }
 }

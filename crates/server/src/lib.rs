@@ -50,6 +50,8 @@ mod users;
 mod watches;
 
 // A member without data, before it decides whether to create a cluster or to join one.
+#[doc(hidden)]
+pub use background::{allow_priorities_if, try_priorities};
 pub use boot::auto_join::EmptyMember;
 pub use config::{Config, RepairMode};
 #[doc(hidden)]

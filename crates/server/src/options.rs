@@ -20,6 +20,8 @@ pub struct Options {
     pub waits_for_restore: bool,
     /// Keeps this member from joining again after an operator has removed it.
     pub stays_removed: bool,
+    /// The URLs on which the member listens for peers and clients.
+    pub listen_urls: Vec<String>,
     /// The path of the configuration file, for the doctor.
     pub config_file: Option<String>,
     /// The keys in that file that name no setting.

@@ -423,6 +423,11 @@ impl Shared {
         self.reader.read().file_bytes()
     }
 
+    /// See [`backend::Reader::has_space`].
+    pub(crate) fn has_space(&self, bytes: u64, quota: u64) -> bool {
+        self.reader.read().has_space(bytes, quota)
+    }
+
     /// Returns the sizes of the store and of its parts.
     pub(crate) fn usage(&self) -> backend::Usage {
         self.reader.read().usage()

@@ -98,7 +98,11 @@ impl Server {
             ports,
         )
         .await?;
-        if opened.is_restart && opened.booted.durable > 0 && config.check_at_start {
+        if opened.is_restart
+            && opened.booted.durable > 0
+            && config.check_at_start
+            && !(config.force_new_cluster && opened.record.history.is_copy)
+        {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &opened.booted, &dialer).check().await?;
         }

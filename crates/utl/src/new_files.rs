@@ -32,7 +32,11 @@ pub(crate) fn replace(path: &Path, content: &str) -> Result<(), Exit> {
     let path = &path.canonicalize().map_err(|error| failed(path, &error))?;
     write(path, content, |file| {
         let old = fs::metadata(path)?;
-        std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        let new = file.as_file().metadata()?;
+        // A hardened service may be killed by this call.
+        if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        }
         file.as_file().set_permissions(old.permissions())?;
         file.persist(path).map(drop).map_err(io::Error::from)
     })

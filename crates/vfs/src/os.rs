@@ -299,7 +299,7 @@ impl File for OsFile {
             match system::allocate(&self.file, offset_of(len)) {
                 Ok(()) => return Ok(()),
                 Err(Errno::EINTR) => {}
-                Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
+                Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EPERM | Errno::EINVAL) => {
                     return self.allocate_by_writing(len);
                 }
                 Err(e) => return Err(self.failed(Operation::Allocate, e)),

@@ -18,11 +18,14 @@ pub(super) fn find(
         let state = context.feed.lock();
         (state.history.clone(), state.notes.last().map(|note| note.position).unwrap_or_default())
     };
+    // The log of a copy can continue the timeline of its original.
+    let continued = continued.filter(|_| !history.is_copy);
     let (began, first_revision) =
         continued.map_or((i64::MAX, position.revision), |own| (own.began(), own.root().revision));
     let is_foreign = |timeline: &Timeline, header: &Header| match &header.beginning {
         _ if ![0, context.header.cluster_id].contains(&header.cluster_id) => true,
         Some(beginning) => history.relation(beginning) == Relation::Different,
+        None if history.is_copy => true,
         // Compat: earlier releases record no beginning. Only a forced cluster goes back to a lower revision.
         None => {
             history.forced_at == 0
@@ -33,7 +36,7 @@ pub(super) fn find(
     let began_empty = history.origin == Some(EMPTY_ORIGIN);
     let may_end_encryption =
         history.is_restored() && continued.is_none() && context.feed.settings.keys.is_empty();
-    if !began_empty && !may_end_encryption {
+    if !began_empty && !may_end_encryption && !history.is_copy {
         return Ok(None);
     }
     let (mut own_since, mut foreign) = (began, Vec::new());
@@ -54,7 +57,14 @@ pub(super) fn find(
         return Ok(None);
     };
     let (folder, is_first_upload) = (earlier.folder(), own_since == i64::MAX);
-    let (text, stops_uploads) = if began_empty {
+    let (text, stops_uploads) = if history.is_copy {
+        (
+            format!(
+                "this cluster is a copy, and the folder {folder} of the target has the backup of another one: give it its own target"
+            ),
+            is_first_upload,
+        )
+    } else if began_empty {
         let text = format!(
             "this cluster began empty, but the folder {folder} of the target has the backup of an earlier one. To get that data \
              back, stop the members, and restore it with --timeline {:016x}. To keep this cluster, give it another target, or \

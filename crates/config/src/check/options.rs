@@ -42,6 +42,9 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
             ));
         }
     };
+    options.listen_urls = [Flag::ListenPeerUrls, Flag::ListenClientUrls]
+        .map(|flag| urls(raw, flag).unwrap_or_default())
+        .concat();
     options.config_file = raw.file().map(str::to_owned);
     options.unknown_keys = raw
         .notes()

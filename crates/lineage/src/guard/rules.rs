@@ -135,6 +135,7 @@ pub(super) fn outsider(own: &Greeting, peer: &Greeting, standing: Standing) -> O
 fn has_expelled(member: &Greeting, other: &Greeting) -> bool {
     (member.receiver_is_removed || member.history.expelled.contains(&other.from))
         && member.history.forced_at > other.history.forced_at
+        && member.history.is_copy == other.history.is_copy
         && other.current.entry.index > 0
 }
 

@@ -269,9 +269,36 @@ impl Start<'_> {
         let Some(KnownCluster { url, .. }) = with_quorum.iter().find(is_own) else { return Ok(()) };
         let reason = format!(
             "--force-new-cluster: the member at {url} has a leader, so the cluster has a quorum and may have writes \
-             that this member lacks. Remove the flag. To continue with only this member's data, stop the others first"
+             that this member lacks. Remove the flag. To run a copy beside the cluster, set peer and client URLs that no member \
+             has. To continue with only this member's data instead, stop the others first"
         );
         Err(Fatal::Config { field: "force-new-cluster", reason })
+    }
+
+    /// Returns true if the flags have explicit URLs at which no peer and no client expects a member of these clusters.
+    pub(crate) fn is_apart_from(&self, clusters: &[KnownCluster], listen_urls: &[String]) -> bool {
+        let address = |url: &String| {
+            url.rsplit("://")
+                .next()
+                .unwrap_or(url)
+                .to_ascii_lowercase()
+                .replace("localhost", "127.0.0.1")
+        };
+        let (own, default) = (self.config, Config::default());
+        let members = clusters.iter().flat_map(|cluster| &cluster.members);
+        let taken = Vec::from_iter(
+            members
+                .flat_map(|member| member.peer_urls.iter().chain(&member.client_urls))
+                .map(address),
+        );
+        own.advertise_peer_urls != default.advertise_peer_urls
+            && own.advertise_client_urls != default.advertise_client_urls
+            && own
+                .advertise_peer_urls
+                .iter()
+                .chain(&own.advertise_client_urls)
+                .chain(listen_urls)
+                .all(|url| !taken.contains(&address(url)))
     }
 
     /// Rejects a data directory on which this member must not run.

@@ -16,6 +16,7 @@ pub(super) fn for_start(
     intent: Intent,
     booted: &Booted,
     saved: Option<Record>,
+    is_copy: bool,
     random: u64,
 ) -> Result<Record, Fatal> {
     let (raw, machine) = (&booted.raw, &booted.restored.machine);
@@ -30,6 +31,12 @@ pub(super) fn for_start(
         Start { config }.check_directory(&record, machine.cluster())?;
     } else if booted.durable > 0 {
         record.force(raw.last_index(), force_new_cluster::removed_members(&raw.all_entries()));
+    }
+    if is_copy {
+        record.separate_copy();
+        tracing::warn!(
+            "--force-new-cluster: the cluster still has a quorum, so this copy runs as a separate cluster, which gets none of its later writes"
+        );
     }
     // The guard saves the record too, but only after the member has started to change its data.
     let has_flag = intent.force != Force::No;

@@ -39,6 +39,9 @@ pub(crate) struct Opening {
     founding: Founding,
     /// The URLs at which a forced start has found no quorum.
     without_quorum: BTreeSet<String>,
+    listen_urls: Vec<String>,
+    /// Whether a forced start has found a quorum, and may run beside it.
+    is_copy: bool,
     is_restart: bool,
     random: u64,
     retries: ReadRetries,
@@ -92,6 +95,8 @@ impl Opening {
             search: None,
             founding: Founding::default(),
             without_quorum: BTreeSet::new(),
+            listen_urls: Vec::new(),
+            is_copy: false,
             random,
             retries,
         })
@@ -104,6 +109,7 @@ impl Opening {
         backup: Option<Arc<dyn backup::Target>>,
     ) {
         self.disk.intent.stays_removed = options.stays_removed;
+        self.listen_urls.clone_from(&options.listen_urls);
         self.founding = Founding::new(options, backup);
     }
 
@@ -273,7 +279,8 @@ impl Opening {
         self.check_force(None, BTreeSet::new(), neighbours)
     }
 
-    /// Rejects an effective `--force-new-cluster` if a member in the flags or at one of `urls` has a quorum.
+    /// Rejects an effective `--force-new-cluster` if a member in the flags or at one of `urls` has a quorum, unless this
+    /// is a copy with URLs of its own.
     fn check_force(
         &mut self,
         cluster_id: Option<u64>,
@@ -292,7 +299,11 @@ impl Opening {
         let urls: Vec<_> =
             urls.into_iter().filter(|url| self.without_quorum.insert(url.clone())).collect();
         let history = saved.as_ref().map(|record| record.history.clone()).unwrap_or_default();
-        start.check_force(cluster_id, &history, &neighbours.reports_with_quorum(&urls)?)
+        let reports = neighbours.reports_with_quorum(&urls)?;
+        start.check_force(cluster_id, &history, &reports).or_else(|refusal| {
+            self.is_copy = start.is_apart_from(&reports, &self.listen_urls);
+            if self.is_copy { Ok(()) } else { Err(refusal) }
+        })
     }
 
     fn helpers<'a>(&'a self, neighbours: &'a mut dyn Neighbours, time: Time) -> FromPeers<'a> {
@@ -374,8 +385,14 @@ impl Opening {
         joined_version: Option<Version>,
     ) -> Result<Progress, Fatal> {
         let Disk { config, dirs, repairs, intent, saved, facts, .. } = &self.disk;
-        let record =
-            history_record::for_start(config, *intent, &booted, saved.clone(), self.random)?;
+        let record = history_record::for_start(
+            config,
+            *intent,
+            &booted,
+            saved.clone(),
+            self.is_copy,
+            self.random,
+        )?;
         if facts.plan == Plan::Admitted {
             // Otherwise, only the new log would have the new id.
             history_file::write(dirs, &record)?;

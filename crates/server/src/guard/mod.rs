@@ -34,6 +34,12 @@ impl Shared {
         self.history.update(|guard| guard.receive(from, greeting, channel, &cluster, self.now()))
     }
 
+    /// Returns true for a member of the cluster from which this one was copied. It must not learn of its removal here.
+    pub(crate) fn is_of_original_cluster(&self, id: u64) -> bool {
+        let guard = self.history.guard();
+        guard.record().history.is_copy && guard.record().history.has_expelled(id)
+    }
+
     pub(crate) fn cluster_identity(&self) -> ClusterIdentity {
         let history = self.history.guard().record().history.clone();
         ClusterIdentity { token: Start { config: &self.config }.token(), history }

@@ -115,7 +115,7 @@ impl Peers for NetworkPeers {
     fn add(&self, id: u64, urls: &[String]) {
         let urls = parse_urls(urls);
         // `add_peer` adds a new peer, or replaces the URLs of a known one. Without a valid URL, nothing changes.
-        if !urls.is_empty() {
+        if !urls.is_empty() && !self.shared.is_of_original_cluster(id) {
             self.transport.add_peer(id, urls);
         }
     }

@@ -136,7 +136,9 @@ impl peer::Raft for RaftHandler {
     }
 
     fn is_id_removed(&self, id: u64) -> bool {
-        self.shared.upgrade().is_some_and(|shared| shared.confirms_removal_of(id))
+        self.shared.upgrade().is_some_and(|shared| {
+            shared.confirms_removal_of(id) && !shared.is_of_original_cluster(id)
+        })
     }
 
     fn report_unreachable(&self, id: u64) {

@@ -28,7 +28,7 @@ impl Server {
             return Ok(());
         };
         let size = self.shared.file_bytes();
-        if size.saturating_add(u64::try_from(cost).unwrap_or_default()) < quota {
+        if self.shared.has_space(u64::try_from(cost).unwrap_or_default(), quota) {
             return Ok(());
         }
         self.shared.rejected_for_space.set_file_bytes(size);

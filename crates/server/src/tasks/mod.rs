@@ -106,11 +106,14 @@ pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
     let shared = &server.shared;
     let revision_now = || mvcc::Read::revision(&server.view());
     let mut compactor = Compactor::new(retention, shared.now(), revision_now());
-    // Ages count from the last write, so that a wrong clock at the start removes no history.
-    let written_at = shared.times.notes().last_known_time().min(crate::times::unix_millis());
-    compactor.recall(|age| {
-        shared.times.notes().revision_before(written_at - i64::try_from(age.as_millis()).ok()?)
-    });
+    if let AutoCompaction::Periodic(period) = retention {
+        let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let ages = shared
+            .times
+            .notes()
+            .without_long_pauses(millis(period / 10), crate::times::unix_millis());
+        compactor.recall(|age| ages.revision_before(-millis(age)));
+    }
     loop {
         tokio::time::sleep(compactor.wake_at().saturating_sub(shared.now())).await;
         let Some(revision) = compactor.step(shared.now(), revision_now(), shared.leads()) else {

@@ -51,10 +51,16 @@ pub(crate) async fn reclaim(server: Server) {
         }
         let (usage, compacted) = (shared.usage(), *shared.compacted.borrow());
         let is_compacting = compacted < server.view().compact_revision();
-        if usage.file_bytes.saturating_sub(usage.in_use_bytes()) >= gain
-            && defragmented_at != Some(compacted)
-        {
-            defragmented_at = server.defragment().await.ok().map(|()| compacted);
+        // A defragmentation that has not helped is repeated only after a compaction, or after further writes.
+        let has_changed = defragmented_at.is_none_or(|(revision, bytes)| {
+            revision != compacted || usage.file_bytes.saturating_sub(bytes) >= gain
+        });
+        if usage.file_bytes.saturating_sub(usage.in_use_bytes()) >= gain && has_changed {
+            defragmented_at = server
+                .defragment()
+                .await
+                .ok()
+                .map(|()| (compacted, shared.file_bytes().min(usage.file_bytes)));
         } else if shared.config.compact_near_quota
             && !is_compacting
             && usage.in_use_bytes() + gain >= nearly_full

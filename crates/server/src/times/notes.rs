@@ -106,9 +106,24 @@ impl Notes {
         self.0.last().map_or(0, |note| note.revision)
     }
 
-    /// Returns the time of the last revision that has one, or 0.
-    pub(crate) fn last_known_time(&self) -> i64 {
-        self.0.iter().rfind(|note| !note.is_late).map_or(0, |note| note.time)
+    /// Returns notes whose times count back from 0, which is the last write before `now`. A longer pause than `pause_max`
+    /// counts as none, because a correction of the clock looks the same.
+    pub(crate) fn without_long_pauses(&self, pause_max: i64, now: i64) -> Self {
+        let count = self
+            .0
+            .iter()
+            .rposition(|note| !note.is_late && note.time <= now)
+            .map_or(0, |last| last + 1);
+        let (mut notes, mut age, mut later) = (self.0[..count].to_vec(), 0, None);
+        for note in notes.iter_mut().rev() {
+            age += later
+                .replace(note.time)
+                .map(|later| later - note.time)
+                .filter(|pause| *pause <= pause_max)
+                .unwrap_or(0);
+            note.time = -age;
+        }
+        Self(notes)
     }
 
     pub(crate) fn time_of(&self, revision: i64) -> Option<i64> {
@@ -158,7 +173,7 @@ mod tests {
         own.add(Note { revision: 4, time: 20 * MINUTE, is_late: true });
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (None, None));
         assert_eq!(own.revision_before(6 * MINUTE), Some(2));
-        assert_eq!(own.last_known_time(), MINUTE);
+        assert_eq!(own.without_long_pauses(HOUR, i64::MAX).revision_before(0), Some(2));
         own.merge(&peer.encode_after(0), 4);
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (Some(3), Some(5 * MINUTE)));
         assert_eq!((own.revision_at(-1), own.time_of(1), own.time_of(5)), (None, None, None));
@@ -217,6 +232,22 @@ mod tests {
         assert_eq!(
             (notes.revision_at(HOUR), notes.revision_at(199_990 * SECOND)),
             (Some(3599), Some(199_989))
+        );
+    }
+
+    #[test]
+    fn a_jump_of_the_clock_adds_nothing_to_an_age() {
+        let times = [1, 2, 3, 9000, 9001].map(|seconds| seconds * SECOND);
+        let notes = Notes(
+            (1..)
+                .zip(times)
+                .map(|(revision, time)| Note { revision, time, is_late: false })
+                .collect(),
+        );
+        let ages = notes.without_long_pauses(MINUTE, i64::MAX);
+        assert_eq!(
+            [1, 2, 3, 4].map(|seconds| ages.revision_before(-seconds * SECOND)),
+            [Some(4), Some(2), Some(1), None]
         );
     }
 }

@@ -83,6 +83,10 @@ fn large_and_removed(file: &File) -> io::Result<Option<File>> {
 /// Returns the number of free bytes for normal users on the disk of a file.
 pub(super) fn free_bytes(file: &File) -> io::Result<u64> {
     let disk = fstatvfs(file)?;
+    // ramfs, tmpfs without a size, and many FUSE file systems report no blocks at all.
+    if disk.blocks() == 0 || disk.fragment_size() == 0 {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     #[allow(clippy::useless_conversion, reason = "the number has 32 bits on macOS")]
     let blocks = u64::from(disk.blocks_available());
     Ok(blocks.saturating_mul(disk.fragment_size()))
@@ -97,7 +101,7 @@ fn truncate_in_steps(file: &File) -> io::Result<()> {
     let mut len = file.metadata()?.len();
     while len > 0 {
         let started = Instant::now();
-        len = next_len(len, free_bytes(file)?);
+        len = next_len(len, free_bytes(file).unwrap_or(0));
         file.set_len(len)?;
         file.sync_data()?;
         // Pause for as long as the step took, so that other users of the disk get half of the time.
@@ -173,5 +177,11 @@ mod tests {
             fs::remove_file(&path).unwrap();
             assert_eq!(large_and_removed(&file).unwrap().is_some(), is_large, "{bytes}");
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_file_system_without_a_size_is_not_full() {
+        assert!(free_bytes(&File::open("/proc").unwrap()).is_err());
     }
 }
