@@ -76,8 +76,9 @@ impl ConnectionPermits {
     }
 }
 
-/// The time for its request that a connection has before it makes way for a new one.
-const PROTECTED_TIME: Duration = Duration::from_secs(1);
+/// The time for its request that a connection has before it makes way for a new one. A probe waits this long for each full
+/// port of idle connections before it.
+const PROTECTED_TIME: Duration = Duration::from_millis(50);
 
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
@@ -103,7 +104,7 @@ impl NewestConnections {
                 self.warning.log("the oldest one is closed");
                 return oldest.abort();
             }
-            sleep(PROTECTED_TIME / 100).await;
+            sleep(PROTECTED_TIME / 10).await;
         }
     }
 }

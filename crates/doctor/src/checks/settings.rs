@@ -43,9 +43,9 @@ pub(super) fn earlier_backup(checks: &mut Checks<'_>) {
     if let Some((_, _, facts)) =
         cluster.facts().find(|(_, _, facts)| !facts.backup_conflict.is_empty())
     {
-        checks.problem("earlier-backup", "The target of the backup has the data of an earlier cluster.")
+        checks.problem("earlier-backup", "The target of the backup has the data of another cluster.")
 .evidence(&facts.backup_conflict)
-.remedy(cluster.if_prepared("`quorateutl recover <folder>` restores a backup, and `quorateutl prepare <folder>` accepts --backup-to and --backup-public-key-file: see docs/production.md.", "See \"Timelines\" in docs/continuous-backup.md."));
+.remedy(cluster.if_prepared("`quorateutl recover <folder>` restores a backup, and `quorateutl prepare <folder>` accepts --backup-to and --backup-public-key-file: see docs/production.md.", "Give each cluster its own --backup-to, unless it was restored from that backup."));
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn for_start(
     } else if booted.durable > 0 {
         record.force(raw.last_index(), force_new_cluster::removed_members(&raw.all_entries()));
     }
-    if is_copy {
+    if is_copy && !(record.history.is_copy && is_alone) {
         record.separate_copy();
         tracing::warn!(
             "--force-new-cluster: the cluster still has a quorum, so this copy runs as a separate cluster, which gets none of its later writes"

@@ -77,8 +77,13 @@ async fn reconcile(server: &Server) {
             "Without a quorum, restart all members with --initial-cluster-state=auto and the new --initial-cluster"
         }
     };
+    // The original cluster has a member with the same id.
+    let endpoints = match server.shared.history.guard().record().history.is_copy {
+        true => format!(" --endpoints={}", server.config().advertise_client_urls.join(",")),
+        false => String::new(),
+    };
     let hint = format!(
-        "correct the flag, or run `etcdctl member update {id} --peer-urls={flag_urls}`. {automatic}"
+        "correct the flag, or run `etcdctl member update {id} --peer-urls={flag_urls}{endpoints}`. {automatic}"
     );
     tracing::warn!(
         stored_urls = stored.join(","),

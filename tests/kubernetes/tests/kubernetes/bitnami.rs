@@ -1,5 +1,6 @@
 //! The takeover of Bitnami's chart. A copy of our chart reads the cluster's objects from its values. The script
 //! `from-bitnami` runs the takeover in real pods.
+#![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
 use crate::chart::{helm, object, objects, render, root, tools};
 use serde_json::{Value, json};

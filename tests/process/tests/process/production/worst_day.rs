@@ -41,7 +41,7 @@ fn an_empty_cluster_does_not_hide_its_backup() {
     hosts.site.run("rm mount; mv disk mount");
     hosts
         .site
-        .wait_for(DOCTOR, "PROBLEM  The target of the backup has the data of an earlier cluster");
+        .wait_for(DOCTOR, "PROBLEM  The target of the backup has the data of another cluster");
     hosts.site.run("find mount -type f -printf '%P\n' | sort | diff - objects");
 
     hosts.site.run("sed -i /wait-for-restore/d $NET.1/quorate.yml");
