@@ -5,7 +5,7 @@
 //!   and all other requests to [`RequestRouter`].
 //! - hyper serves HTTP/1. It passes all requests to [`RequestRouter`].
 //!
-//! [`RequestRouter`] passes gRPC calls to `grpc/transport.rs`, and all other requests to `http`. A
+//! [`RequestRouter`] passes gRPC calls to `grpc_service/transport.rs`, and all other requests to `http`. A
 //! port serves gRPC, HTTP, or both. A port without HTTP closes HTTP/1 connections. With TLS, such
 //! a port responds with 404 to HTTP/2 requests that are not gRPC calls. A port without gRPC serves
 //! HTTP/2 only with TLS.
@@ -21,11 +21,11 @@ use crate::config::Http2Limits;
 use crate::fast_calls::Calls;
 use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::errors;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
 use crate::http::Http;
-use crate::http::responses::not_found;
 use crate::metrics::RequestMetrics;
 use crate::overload::account::Account;
+use crate::responses::not_found;
 use crate::unread_body::UnreadBody;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;

@@ -1,9 +1,9 @@
 //! The calls that peers relay to this member (`server/src/peer_api/relay.rs`). The peer has checked the caller's rights.
 
 use crate::call::resources::Resources;
-use crate::grpc::handler::malformed;
 use crate::overload::held_rules;
 use crate::services::{doctor, maintenance};
+use crate::status::malformed;
 use api::quoratepb::SeriesRequest;
 use bytes::Bytes;
 use grpc::{Code, Status};

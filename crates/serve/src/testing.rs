@@ -3,7 +3,7 @@
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
 use crate::call::resources::Resources;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
 use crate::methods::Method;
 use crate::metrics::Metrics;
 use crate::services::{auth, kv};

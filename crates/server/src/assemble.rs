@@ -4,20 +4,17 @@
 //! thread of its own, so the same stages work in both modes: [`crate::Server`] runs them on several threads, and
 //! [`crate::simulated`] runs all of them on one.
 
-use crate::Config;
-use crate::boot::bootstrap::Booted;
 use crate::boot::opening::Opened;
+use crate::booted::Booted;
 use crate::guard::gate::Gate;
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::requests::ids::IdGenerator;
-use crate::shared::{Clock, Shared};
+use crate::shared::{Process, Queues, Shared};
 use crate::stages::apply::ApplyStage;
 use crate::stages::channels::{self, DriverChannels, Senders, StageReceivers, TaskChannels};
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::{DriverLoop, Stages};
 use crate::stages::handlers::{ApplyEventHandler, DriverOutputHandler};
 use crate::stages::log::LogStage;
+use crate::stages::peers::Peers;
 use crate::stages::snapshot::SnapshotWriter;
 use crate::stages::store::{ClosedStoreStage, StoreStage};
 use crate::sync::Mutex;
@@ -48,23 +45,20 @@ pub(crate) struct Parts<P: Peers> {
     pub task_channels: TaskChannels,
 }
 
-/// Creates a member from `booted`, the content of its data directory. `unix_millis` is the time of its start, from
-/// which request ids are derived. `connect` creates the connections to the other members.
+/// Creates a member from `booted`, the content of its data directory.
+/// `connect` creates the connections to the other members.
 pub(crate) fn assemble<P: Peers>(
-    (config, options): (Config, crate::Options),
+    process: Process,
     Opened { booted, record, repairs, .. }: Opened,
-    metrics: Arc<Metrics>,
-    (clock, unix_millis): (Clock, u64),
+
     connect: impl FnOnce(&Arc<Shared>) -> P,
 ) -> Parts<P> {
     let (senders, driver_channels, receivers, task_channels) = channels::create();
     // Each `*_nudge` wakes a stage for background work. `terms` reports that a leader's term has started.
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
-    let ids = IdGenerator::new(booted.id, unix_millis);
-    let (gate, guard) = Gate::open(&config, record, &booted.raw);
+    let (gate, guard) = Gate::open(&process.config, record, &booted.raw);
     let shared =
-        Shared::new(config, &booted, (guard, repairs), metrics, (clock, ids), (inbox, apply));
-    let shared = Arc::new(shared.with_options(options));
+        Arc::new(Shared::new(process, &booted, guard, repairs, Queues { driver: inbox, apply }));
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
         // This member applied its own removal before this start. It rejects requests, but the other members may still

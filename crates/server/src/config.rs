@@ -1,8 +1,8 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
 //! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
+use crate::AuthToken;
 use crate::container::MEMORY_BUDGET;
-use crate::{AuthToken, AutoCompaction};
 use member::InitialCluster;
 use net::TlsOptions;
 use std::net::IpAddr;
@@ -166,6 +166,15 @@ impl Config {
     pub fn min_lease_ttl(&self) -> i64 {
         lease::min_ttl(self.election_ticks, self.heartbeat_interval)
     }
+}
+
+/// The history that a member keeps when it compacts automatically.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// All revisions of the most recent period of this length.
+    Periodic(Duration),
+    /// This number of the most recent revisions.
+    Revision(i64),
 }
 
 impl Default for Config {

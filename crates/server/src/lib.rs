@@ -3,7 +3,7 @@
 //! [`Server::start`] opens the data directory, starts the threads, and returns the handle for all requests. Members
 //! exchange raft messages with the protocol of the crate `peer`, and use HTTP for all other requests between them
 //! (`peer_api`). The crate `serve` adds the ports and gRPC for clients. A put passes through `requests/propose.rs`,
-//! `stages/driver.rs`, `stages/log.rs` and `stages/apply.rs`; its result returns through `requests/waiters.rs`.
+//! `stages/driver.rs`, `stages/log.rs` and `stages/apply.rs`; its result returns through `shared/waiters.rs`.
 //!
 //! Invariants:
 //! - an acknowledged write is durable in the logs of a quorum;
@@ -15,21 +15,27 @@ mod assemble;
 mod background;
 mod backup;
 mod boot;
+mod booted;
 mod config;
 mod container;
 mod corruption;
+mod credentials;
+mod damage;
 mod data_dir;
 pub mod describe;
 mod error;
 mod guard;
 mod leases;
 mod log_storage;
+mod membership;
 pub mod metrics;
 pub mod offline;
 mod old_names;
 mod options;
 mod peer_api;
+mod peer_messages;
 mod peers;
+mod queues;
 mod remedies;
 mod repair;
 mod requests;
@@ -49,45 +55,49 @@ mod times;
 mod users;
 mod watches;
 
-// A member without data, before it decides whether to create a cluster or to join one.
 #[doc(hidden)]
 pub use background::{allow_priorities_if, try_priorities};
 pub use boot::auto_join::EmptyMember;
+pub use config::AutoCompaction;
 pub use config::{Config, RepairMode};
+#[doc(hidden)]
+pub use damage::finding::Part as DamagedPart;
+#[doc(hidden)]
+pub use damage::repairs::{RepairStatus, Repairs};
 #[doc(hidden)]
 pub use data_dir::Layout;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
-pub use leases::audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 #[doc(hidden)]
 pub use options::Options;
+pub use peer_api::PeerPaths;
 #[doc(hidden)]
 pub use peer_api::RELAY_PREFIX;
-pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
-#[doc(hidden)]
-pub use repair::finding::Part as DamagedPart;
-#[doc(hidden)]
-pub use repair::repairs::{RepairStatus, Repairs};
-#[doc(hidden)]
-pub use requests::change_observer::AutomaticChange;
+pub use peer_messages::{HISTORY_PATH, RENEWALS_PATH};
 pub use requests::headers::Headers;
 #[doc(hidden)]
+pub use shared::change_observer::AutomaticChange;
+pub use shared::lease_audit::{ExpiredLease, Revocation};
+#[doc(hidden)]
 pub use stages::inline_task::InlineTask;
-pub use tasks::compactor::AutoCompaction;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
 pub use self::backup::image::ImageStream;
+pub use credentials::auth_token::AuthToken;
+pub use credentials::jwt::{Jwt, JwtOptions};
+pub use credentials::jwt_error::JwtError;
 pub use leases::batches::{RenewBatchRequest, RenewBatchResponse};
-pub use leases::requests::LeaseTimes;
+pub use peer_messages::LeaseTimes;
 pub use requests::members::NOT_A_LEARNER;
 pub use requests::status::Status;
-#[doc(hidden)]
-pub use requests::waiters::{CancelOnDrop, Cancellation};
-pub use requests::waiters::{Outcome, RequestResult, Waiter};
+pub use requests::watch_stream::WatchStream;
 pub use server::Server;
-pub use users::{AuthToken, Credentials, Identity, Jwt, JwtError, JwtOptions};
+#[doc(hidden)]
+pub use shared::waiters::{CancelOnDrop, Cancellation};
+pub use shared::waiters::{Outcome, RequestResult, Waiter};
+pub use users::{Credentials, Identity};
 pub use watches::{
     WatchCommands, WatchEvent, WatchEvents, WatchHandle, WatchItem, WatchOptions, WatchOutbox,
-    WatchStage, WatchStream,
+    WatchStage,
 };

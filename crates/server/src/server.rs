@@ -1,11 +1,13 @@
 //! [`Server`], the handle of a running member: all requests to the member are methods of this type. `start.rs` creates
 //! it.
 
-use crate::backup::thread::BackupThread;
-use crate::leases::renewal_queue::RenewalQueue;
+pub(crate) mod backup_thread;
+
+use crate::queues::inputs::StoreRequest;
+use crate::queues::renewal_queue::RenewalQueue;
+use crate::queues::wakeup::WakingSender;
+use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
-use crate::stages::inputs::StoreRequest;
-use crate::stages::wakeup::WakingSender;
 use crate::sync::{JoinHandle, Mutex, lock};
 use crate::watches::Watches;
 use crate::{Fatal, Repairs};

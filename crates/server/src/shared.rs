@@ -1,43 +1,50 @@
 //! [`Shared`]: the state that all stages and tasks of a member share, and the senders of its queues. `assemble.rs`
 //! creates it.
 
+pub(crate) mod apply_lag;
+pub(crate) mod change_observer;
 mod comparison;
+pub(crate) mod deferred_reads;
 mod history;
+pub(crate) mod ids;
+pub(crate) mod lease_audit;
+pub(crate) mod permitted_promotions;
+pub(crate) mod rejected_requests;
 mod removal;
+pub(crate) mod waiters;
 
-use crate::boot::bootstrap::Booted;
+use crate::booted::Booted;
+use crate::credentials::state::Users;
+use crate::damage::records::RecordRepair;
 use crate::data_dir::Dirs;
-use crate::leases::audit::LeaseAudit;
 use crate::log_storage::LogStorage;
 use crate::metrics::Metrics;
-use crate::repair::records::RecordRepair;
-use crate::requests::apply_lag::ApplyLag;
-use crate::requests::change_observer;
-use crate::requests::deferred_reads::DeferredReads;
-use crate::requests::ids::IdGenerator;
-use crate::requests::permitted_promotions::PermittedPromotions;
-use crate::requests::rejected_requests::RejectedRequests;
-use crate::requests::waiters::Waiters;
-use crate::stages::driver::RaftState;
-use crate::stages::inputs::{ApplyRequest, Inbox};
-use crate::stages::wakeup::WakingSender;
+use crate::queues::driver::RaftState;
+use crate::queues::inputs::{ApplyRequest, Inbox};
+use crate::queues::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
 use crate::times::Times;
-use crate::users::state::Users;
 use crate::{Config, Repairs};
 use api::etcdserverpb::{AlarmMember, AlarmType};
+use apply_lag::ApplyLag;
 use comparison::Comparison;
+use deferred_reads::DeferredReads;
 use history::History;
+use ids::IdGenerator;
 use lease::Expiry;
+use lease_audit::LeaseAudit;
 use lineage::Guard;
 use member::Cluster;
 use parking_lot::RwLock;
+use permitted_promotions::PermittedPromotions;
 use raft::RawNode;
+use rejected_requests::RejectedRequests;
 use removal::Removal;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
+use waiters::Waiters;
 
 /// The state that all stages and tasks of a member share. A new subsystem gets one field, and keeps its functions in its
 /// own module. `cargo xtask tidy` limits the public fields, and the files with methods.
@@ -106,6 +113,16 @@ pub(crate) struct Queues {
     pub driver: Inbox,
     /// For requests other than entries.
     pub apply: WakingSender<ApplyRequest>,
+}
+
+/// The parts of a member that come from its process, and not from its disk.
+pub(crate) struct Process {
+    pub config: Config,
+    pub options: crate::Options,
+    pub metrics: Arc<Metrics>,
+    pub clock: Clock,
+    /// The ids of requests are derived from it.
+    pub started_unix_millis: u64,
 }
 
 /// The state that a request needs on its way into the log.
@@ -229,13 +246,14 @@ impl PublishedRaftState {
 impl Shared {
     /// Creates the shared state from the content of the store.
     pub(crate) fn new(
-        config: Config,
+        process: Process,
         booted: &Booted,
-        (guard, repairs): (Guard, Arc<Repairs>),
-        metrics: Arc<Metrics>,
-        (clock, ids): (Clock, IdGenerator),
-        (inbox, apply): (Inbox, WakingSender<ApplyRequest>),
+        guard: Guard,
+        repairs: Arc<Repairs>,
+        queues: Queues,
     ) -> Self {
+        let Process { config, options, metrics, clock, started_unix_millis } = process;
+        let ids = IdGenerator::new(booted.id, started_unix_millis);
         let (id, machine) = (booted.id, &booted.restored.machine);
         let mvcc = machine.mvcc();
         // -1 means that no compaction is known to be complete. The apply stage continues a compaction that a stop or a
@@ -258,9 +276,9 @@ impl Shared {
             reader: RwLock::new(booted.restored.reader.clone()),
             raft: Arc::new(PublishedRaftState::of(&booted.raw)),
             applied: watch::Sender::new(booted.applied),
-            options: <_>::default(),
+            options,
             snapshots: Snapshots::default(),
-            queues: Queues { driver: inbox, apply },
+            queues,
             requests: Requests {
                 ids,
                 deferred_reads: Arc::default(),
@@ -367,10 +385,6 @@ impl Shared {
 
     pub(crate) fn options(&self) -> &crate::Options {
         &self.options
-    }
-
-    pub(crate) fn with_options(self, options: crate::Options) -> Self {
-        Self { options, ..self }
     }
 
     /// See [`Server::rules_version`](crate::Server::rules_version).

@@ -6,26 +6,26 @@
 use crate::Options;
 use crate::assemble::{Parts, assemble};
 use crate::backup::continuous::open_target;
-use crate::backup::thread::BackupThread;
-use crate::boot::auto_join::{self, EmptyMember};
-use crate::boot::intent::FirstStart;
+use crate::boot::auto_join::EmptyMember;
 use crate::boot::network::Ports;
 use crate::boot::opening::Opened;
 use crate::corruption::{self, InitialCheck};
 use crate::data_dir::Dirs;
-use crate::leases::renewal_queue::RenewalQueue;
+use crate::membership::intent::FirstStart;
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
+use crate::queues::renewal_queue::RenewalQueue;
 use crate::requests::times::keep_times;
 use crate::server::Running;
-use crate::shared::Clock;
+use crate::server::backup_thread::BackupThread;
+use crate::shared::{Clock, Process};
 use crate::spawner::Spawner;
 use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Repairs, Server, boot, guard, leases, repair, tasks, watches};
+use crate::{Config, Fatal, Repairs, Server, boot, leases, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
 use peer::FallbackHandler;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Server {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &opened.booted, &dialer).check().await?;
         }
-        Ok(Self::run((config, options), opened, dialer, metrics, root_password, backup_target))
+        Ok(Self::run(config, options, opened, dialer, metrics, root_password, backup_target))
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -119,7 +119,8 @@ impl Server {
 
     /// Starts the threads and tasks of a member.
     fn run(
-        settings: (Config, Options),
+        config: Config,
+        options: Options,
         opened: Opened,
         dialer: Dialer,
         metrics: Arc<Metrics>,
@@ -133,7 +134,8 @@ impl Server {
         let restored_alarms = tasks::space::restored_alarms(&opened.booted.restored.machine);
         let joined_version = opened.joined_version;
         let raft_thread = RaftThread::start();
-        let parts = assemble(settings, opened, metrics, (clock, unix_millis), |shared| {
+        let process = Process { config, options, metrics, clock, started_unix_millis: unix_millis };
+        let parts = assemble(process, opened, |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
@@ -186,10 +188,10 @@ impl Server {
         spawner.run(|_| snapshots.run());
         spawner.run(keep_times);
         if FirstStart::of(&shared.config) == FirstStart::Search {
-            spawner.run(auto_join::promote_itself);
-            spawner.run(guard::task::delete_superseded_data);
+            spawner.run(tasks::promotion::promote_itself);
+            spawner.run(tasks::history::delete_superseded_data);
         }
-        spawner.supervise("history", async |server| Err(guard::task::run(server).await));
+        spawner.supervise("history", async |server| Err(tasks::history::run(server).await));
         tasks::spawn(&mut spawner, restored_alarms);
         leases::spawn(&mut spawner, task_channels.terms, renewal_queue);
         corruption::spawn(&mut spawner);

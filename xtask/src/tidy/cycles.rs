@@ -1,8 +1,9 @@
-//! Import cycles between the files of a crate.
+//! Import cycles between the files of a crate, and the order of its modules.
 //!
 //! Files that import each other can only be understood together. The rule reads `use` declarations and paths that start
 //! with `crate`, `self` or `super`, and follows re-exported names to their definitions. Tests are ignored.
 
+use super::module_order::{self, Imports};
 use super::{File, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 use syn::visit::{self, Visit};
@@ -42,9 +43,18 @@ pub(super) fn check(files: &[File]) -> Vec<Violation> {
         crates.entry(home).or_default().insert(module.clone(), read(&file.path, module, &parsed));
     }
     let cycles = crates.values().flat_map(find_cycles);
+    let upward = crates.iter().flat_map(|(home, sources)| {
+        let imports = imports(sources).into_iter().filter_map(|(module, used)| {
+            let used =
+                used.into_iter().filter_map(|module| Some(module.first()?.as_str())).collect();
+            Some(Imports { path: sources[module].path, module: module.first()?, used })
+        });
+        module_order::check(files, home, &Vec::from_iter(imports))
+    });
     cycles
         .filter(|cycle| ACCEPTED.iter().all(|(first, _)| *first != cycle[0]))
         .map(report)
+        .chain(upward)
         .collect()
 }
 
@@ -172,18 +182,25 @@ fn is_for_tests(attribute: &syn::Attribute) -> bool {
     attribute.path().is_ident("cfg") && attribute.meta.require_list().is_ok_and(is_test)
 }
 
-/// Returns the cycles of a crate, each as a sorted list of paths.
-fn find_cycles<'a>(sources: &BTreeMap<Module, Source<'a>>) -> Vec<Vec<&'a str>> {
+/// Returns the modules that each module imports, without those of tests.
+fn imports<'a>(
+    sources: &'a BTreeMap<Module, Source<'_>>,
+) -> BTreeMap<&'a Module, BTreeSet<&'a Module>> {
     let tests: Vec<&Module> = sources.values().flat_map(|source| &source.tests).collect();
     let is_test = |module: &Module| tests.iter().any(|test| module.starts_with(test));
-    let imports: BTreeMap<&Module, BTreeSet<&Module>> = sources
+    sources
         .iter()
         .filter(|(module, _)| !is_test(module))
         .map(|(module, source)| {
             let used = source.used.iter().filter_map(|path| definition(sources, path, 0));
             (module, used.filter(|used| *used != module && !is_test(used)).collect())
         })
-        .collect();
+        .collect()
+}
+
+/// Returns the cycles of a crate, each as a sorted list of paths.
+fn find_cycles<'a>(sources: &BTreeMap<Module, Source<'a>>) -> Vec<Vec<&'a str>> {
+    let imports = imports(sources);
     let reachable_modules: BTreeMap<&Module, BTreeSet<&Module>> =
         imports.keys().map(|module| (*module, reachable(&imports, module))).collect();
     let cycle = |(module, reached): (&&Module, &BTreeSet<&Module>)| {

@@ -15,6 +15,7 @@ mod documents;
 mod errors;
 mod flags;
 mod manifests;
+mod module_order;
 mod planted;
 mod shared_state;
 mod sources;

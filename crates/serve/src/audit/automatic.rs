@@ -3,7 +3,7 @@
 use super::AuditLog;
 use super::buffer::Importance;
 use super::request::{Class, Subject, add_result, may_take_effect};
-use crate::call::status::status;
+use crate::status::status;
 use server::{AutomaticChange, Error};
 
 impl AuditLog {

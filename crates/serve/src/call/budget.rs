@@ -15,6 +15,7 @@
 //! while a response waits for its share, the budget closes connections that have a share and read
 //! nothing.
 
+use crate::blocking::block_in_place;
 use crate::body::{Body, BoxError, Response};
 use crate::call::connection::Connection;
 use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
@@ -451,16 +452,6 @@ impl hyper::body::Body for BudgetedBody {
 
     fn is_end_stream(&self) -> bool {
         self.unsent.is_empty() && self.body.is_end_stream()
-    }
-}
-
-/// Runs work that takes long, such as compressing a large response. In a multi-threaded runtime, other threads take
-/// over the tasks of this thread while the work runs.
-pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    if server::InlineTask::can_block_in_place() {
-        tokio::task::block_in_place(work)
-    } else {
-        work()
     }
 }
 

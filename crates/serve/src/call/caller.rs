@@ -181,15 +181,14 @@ impl Caller {
     /// Records in the audit log that a watcher was created, or was rejected with `error`.
     pub(crate) fn audit_watch(&self, options: &WatchOptions, error: Option<&Error>) {
         if let Some(requester) = self.audit_requester() {
-            let status = error.map(|error| crate::call::status::status(error.clone()));
+            let status = error.map(|error| crate::status::status(error.clone()));
             requester.watch(options, status.as_ref());
         }
     }
 
     /// Returns the user. Rejects unauthenticated callers while authentication is enabled.
     pub(crate) async fn authenticated_user(&self, server: &Server) -> Result<Identity, Status> {
-        let identity =
-            server.identify(&self.credentials).await.map_err(crate::call::status::status)?;
+        let identity = server.identify(&self.credentials).await.map_err(crate::status::status)?;
         if server.is_auth_enabled() && identity.is_anonymous() {
             return Err(api::Error::UserEmpty.into());
         }
@@ -198,8 +197,7 @@ impl Caller {
 
     /// Rejects all users without the role `root` while authentication is enabled.
     pub(crate) async fn require_admin(&self, server: &Server) -> Result<(), Status> {
-        let identity =
-            server.identify(&self.credentials).await.map_err(crate::call::status::status)?;
+        let identity = server.identify(&self.credentials).await.map_err(crate::status::status)?;
         Ok(server.auth().check_admin(identity.info())?)
     }
 }

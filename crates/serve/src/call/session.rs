@@ -7,10 +7,10 @@
 
 mod monitor;
 
+use crate::call::encode::CallResponse;
 use crate::call::gate::Call;
 use crate::call::request_queue::RequestQueue;
-use crate::grpc::encode::CallResponse;
-use crate::grpc::handler::malformed_on_stream;
+use crate::status::malformed_on_stream;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use monitor::Monitor;

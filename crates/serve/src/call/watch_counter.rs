@@ -4,7 +4,7 @@
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::sender;
-use crate::services::watched_ranges::WatchedRange;
+use crate::call::watched_ranges::WatchedRange;
 use prost::encoding::decode_varint;
 use server::{Identity, WatchEvent, WatchItem};
 use std::sync::{Arc, OnceLock};

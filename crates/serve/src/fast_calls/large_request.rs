@@ -1,8 +1,8 @@
 //! Keeps the window of a large request closed until the request has a share of the memory budget. The other calls of
 //! its connection continue.
 
+use crate::call::encode::CallResponse;
 use crate::call::gate::Gate;
-use crate::grpc::encode::CallResponse;
 use grpc::Status;
 use http2::Responder;
 use tokio::sync::oneshot;

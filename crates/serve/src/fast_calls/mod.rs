@@ -1,7 +1,7 @@
 //! Handles the most frequent calls of the client port: keys and values, watches, and lease renewals. The code calls
 //! them *fast calls* or *frequent calls*; both terms mean the same methods. They use [`http2::Handler`], so they need
 //! no task for each call, and stored records are sent without decoding them. All other calls are handled by
-//! `grpc/transport.rs`.
+//! `grpc_service/transport.rs`.
 //!
 //! `connection.rs` creates one [`Calls`] for each HTTP/2 connection. The `http2` crate calls it in
 //! the connection's task, so this code must not block. It only connects that crate to `call/gate.rs` and to
@@ -11,16 +11,16 @@ mod large_request;
 mod unary;
 
 use crate::call::caller::Caller;
+use crate::call::encode::CallResponse;
 use crate::call::gate::{Call, CallRecord, Entered, Gate, Request};
 use crate::call::resources::Resources;
 use crate::call::session::{ResponseSink, Session, SharedMonitor};
-use crate::grpc::encode::CallResponse;
-use crate::grpc::handler::malformed;
 use crate::methods::Method;
 use crate::metrics::RequestMetrics;
 use crate::metrics::call_counter::CallCounter;
 use crate::services::lease::KeepAlive;
 use crate::services::watch::Watch;
+use crate::status::malformed;
 use bytes::Bytes;
 use grpc::{Code, Status};
 use http2::{Handler, Head, PauseGuard, Route};

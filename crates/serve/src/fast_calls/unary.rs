@@ -1,9 +1,9 @@
 //! Starts the fast calls that have one request and one response (`Put`, `Txn`, `DeleteRange` and `Range`), and sends
 //! their results.
 
+use crate::call::encode::{CallResponse, range_bytes};
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
-use crate::grpc::encode::{CallResponse, range_bytes};
 use crate::grpc::large_message::{Delivered, LargeMessage};
 use crate::services::kv;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};

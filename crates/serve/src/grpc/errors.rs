@@ -1,7 +1,7 @@
 //! Rejects requests that are not valid gRPC calls, with the texts of Go's gRPC library, which
 //! client logs contain and users search for.
 //!
-//! `grpc/transport.rs` calls [`reject_non_grpc`] before it processes a request, and
+//! `grpc_service/transport.rs` calls [`reject_non_grpc`] before it processes a request, and
 //! [`ContentType::apply`] for the response. Invalid messages are rejected in `grpc/framing.rs`. The
 //! `http2` crate checks timeouts and HTTP methods.
 //!
@@ -9,8 +9,8 @@
 
 use crate::body::Response;
 use crate::grpc::framing;
-use crate::http::responses::not_found;
 use crate::methods::Method;
+use crate::responses::not_found;
 use grpc::{Code, Status};
 use http::{HeaderValue, Request, StatusCode, Version, header};
 

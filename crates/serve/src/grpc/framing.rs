@@ -24,14 +24,14 @@ pub(crate) const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 ///
 /// Compat: as in etcd, responses are compressed if and only if the request announces gzip, whatever
 /// `grpc-accept-encoding` contains.
-pub(super) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
+pub(crate) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
     let encoding = head.get(ENCODING_FIELD).map_or(&b""[..], HeaderValue::as_bytes);
     gzip::is_announced(encoding)
 }
 
 /// Returns the messages of a request, with at most `max` bytes each. Compat: the error for an
 /// incomplete message has different codes in unary and streaming calls.
-pub(super) fn messages(body: Body, gzip_announced: bool, max: usize, is_unary: bool) -> Messages {
+pub(crate) fn messages(body: Body, gzip_announced: bool, max: usize, is_unary: bool) -> Messages {
     let incomplete_code = if is_unary { Code::Unknown } else { Code::Internal };
     let reader = RequestReader {
         body,
@@ -94,7 +94,7 @@ pub(crate) fn status_response(status: &Status) -> Response {
 }
 
 /// Returns a response with these messages.
-pub(super) fn message_response(replies: Replies, gzip_announced: bool) -> Response {
+pub(crate) fn message_response(replies: Replies, gzip_announced: bool) -> Response {
     let mut response =
         Response::new(Body::new(MessageBody { replies, gzip_announced, has_ended: false }));
     response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);

@@ -3,10 +3,11 @@
 //! `service.rs` calls them.
 
 use crate::call::budget::MemoryShare;
+use crate::call::encode::CallResponse;
 use crate::call::gate::OpenCall;
 use crate::call::resources::BudgetedResponse;
-use crate::grpc::encode::CallResponse;
 use crate::grpc::large_message::{Delivered, LargeResponse};
+use crate::status::{malformed, malformed_on_stream};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -221,16 +222,4 @@ pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> 
 /// Decodes a message of a streaming call.
 pub(crate) fn decode_on_stream<T: Message + Default>(message: Bytes) -> Result<T, Status> {
     T::decode(message).map_err(|_| malformed_on_stream())
-}
-
-/// Returns grpc-go's error for an undecodable message in a unary call.
-pub(crate) fn malformed() -> Status {
-    let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
-    Status::new(Code::Internal, text)
-}
-
-/// Returns grpc-go's error for an undecodable message in a streaming call.
-pub(crate) fn malformed_on_stream() -> Status {
-    let text = "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data";
-    Status::new(Code::Internal, text)
 }

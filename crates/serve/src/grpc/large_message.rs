@@ -6,10 +6,11 @@
 //! The share of the memory budget is kept until the last part was sent. Otherwise, clients that request many ranges and
 //! read none of them could exhaust the memory.
 
-use super::encode::{field_len, put_field};
-use crate::call::budget::{MemoryShare, RANGE_PART_BYTES, block_in_place};
+use crate::blocking::block_in_place;
+use crate::call::budget::{MemoryShare, RANGE_PART_BYTES};
+use crate::call::encode::{field_len, put_field};
 use crate::call::resources::BudgetedResponse;
-use crate::call::status::read_status;
+use crate::status::read_status;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 use api::schema::{self, MESSAGES};
@@ -339,7 +340,7 @@ impl http2::Parts for LargeMessage {
 mod tests {
     use super::*;
     use crate::call::budget::MemoryNeed;
-    use crate::grpc::encode::{EncodedRange, range_bytes};
+    use crate::call::encode::{EncodedRange, range_bytes};
     use crate::testing::Member;
     use http2::Buffer;
     use mvcc::RangeQuery;

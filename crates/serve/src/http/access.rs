@@ -2,8 +2,8 @@
 //!
 //! Source: etcd `server/embed/serve.go` (`accessController`), `server_access_control.go`.
 
-use super::responses::error;
 use crate::body::Response;
+use crate::responses::error;
 use config::Access;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};

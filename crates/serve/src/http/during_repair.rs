@@ -5,9 +5,9 @@
 //! is served only if it starts with a request.
 
 use super::health::{health_response, is_serializable};
-use super::responses::{PLAIN, error, respond};
 use crate::body::Response;
 use crate::limits::NewestConnections;
+use crate::responses::{PLAIN, error, respond};
 use crate::{damage, metrics};
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -4,11 +4,11 @@
 //! Source: etcd `server/etcdserver/api/etcdhttp/health.go`.
 
 use super::path::values;
-use super::responses::{PLAIN, error, not_allowed, respond};
 use crate::body::Response;
 use crate::call::slow_requests::ReadTimer;
 use crate::damage;
 use crate::metrics::Metrics;
+use crate::responses::{PLAIN, error, not_allowed, respond};
 use api::etcdserverpb::AlarmType;
 use http::{HeaderValue, StatusCode, header};
 use mvcc::RangeQuery;

@@ -10,28 +10,26 @@
 mod access;
 pub(crate) mod console_port;
 pub(crate) mod during_repair;
-pub(crate) mod encoding;
 pub(crate) mod gateway;
 mod health;
 pub(crate) mod path;
 #[cfg(feature = "profiles")]
 mod profiles;
 mod remote;
-pub(crate) mod responses;
 mod vars;
 
 pub use config::Access;
 
 use crate::body::{Body, Response};
 use crate::call::caller::Caller;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
 use crate::metrics::{KeyPrefixes, Metrics};
+use crate::responses::{not_allowed, not_found, respond};
 use console_port::ConsolePort;
 use health::Probe;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use net::TlsOptions;
-use responses::{not_allowed, not_found, respond};
 use server::Server;
 use std::sync::Arc;
 use usage::Usage;

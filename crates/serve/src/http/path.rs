@@ -1,7 +1,7 @@
 //! Paths and queries, with the rules of Go's `http.ServeMux` and `net/url`.
 
-use super::responses::respond;
 use crate::body::Response;
+use crate::responses::respond;
 use http::{HeaderValue, Method, StatusCode, header};
 
 /// Returns the path without empty segments, and with `.` and `..` resolved. A trailing slash is kept. If the result

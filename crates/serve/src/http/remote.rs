@@ -8,11 +8,12 @@
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
 use crate::damage::FINDING_PREFIX;
-use crate::grpc::handler::{CallReplies, Messages, Reply, malformed};
-use crate::grpc::service::GrpcService;
+use crate::grpc::handler::{CallReplies, Messages, Reply};
+use crate::grpc_service::GrpcService;
 use crate::methods::Method;
 use crate::relay;
 use crate::services::doctor::collect;
+use crate::status::malformed;
 use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };

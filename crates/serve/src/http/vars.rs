@@ -2,9 +2,9 @@
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/debug.go`, Go's `expvar`.
 
-use super::responses::respond;
 use crate::body::Response;
 use crate::metrics::Process;
+use crate::responses::respond;
 use http::StatusCode;
 use serde_json::json;
 use server::Server;

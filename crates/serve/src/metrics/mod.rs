@@ -24,9 +24,9 @@ pub(crate) use process::Process;
 pub use requests::RequestMetrics;
 
 use crate::audit::AuditLog;
+use crate::blocking::block_in_place;
 use crate::body::{Response, whole};
-use crate::call::budget::block_in_place;
-use crate::http::encoding::wants_gzip;
+use crate::encoding::wants_gzip;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, header};

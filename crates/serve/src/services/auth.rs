@@ -6,8 +6,8 @@
 //! member's state after the request was applied.
 
 use crate::call::gate::Call;
-use crate::call::status::status;
 use crate::services::fill_revision;
+use crate::status::status;
 use api::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,

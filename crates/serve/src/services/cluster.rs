@@ -1,7 +1,7 @@
 //! The gRPC service `Cluster`, which lists, adds, updates, promotes and removes members.
 
 use crate::call::gate::Call;
-use crate::call::status::status;
+use crate::status::status;
 use api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,

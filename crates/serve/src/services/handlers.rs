@@ -1,9 +1,9 @@
 //! The handlers for keys, watches and leases. Locks and elections consist of these calls (`direct.rs`).
 
 use crate::call::gate::{OpenCall, Request};
-use crate::call::response_queue::PolledSession;
 use crate::call::session::StreamMethod;
 use crate::grpc::handler::{Handler, Messages, Reply, ResponseFuture, Responses, decode};
+use crate::grpc::response_queue::PolledSession;
 use crate::services::{kv, lease, watch};
 
 /// Wraps a function with one request and one response. `$reply` is `Reply::from` for a `BudgetedResponse`.

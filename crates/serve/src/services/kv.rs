@@ -4,16 +4,16 @@
 //! never block, and call `done` with the response on any thread. They start a task only if a request must wait.
 //! `put_async`, `txn_async`, `delete_range_async` and `range_async` are the async versions for all other callers.
 
+use crate::call::encode::EncodedRange;
 use crate::call::gate::Call;
 use crate::call::resources::BudgetedResponse;
 use crate::call::sending_on::is_serializable;
-use crate::call::status::status;
-use crate::grpc::encode::EncodedRange;
 use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
 use crate::services::range::PendingRange;
 use crate::services::read_only_txn::ReadOnlyTxn;
 use crate::services::{check, fill_revision};
+use crate::status::status;
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,

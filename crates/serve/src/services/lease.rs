@@ -1,12 +1,12 @@
 //! The gRPC service `Lease`: checks the permissions of a call, passes it to the [`Server`], and builds the response.
 
 use crate::call::caller::Caller;
+use crate::call::encode::CallResponse;
 use crate::call::gate::Call;
 use crate::call::session::{ResponseSink, StreamMethod};
-use crate::call::status::{status, wrong_reply_type};
-use crate::grpc::encode::CallResponse;
 use crate::overload::changes::WAITING_TASK_BYTES;
 use crate::services::fill_revision;
+use crate::status::{status, wrong_reply_type};
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
     LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest,

@@ -4,8 +4,8 @@
 //! [`alarm`] checks the permission itself, because the permission depends on the action.
 
 use crate::call::gate::Call;
-use crate::call::status::{read_status, status, wrong_reply_type};
 use crate::services::fill_revision;
+use crate::status::{read_status, status, wrong_reply_type};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{

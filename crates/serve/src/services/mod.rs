@@ -5,7 +5,7 @@
 //! header. The state machine (crate `apply`) implements the semantics of requests. `call/gate.rs` implements the
 //! checks that all calls need.
 //!
-//! `grpc/service.rs` calls these functions for gRPC and JSON requests, by the table in `dispatch.rs`.
+//! `grpc_service.rs` calls these functions for gRPC and JSON requests, by the table in `dispatch.rs`.
 //! For the frequent calls, `fast_calls` calls `kv.rs`, `lease.rs` and `watch.rs` directly.
 
 pub(crate) mod auth;
@@ -29,7 +29,6 @@ mod read_only_txn;
 mod rules;
 pub(crate) mod usage;
 pub(crate) mod watch;
-pub(crate) mod watched_ranges;
 mod write;
 mod written_keys;
 

@@ -8,7 +8,7 @@
 use crate::call::caller::Caller;
 use crate::call::resources::Resources;
 use crate::call::slow_requests::ReadTimer;
-use crate::call::status::status;
+use crate::status::status;
 use futures_util::FutureExt as _;
 use grpc::Status;
 use net::boxed;

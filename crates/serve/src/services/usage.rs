@@ -1,10 +1,7 @@
 //! The service Usage: which clients, prefixes and users cause the load of this member, and which keys need the space in
 //! its store. With authentication, only users with the role `root` may call it (`Admin` in `methods.rs`).
 
-mod periods;
-pub(crate) mod requests;
-
-use crate::call::budget::block_in_place;
+use crate::blocking::block_in_place;
 use crate::call::gate::Call;
 use crate::call::resources::Resources;
 use api::quoratepb::activity_request::Group;

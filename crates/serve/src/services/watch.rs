@@ -7,15 +7,15 @@
 //! does not read cannot keep sending requests.
 
 use crate::call::caller::Caller;
+use crate::call::encode::{CallResponse, EventsResponse, events_bytes, field_len};
 use crate::call::gate::Call;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::watch_counter::WatchCounter;
+use crate::call::watched_ranges::{RecheckedRanges, WatchedRange};
 use crate::grpc::OVERHEAD_BYTES;
-use crate::grpc::encode::{CallResponse, EventsResponse, events_bytes, field_len};
 use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
 use crate::overload::rules::Rules;
 use crate::overload::watch_memory::StreamMemory;
-use crate::services::watched_ranges::{RecheckedRanges, WatchedRange};
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};

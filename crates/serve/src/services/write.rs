@@ -5,13 +5,13 @@ use crate::call::caller::Caller;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::RequestDetails;
 use crate::call::stats;
-use crate::call::status::{status, wrong_reply_type};
 use crate::call::write_record::{Write, WriteRecord};
 use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
 use crate::overload::effects::{Action, FAIR_SHARE};
 use crate::overload::write_window::OpenWrite;
 use crate::services::complete_header;
+use crate::status::{status, wrong_reply_type};
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, InternalRaftRequest, PutRequest, PutResponse,

@@ -1,10 +1,10 @@
 //! Runs the writer of the continuous backup (`crates/backup`) on a thread, and connects it to the peers.
 
-use super::thread::BackupThread;
 use crate::background::{self, Priority};
-use crate::peer_api::Path;
+use crate::peer_messages::Path;
+use crate::queues::inputs::ApplyRequest;
+use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
-use crate::stages::inputs::ApplyRequest;
 use crate::{Config, Fatal, Server};
 use backup::{Feed, POLL_PERIOD, Report, Source, Step, Target, Writer};
 use peer::PeerRequest;

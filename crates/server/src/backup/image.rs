@@ -7,9 +7,9 @@
 
 use crate::background::{self, Priority};
 use crate::metrics::Metrics;
+use crate::queues::driver::Input;
+use crate::queues::inputs::{ApplyRequest, SnapshotState};
 use crate::shared::Shared;
-use crate::stages::driver::Input;
-use crate::stages::inputs::{ApplyRequest, SnapshotState};
 use crate::{Error, Server};
 use apply::Image;
 use bytes::{Bytes, BytesMut};

@@ -3,4 +3,3 @@
 
 pub(crate) mod continuous;
 pub(crate) mod image;
-pub(crate) mod thread;

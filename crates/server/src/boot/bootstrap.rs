@@ -11,21 +11,21 @@
 
 use crate::boot::etcd_directory;
 use crate::boot::force_new_cluster;
-use crate::boot::initial_members::InitialMembers;
-use crate::boot::intent::Intent;
-use crate::boot::join::JoinedCluster;
 use crate::boot::recover;
 use crate::boot::restored;
 use crate::boot::without_log;
+use crate::booted::Booted;
 use crate::data_dir::Dirs;
 use crate::data_dir::install;
 use crate::data_dir::log::{self, log_behind_store_error, only_member};
 use crate::data_dir::store::{self, restore};
 use crate::log_storage::LogStorage;
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::intent::Intent;
+use crate::membership::join::JoinedCluster;
 use crate::{Config, Fatal};
 use apply::{RestoredMachine, StateMachine};
 use bytes::Bytes;
-use member::Member;
 use prost::Message as _;
 use raft::RawNode;
 use raftpb::wal::Metadata;
@@ -35,25 +35,6 @@ use tracing::{info, warn};
 use wal::Wal;
 use wal::snap::Snapshotter;
 use wal::stage::WalStage;
-
-/// A member that is ready to run.
-pub(crate) struct Booted {
-    pub id: u64,
-    pub cluster_id: u64,
-    pub raw: RawNode<LogStorage>,
-    pub wal: WalStage,
-    pub snapshotter: Snapshotter,
-    pub dirs: Dirs,
-    pub restored: RestoredMachine,
-    /// Members to which this member must connect before it has received the log entries that add them.
-    pub remotes: Vec<Member>,
-    /// Index of the snapshot with which the log starts; 0 if there is none.
-    pub snapshot_index: u64,
-    /// Raft passes the entries after this index to the apply stage. The store may already contain some of them.
-    pub applied: u64,
-    /// Index of the last durable entry of the log.
-    pub durable: u64,
-}
 
 /// Starts a member of a new cluster.
 pub(super) fn found(config: &Config, dirs: &Dirs) -> Result<Booted, Fatal> {

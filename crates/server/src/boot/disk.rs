@@ -1,11 +1,11 @@
 //! [`Disk`]: collects the [`DiskFacts`] of a start, and keeps the details behind them.
 
-use super::decisions::Start;
-use super::intent::{Force, Intent};
 use super::table::{DiskFacts, History, Log, Plan, Store};
 use super::without_log;
+use crate::damage::finding::{Finding, Part};
 use crate::data_dir::{Dirs, history_file};
-use crate::repair::finding::{Finding, Part};
+use crate::membership::decisions::Start;
+use crate::membership::intent::{Force, Intent};
 use crate::repair::journal;
 use crate::repair::own_files::{OwnFiles, store_verifies};
 use crate::{Config, Fatal, Repairs};

@@ -1,11 +1,12 @@
 //! Creates the record with which the guard of a member starts, and checks that the member may run on its directory.
 
-use super::bootstrap::{Booted, Files};
-use super::decisions::Start;
+use super::bootstrap::Files;
 use super::force_new_cluster;
-use super::intent::{Force, Intent};
+use crate::booted::Booted;
 use crate::data_dir::log::only_member;
 use crate::data_dir::{Dirs, history_file};
+use crate::membership::decisions::Start;
+use crate::membership::intent::{Force, Intent};
 use crate::{Config, Fatal};
 use apply::StateMachine;
 use lineage::{EMPTY_ORIGIN, Position, Record};

@@ -5,21 +5,13 @@
 
 pub mod auto_join;
 pub(crate) mod bootstrap;
-pub(crate) mod callers;
-pub(crate) mod cluster_requests;
-pub(crate) mod decisions;
 mod disk;
 pub(crate) mod etcd_directory;
 pub(crate) mod force_new_cluster;
 pub(crate) mod founding;
 mod history_record;
-pub(crate) mod initial_members;
-pub(crate) mod intent;
-pub(crate) mod join;
-pub(crate) mod neighbours;
 pub(crate) mod network;
 pub(crate) mod opening;
-pub(crate) mod peer_urls;
 mod recover;
 mod restored;
 mod table;

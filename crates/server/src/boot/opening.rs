@@ -4,18 +4,21 @@
 //! This file has no clock and no network of its own, so the simulator runs it too.
 
 use super::auto_join::search::{self, Obstacle as SearchObstacle};
-use super::bootstrap::{self, Booted, Files};
-use super::decisions::{Findings, Start};
+use super::bootstrap;
+use super::bootstrap::Files;
 use super::disk::Disk;
 use super::founding::Founding;
-use super::initial_members::InitialMembers;
-use super::intent::FirstStart;
-use super::join::{self, JoinedCluster};
-use super::neighbours::Neighbours;
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
 use super::{history_record, without_log};
+use crate::booted::Booted;
+use crate::damage::finding::Wait;
 use crate::data_dir::{Dirs, history_file};
-use crate::repair::finding::Wait;
+use crate::membership::decisions::{Findings, Start};
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::intent::FirstStart;
+use crate::membership::join;
+use crate::membership::join::JoinedCluster;
+use crate::membership::neighbours::Neighbours;
 use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;

@@ -9,10 +9,10 @@
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
 
 use super::etcd_directory;
-use crate::boot::intent::{FirstStart, Intent};
-use crate::boot::peer_urls::is_same_text;
 use crate::data_dir::Dirs;
 use crate::data_dir::log::{self, SKIPPED_TERMS, StoreState, Tail, only_member};
+use crate::membership::intent::{FirstStart, Intent};
+use crate::membership::peer_urls::is_same_text;
 use crate::{Config, Fatal};
 use apply::StateMachine;
 use member::{Cluster, Member};

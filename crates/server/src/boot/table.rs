@@ -5,8 +5,8 @@
 //! - a member with peers that has lost a vote or an entry votes with its id again only if that flag takes effect;
 //! - nothing is repaired with `--repair=off`, or while the log may only be in another place.
 
-use super::intent::{FirstStart, Intent};
 use crate::RepairMode;
+use crate::membership::intent::{FirstStart, Intent};
 
 /// The knowledge about a data directory. A start first lists names. It examines the files only after it has found damage,
 /// so an intact directory is read once.

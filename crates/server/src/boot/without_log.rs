@@ -10,12 +10,12 @@
 //! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
 use crate::boot::etcd_directory;
-use crate::boot::intent::Intent;
 use crate::boot::recover;
 use crate::data_dir::Dirs;
 use crate::data_dir::layout::{IMPORTED, PARTIAL};
 use crate::data_dir::store::{self, OldStore};
 use crate::data_dir::{Layout, remove_dir, removed_data};
+use crate::membership::intent::Intent;
 use crate::{Config, Fatal};
 use backend::Opened;
 use member::Cluster;

@@ -1,7 +1,7 @@
 //! The digest of a member's state at an index of the log, and the verdict on the digests of all members. `states.rs`
 //! exchanges them.
 
-use crate::repair::finding::Part;
+use crate::damage::finding::Part;
 use crate::shared::Shared;
 use api::etcdserverpb::AlarmType;
 use apply::RecentState;

@@ -4,8 +4,8 @@
 //! `MemberHash`, which is the hash together with the member's current revision.
 
 use super::{HashError, MemberHash, PeerHash};
-use crate::peer_api::{HashKvRequest, HashKvResponse, Path};
-use crate::peers::join_all_small::join_all_small;
+use crate::peer_messages::join_all_small::join_all_small;
+use crate::peer_messages::{HashKvRequest, HashKvResponse, Path};
 use crate::{Error, Server};
 use bytes::Bytes;
 use member::Member;

@@ -4,8 +4,8 @@
 
 use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, may_serve_clients};
-use crate::boot::bootstrap::Booted;
-use crate::peers::join_all_small::join_all_small;
+use crate::booted::Booted;
+use crate::peer_messages::join_all_small::join_all_small;
 use crate::{Config, Fatal, RepairMode};
 use go::format_duration;
 use member::{Cluster, Member};
@@ -100,8 +100,8 @@ impl InitialCheck {
 mod tests {
     use super::*;
     use crate::Server;
-    use crate::peer_api::HashKvResponse;
     use crate::peer_api::mock::MockMember;
+    use crate::peer_messages::HashKvResponse;
     use crate::simulated::testing::{SingleMember, put};
     use mvcc::KeyHash;
     use std::sync::{Arc, Mutex};

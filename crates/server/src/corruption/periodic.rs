@@ -94,7 +94,7 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::peer_api::mock::MockMember;
-    use crate::peer_api::{HashKvRequest, HashKvResponse};
+    use crate::peer_messages::{HashKvRequest, HashKvResponse};
     use crate::simulated::testing::put;
     use api::etcdserverpb::{AlarmMember, CompactionRequest};
     use mvcc::KeyHash;

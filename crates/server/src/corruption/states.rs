@@ -10,10 +10,10 @@ use super::digest::{Digest, DigestRequest, Verdict};
 use super::hash_request::{has_same_keys, own_hash};
 use crate::Server;
 use crate::corruption::digest;
-use crate::peer_api::Path;
-use crate::peers::join_all_small::join_all_small;
-use crate::repair::finding::Part;
-use crate::stages::inputs::ApplyRequest;
+use crate::damage::finding::Part;
+use crate::peer_messages::Path;
+use crate::peer_messages::join_all_small::join_all_small;
+use crate::queues::inputs::ApplyRequest;
 use api::version::QUORATE_VERSION;
 use apply::RecentState;
 use peer::PeerRequest;
@@ -254,8 +254,8 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::HashKvResponse;
     use crate::peer_api::mock::MockMember;
+    use crate::peer_messages::HashKvResponse;
     use mvcc::KeyHash;
 
     #[test]

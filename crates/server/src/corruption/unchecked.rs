@@ -13,9 +13,9 @@
 
 use super::hash_request::{has_same_keys, own_hash};
 use super::states::{self, Progress};
-use crate::peers::join_all_small::join_all_small;
-use crate::repair::finding::Part;
-use crate::stages::inputs::ApplyRequest;
+use crate::damage::finding::Part;
+use crate::peer_messages::join_all_small::join_all_small;
+use crate::queues::inputs::ApplyRequest;
 use crate::{Error, Fatal, RepairMode, Server};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -123,8 +123,8 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::HashKvResponse;
     use crate::peer_api::mock::MockMember;
+    use crate::peer_messages::HashKvResponse;
     use crate::simulated::testing::put;
     use crate::stages::channels::APPLY_REQUESTS_MAX;
     use crate::sync::lock;

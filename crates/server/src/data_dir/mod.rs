@@ -15,7 +15,7 @@ pub(crate) mod store;
 
 pub use layout::Layout;
 
-use crate::metrics::{Metrics, Part, measured};
+use crate::metrics::{Metrics, Part, measured_disk};
 use crate::{Config, Fatal};
 use std::ops::Deref;
 use std::path::Path;
@@ -52,9 +52,9 @@ impl Dirs {
     pub(crate) fn new(config: &Config, metrics: &Arc<Metrics>) -> Self {
         Self {
             layout: Layout::of(config),
-            fs: measured(metrics, Part::Log),
-            store_fs: measured(metrics, Part::Store),
-            snap_fs: measured(metrics, Part::Snapshots),
+            fs: measured_disk(failpoint_fs::disk(), metrics, Part::Log),
+            store_fs: measured_disk(failpoint_fs::disk(), metrics, Part::Store),
+            snap_fs: measured_disk(failpoint_fs::disk(), metrics, Part::Snapshots),
             history_fs: Arc::new(OsFs),
             wal_options: wal::Options { sync: !config.unsafe_no_fsync, ..wal::Options::default() },
             store_options: backend::Options::default(),

@@ -2,8 +2,8 @@
 
 use crate::Config;
 use crate::log_storage::LogStorage;
+use crate::queues::driver::{Input, Outbox};
 use crate::shared::Shared;
-use crate::stages::driver::{Input, Outbox};
 use lineage::{Guard, LogState, Position, Progress, Record};
 use raft::RawNode;
 use raftpb::{Entry, Message, MessageType};

@@ -1,12 +1,11 @@
-//! Connects the member's [`lineage::Guard`] to the transport and the disk. `gate.rs` connects it to raft, and `task.rs`
+//! Connects the member's [`lineage::Guard`] to the transport and the disk. `gate.rs` connects it to raft, and `tasks/history.rs`
 //! does its work in the background.
 
 pub(crate) mod gate;
-pub(crate) mod task;
 
 use crate::Fatal;
-use crate::boot::decisions::{ClusterIdentity, Start};
 use crate::data_dir::{history_file, removed_data};
+use crate::membership::decisions::{ClusterIdentity, Start};
 use crate::shared::Shared;
 use lineage::{Channel, Greeting, Record};
 

@@ -8,8 +8,8 @@
 //! The follower then forwards that renewal again in a request of its own, as etcd does (`requests/forward.rs`). So such a lease
 //! does not delay the other renewals of its batch.
 
-use crate::leases::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
-use crate::peer_api::Path;
+use crate::peer_messages::Path;
+use crate::queues::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::requests::forward::LEADER_REPLY_TIMEOUT;
 use crate::{Error, Server};
 use peer::PeerRequest;

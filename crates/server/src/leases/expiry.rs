@@ -2,11 +2,11 @@
 //!
 //! A *checkpoint* is a record of a lease's remaining time in the log, from which the next leader continues.
 
-use super::audit::ExpiryRequest;
 use crate::Error;
 use crate::requests::propose::{result_of, waiter};
-use crate::requests::waiters::Waiter;
 use crate::shared::Shared;
+use crate::shared::lease_audit::ExpiryRequest;
+use crate::shared::waiters::Waiter;
 use api::etcdserverpb::{
     InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest,
 };

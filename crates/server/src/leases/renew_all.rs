@@ -3,7 +3,7 @@
 //! A lease that gets no result in this way is renewed individually: that path waits for a leader, works with a leader that
 //! runs etcd, and distinguishes a missing lease from a failure. The first missing lease starts a search for all others.
 
-use crate::stages::inputs::ApplyRequest;
+use crate::queues::inputs::ApplyRequest;
 use crate::{Error, Server};
 use futures_util::future::join_all;
 use std::time::Duration;

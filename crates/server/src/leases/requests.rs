@@ -7,25 +7,14 @@
 //! leadership cannot be confirmed for another reason, the client receives the error `not a primary lessor`, and tries
 //! another member.
 
-use crate::leases::audit::{ExpiredLease, Revocation};
 use crate::leases::renewal::not_primary;
-use crate::stages::inputs::ApplyRequest;
+use crate::peer_messages::LeaseTimes;
+use crate::queues::inputs::ApplyRequest;
+use crate::shared::lease_audit::{ExpiredLease, Revocation};
 use crate::{Error, Server};
-use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 use lease::{ExpiryError, TimeToLive};
 use tokio::sync::oneshot;
-
-/// The times and the keys of a lease.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseTimes {
-    /// The granted time to live, in seconds.
-    pub granted_ttl: i64,
-    /// The remaining time in seconds, rounded down.
-    pub ttl: i64,
-    /// The attached keys in ascending order, if requested.
-    pub keys: Vec<Bytes>,
-}
 
 impl Server {
     /// Starts to record which keys the revocation of a lease deletes, for the audit log. This must be called before the

@@ -6,7 +6,6 @@
 //! their file system (`data_dir/mod.rs`), so they need no code for these metrics.
 
 use super::{Counter, Histogram, Metrics, from_millis};
-use crate::data_dir::failpoint_fs;
 use crate::data_dir::layout::RECEIVED;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,13 +47,7 @@ pub(crate) enum Part {
     Store,
 }
 
-/// Returns the machine's disk as a file system that records metrics for one part of a member. Tests can inject errors
-/// into this disk with fail points (`data_dir/failpoint_fs.rs`).
-pub(crate) fn measured(metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
-    measured_disk(failpoint_fs::disk(), metrics, part)
-}
-
-/// Like [`measured`], but wraps `disk` instead of the machine's disk, for example a simulated one.
+/// Returns a file system that records the metrics of `disk` for one part of a member.
 pub(crate) fn measured_disk(disk: Arc<dyn Fs>, metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
     Arc::new(MeasuredFs { inner: disk, metrics: Arc::clone(metrics), part })
 }

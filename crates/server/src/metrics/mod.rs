@@ -15,9 +15,7 @@ mod stages;
 mod watches;
 
 pub use disk::Disk;
-#[cfg(test)]
-pub(crate) use disk::measured_disk;
-pub(crate) use disk::{Part, measured};
+pub(crate) use disk::{Part, measured_disk};
 pub use instruments::{Counter, Gauge, Histogram, HistogramSnapshot};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{ByOp, Keys, Outcomes, PeerNumbers, Reading, Watching};

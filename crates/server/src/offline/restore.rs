@@ -8,9 +8,9 @@
 
 use super::directory::{NewMember, check_new};
 use super::{Progress, ProgressCallback, not_a_database};
-use crate::boot::initial_members::InitialMembers;
 use crate::data_dir::Layout;
 use crate::data_dir::install::open_database;
+use crate::membership::initial_members::InitialMembers;
 use crate::{Config, Fatal};
 use aws_lc_rs::digest::{Context, Digest, SHA256};
 use backend::{Bucket, Revision, RevisionKey};

@@ -1,9 +1,9 @@
 //! `POST /quorate/image`: sends the store to a member whose own store is damaged (`repair/whole_store.rs`).
 
-use super::request_body;
 use crate::Server;
 use crate::backup::image::{Format, image_for_repair};
-use crate::boot::neighbours::{ImageRefusal, ImageRequest};
+use crate::membership::neighbours::{ImageRefusal, ImageRequest};
+use crate::peer_messages::request_body;
 use crate::repair::whole_store;
 use futures_util::StreamExt as _;
 use http_body_util::StreamBody;

@@ -1,8 +1,9 @@
 //! Responses to requests that other members send to the leader: to renew leases, to read the time to live of a lease,
 //! to promote a learner, and to admit a member without data.
 
-use super::bodies::JSON;
-use super::{promotion_check, request_body};
+use super::promotion_check;
+use crate::peer_messages::bodies::JSON;
+use crate::peer_messages::request_body;
 use crate::{Error, NOT_A_LEARNER, RenewBatchRequest, RenewBatchResponse, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};

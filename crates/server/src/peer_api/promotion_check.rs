@@ -8,7 +8,7 @@
 //! - The member that the request names as its sender confirms it. That member has checked its client, or promotes
 //!   itself. Any program can send the name, so the confirmation is requested at the member's known peer URL.
 
-use super::Path;
+use crate::peer_messages::Path;
 use crate::{Credentials, Error, Server};
 use hyper::http::request::Parts;
 use peer::PeerRequest;

@@ -1,10 +1,13 @@
 //! Responses to HTTP requests of other members. Status codes and texts are etcd's, because members that run etcd read
 //! them.
 
-use super::bodies::JSON;
-use super::{HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, leader, request_body};
+use super::leader;
 use crate::Server;
 use crate::corruption::{DIGEST_BYTES_MAX, DigestRequest};
+use crate::peer_messages::bodies::JSON;
+use crate::peer_messages::{
+    HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, request_body,
+};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;

@@ -2,8 +2,8 @@
 
 use crate::Server;
 use crate::backup::image::Format;
-use crate::peer_api::Path;
-use crate::peers::join_all_small::join_all_small;
+use crate::peer_messages::Path;
+use crate::peer_messages::join_all_small::join_all_small;
 use crate::shared::Shared;
 use net::Dialer;
 use peer::PeerUrl;

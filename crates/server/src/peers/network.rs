@@ -9,10 +9,10 @@
 
 use crate::background::thread;
 use crate::backup::image;
-use crate::peers::Peers;
 use crate::peers::identity_probe;
 use crate::peers::transport_handler::RaftHandler;
 use crate::shared::Shared;
+use crate::stages::peers::Peers;
 use crate::sync::JoinHandle;
 use net::{ACCEPT_PAUSE, Dialer, Listener, boxed};
 use peer::{FallbackHandler, Incoming, Local, OnRuntime, PeerUrl, Settings, Transport};

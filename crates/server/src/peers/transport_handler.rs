@@ -3,8 +3,8 @@
 
 use crate::background::{self, Priority};
 use crate::data_dir::install;
+use crate::queues::driver::Input;
 use crate::shared::Shared;
-use crate::stages::driver::Input;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use lineage::{Channel, Greeting};
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::requests::members::removal;
-    use crate::requests::waiters::Waiter;
+    use crate::shared::waiters::Waiter;
     use crate::simulated::testing::SingleMember;
     use crate::simulated::{Change, Stage};
     use peer::Raft as _;

@@ -1,15 +1,15 @@
 //! [`FromPeers`]: the repairs of a start that need other members. It gets their store, or a new id.
 
-use super::finding::{Cause, Finding, Part};
 use super::new_id::{self, Obstacle};
 use super::own_files::OwnFiles;
-use super::repairs::Replacement;
 use super::{journal, whole_store};
-use crate::boot::decisions::{KnownCluster, Start};
-use crate::boot::intent::Intent;
-use crate::boot::join::JoinedCluster;
-use crate::boot::neighbours::{ImageRefusal, ImageRequest, Neighbours};
+use crate::damage::finding::{Cause, Finding, Part};
+use crate::damage::repairs::Replacement;
 use crate::data_dir::Dirs;
+use crate::membership::decisions::{KnownCluster, Start};
+use crate::membership::intent::Intent;
+use crate::membership::join::JoinedCluster;
+use crate::membership::neighbours::{ImageRefusal, ImageRequest, Neighbours};
 use crate::{Config, Repairs};
 use lineage::Relation;
 use std::collections::BTreeSet;

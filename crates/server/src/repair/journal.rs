@@ -1,8 +1,8 @@
 //! Reads and writes the file `member/repair`, which keeps the findings across restarts (`docs/formats/repair.md`).
 
-use super::finding::{Finding, Part};
-use super::repairs::{Plan, Repairs};
 use crate::Fatal;
+use crate::damage::finding::{Finding, Part};
+use crate::damage::repairs::{Plan, Repairs};
 use crate::data_dir::Dirs;
 use crate::data_dir::replace_file;
 use prost::Message as _;

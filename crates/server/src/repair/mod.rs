@@ -1,12 +1,10 @@
 //! Finds damage in a member's files, and repairs it (`docs/repairs.md`).
 
-pub(crate) mod finding;
 pub(crate) mod from_peers;
 pub(crate) mod journal;
 pub(crate) mod new_id;
 pub(crate) mod own_files;
 pub(crate) mod records;
-pub(crate) mod repairs;
 pub(crate) mod rewind;
 pub(crate) mod running;
 pub(crate) mod scrub;

@@ -3,13 +3,13 @@
 //! The cluster makes the change first. Only then is the data set aside, so a refusal leaves it as it is.
 
 use super::journal;
-use super::repairs::{Plan, Repairs, Replacement};
-use crate::boot::decisions::{KnownCluster, Start};
-use crate::boot::intent::Intent;
-use crate::boot::join::JoinedCluster;
-use crate::boot::neighbours::{Neighbours, Refusal};
+use crate::damage::repairs::{Plan, Repairs, Replacement};
 use crate::data_dir::Dirs;
 use crate::data_dir::removed_data;
+use crate::membership::decisions::{KnownCluster, Start};
+use crate::membership::intent::Intent;
+use crate::membership::join::JoinedCluster;
+use crate::membership::neighbours::{Neighbours, Refusal};
 use crate::{Config, Fatal};
 use member::Member;
 

@@ -4,13 +4,13 @@
 //! them is committed, so it can come from the store, or from any peer.
 
 use super::rewind;
-use crate::boot::decisions::Start;
-use crate::boot::initial_members::InitialMembers;
-use crate::boot::intent::{FirstStart, Intent};
 use crate::data_dir::Dirs;
 use crate::data_dir::history_file;
 use crate::data_dir::log::{self, StoreState, Tail, only_member};
 use crate::data_dir::store::{self, OldStore};
+use crate::membership::decisions::Start;
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::intent::{FirstStart, Intent};
 use crate::{Config, Fatal};
 use lineage::{Position, Progress, Record};
 use member::{Cluster, Member};

@@ -6,15 +6,14 @@
 
 pub(crate) mod messages;
 mod own_log;
-mod state;
 mod task;
 
-pub(crate) use state::{Progress, RecordRepair, forbid_waits_on_this_thread};
 pub(crate) use task::{respond, run};
 
-use crate::repair::finding::{Finding, Part, Wait};
+use crate::damage::finding::{Finding, Part, Wait};
+use crate::damage::records::Progress;
+use crate::queues::inputs::ApplyRequest;
 use crate::shared::Shared;
-use crate::stages::inputs::ApplyRequest;
 use backend::{IndexedRecord, Reader};
 
 /// One attempt to get the missing records.

@@ -2,8 +2,8 @@
 
 use crate::Fatal;
 use crate::data_dir::Dirs;
+use crate::queues::inputs::ApplyRequest;
 use crate::shared::Shared;
-use crate::stages::inputs::ApplyRequest;
 
 /// Cuts the store before its damage, if a replay of the log then restores its state. The log has all entries after
 /// `log_start`. Returns false if the store is unchanged.

@@ -1,11 +1,11 @@
 //! The reactions of a running member to its findings. Most repairs are a part of the start, so it requests a restart.
 
-use super::finding::{Cause, Finding, Part, Wait};
 use super::journal;
-use crate::boot::auto_join::promote_itself;
-use crate::boot::cluster_requests::confirm_quorum;
-use crate::guard::task::delete_superseded_data;
+use crate::damage::finding::{Cause, Finding, Part, Wait};
+use crate::membership::cluster_requests::confirm_quorum;
 use crate::shared::Shared;
+use crate::tasks::history::delete_superseded_data;
+use crate::tasks::promotion::promote_itself;
 use crate::{Fatal, RepairMode, Server};
 use lineage::Exit;
 use std::path::Path;

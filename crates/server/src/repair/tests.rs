@@ -1,8 +1,8 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
-use super::finding::Part;
+use crate::damage::finding::Part;
+use crate::damage::finding::{Cause, Finding};
 use crate::data_dir::history_file;
-use crate::repair::finding::{Cause, Finding};
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Change, Disk, Isolated, Launch, Member, Starting, Time};
 use crate::{Config, Fatal};

@@ -3,13 +3,13 @@
 //! The new store is filled first, then the log starts again at its index, and then it replaces the old store. So the
 //! store is never ahead of the log, and a start after a crash repeats the repair.
 
-use super::finding::Part;
 use super::own_files::OwnFiles;
-use crate::boot::neighbours::{ImageRefusal, ImageRequest};
+use crate::damage::finding::Part;
 use crate::data_dir::Dirs;
 use crate::data_dir::log::StoreState;
 use crate::data_dir::remove_dir;
 use crate::data_dir::store::{self, OldStore};
+use crate::membership::neighbours::{ImageRefusal, ImageRequest};
 use crate::shared::Shared;
 use crate::{Config, Fatal};
 use std::io::{self, Read};

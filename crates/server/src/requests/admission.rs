@@ -1,10 +1,10 @@
 //! The leader's half of an admission: it gives a member without data an entry in the list of members.
 //! `boot/auto_join/admission.rs` sends the request.
 
-use crate::boot::decisions::shares_url;
-use crate::boot::join::was_active;
+use crate::membership::decisions::shares_url;
+use crate::membership::join::was_active;
+use crate::queues::driver::Input;
 use crate::shared::Shared;
-use crate::stages::driver::Input;
 use crate::{AutomaticChange, Error, Server};
 use member::{Cluster, Member};
 use std::sync::Arc;

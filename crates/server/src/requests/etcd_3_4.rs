@@ -22,9 +22,9 @@
 //! Source: the options `etcd_version_field` in etcd `api/etcdserverpb/raft_internal.proto` and `rpc.proto`;
 //! etcd 3.4 `etcdserver/apply_v2.go`.
 
-use crate::peer_api::is_decided;
+use crate::peer_messages::is_decided;
+use crate::queues::driver::Input;
 use crate::requests::versions;
-use crate::stages::driver::Input;
 use crate::{Error, Server};
 use member::Version;
 use prost::Message;

@@ -8,8 +8,8 @@
 //! Source: etcd `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`, `waitLeader`),
 //! `cluster_util.go` (`promoteMemberHTTP`), `server/lease/leasehttp/http.go`.
 
-use crate::leases::requests::LeaseTimes;
-use crate::peer_api::Path;
+use crate::peer_messages::LeaseTimes;
+use crate::peer_messages::Path;
 use crate::{Error, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};

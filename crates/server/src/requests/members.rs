@@ -9,10 +9,11 @@
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
+use crate::membership::is_removal_of;
+use crate::queues::driver::{Input, LogPositions};
 use crate::requests::propose::{result_of, waiter};
-use crate::requests::waiters::{RequestKind, Waiter};
 use crate::shared::Shared;
-use crate::stages::driver::{Input, LogPositions};
+use crate::shared::waiters::{RequestKind, Waiter};
 use crate::{Error, Server};
 use bytes::Bytes;
 use member::{Cluster, Member};
@@ -324,11 +325,6 @@ pub(crate) fn addition(member: &Member) -> ConfChange {
 /// Returns the change that removes a member.
 pub(crate) fn removal(id: u64) -> ConfChange {
     change(ConfChangeType::ConfChangeRemoveNode, id, None)
-}
-
-/// Returns true if `change` removes the member `id`.
-pub(crate) fn is_removal_of(change: &ConfChange, id: u64) -> bool {
-    change.r#type() == ConfChangeType::ConfChangeRemoveNode && change.node_id() == id
 }
 
 /// Returns the change that promotes a learner to a voter.

@@ -1,7 +1,7 @@
 //! Measurements of a member's surroundings, for `quoratectl doctor`.
 
 use crate::Server;
-use crate::peers::join_all_small::join_all_small;
+use crate::peer_messages::join_all_small::join_all_small;
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use peer::{PeerRequest, PeerUrl};

@@ -9,12 +9,12 @@
 
 mod older_members;
 
-use crate::requests::waiters::{
+use crate::queues::driver::Input;
+use crate::queues::inputs::Priority;
+use crate::shared::Shared;
+use crate::shared::waiters::{
     CancelOnDrop, Cancellation, Outcome, RequestKind, RequestResult, Waiter,
 };
-use crate::shared::Shared;
-use crate::stages::driver::Input;
-use crate::stages::inputs::Priority;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use apply::{Op, Reply};
@@ -227,7 +227,7 @@ pub(crate) async fn result_of(result: oneshot::Receiver<RequestResult>) -> Reque
 mod tests {
     use super::*;
     use crate::Config;
-    use crate::requests::apply_lag::{APPLY_DELAY_MAX, APPLY_LAG_MAX};
+    use crate::shared::apply_lag::{APPLY_DELAY_MAX, APPLY_LAG_MAX};
     use crate::simulated::testing::{SingleMember, put};
     use std::sync::atomic::Ordering;
 

@@ -2,7 +2,7 @@
 //!
 //! Source: etcd-io/raft `status.go: MarshalJSON`.
 
-use crate::stages::driver::Input;
+use crate::queues::driver::Input;
 use crate::{Error, Server};
 use peer::identity::format_id;
 use raft::Status;

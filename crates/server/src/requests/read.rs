@@ -1,8 +1,8 @@
 //! Linearizable reads, and serializable reads of this member's own data.
 
-use crate::requests::waiters::{Outcome, RequestKind, Waiter};
+use crate::queues::driver::Input;
 use crate::shared::Shared;
-use crate::stages::driver::Input;
+use crate::shared::waiters::{Outcome, RequestKind, Waiter};
 use crate::sync::lock;
 use crate::{Error, Server};
 use apply::Reply;

@@ -1,9 +1,9 @@
 //! Methods of [`Server`] that return the state of the member, and those for alarms, compactions and defragmentations.
 
-use crate::boot::join::was_active;
+use crate::membership::join::was_active;
 use crate::metrics::Metrics;
+use crate::queues::inputs::ApplyRequest;
 use crate::requests::catch_up::catch_up;
-use crate::stages::inputs::ApplyRequest;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
@@ -318,9 +318,9 @@ impl Server {
 mod tests {
     use super::*;
     use crate::Fatal;
+    use crate::queues::inputs::{Replacing, StoreRequest};
     use crate::simulated::testing::put;
     use crate::stages::channels::STORE_REQUESTS_MAX;
-    use crate::stages::inputs::{Replacing, StoreRequest};
     use crate::sync::bounded;
     use crate::sync::lock;
     use crate::test_clock::assert_takes;

@@ -1,7 +1,7 @@
 //! Lookups of the times of revisions. The peers supply the notes that this member has missed.
 
-use crate::peer_api::Path;
-use crate::peers::join_all_small::join_all_small;
+use crate::peer_messages::Path;
+use crate::peer_messages::join_all_small::join_all_small;
 use crate::times::RESPONSE_BYTES_MAX;
 use crate::{Error, Server};
 use api::quoratepb::{TimesRequest, TimesResponse};

@@ -3,8 +3,8 @@
 //! Source: etcd `server/etcdserver/cluster_util.go` (`getMembersVersions`).
 
 use crate::Server;
-use crate::peer_api::{Path, Versions, is_decided};
-use crate::peers::join_all_small::join_all_small;
+use crate::peer_messages::join_all_small::join_all_small;
+use crate::peer_messages::{Path, Versions, is_decided};
 use member::{Member, Version};
 use peer::PeerRequest;
 use std::time::Duration;

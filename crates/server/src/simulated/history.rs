@@ -1,7 +1,7 @@
 //! The guard of a simulated member, and its replies to members that start.
 
 use super::Member;
-use crate::boot::decisions::KnownCluster;
+use crate::membership::decisions::KnownCluster;
 use crate::requests::admission::{self, Admission, Predecessor};
 use crate::{Error, Fatal};
 use hyper::{HeaderMap, StatusCode};

@@ -7,9 +7,9 @@
 //! that are not in `MailboxState::peers`.
 
 use super::Member;
-use crate::peers::Peers;
+use crate::queues::driver::Input;
 use crate::requests::members;
-use crate::stages::driver::Input;
+use crate::stages::peers::Peers;
 use crate::sync::{Mutex, lock};
 use crate::tasks::own_removal;
 use crate::{Waiter, tasks};

@@ -1,7 +1,7 @@
 //! The repairs of a simulated member that need a start, and its help for those of others.
 
 use super::{Member, Stage};
-use crate::boot::neighbours::{ImageRefusal, ImageRequest};
+use crate::membership::neighbours::{ImageRefusal, ImageRequest};
 use crate::repair::whole_store;
 use crate::sync::lock;
 use crate::{Fatal, RepairStatus};

@@ -4,17 +4,18 @@ use super::Member;
 use super::members::{JoinResponse, Mailbox};
 use crate::assemble::assemble;
 use crate::boot::auto_join::findings_on_disk;
-use crate::boot::callers::Caller;
-use crate::boot::decisions::{KnownCluster, Reply};
-use crate::boot::initial_members::InitialMembers;
-use crate::boot::intent::FirstStart;
-use crate::boot::join::JoinedCluster;
-use crate::boot::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refusal};
 use crate::boot::opening::{Opened, Opening, Progress, Time};
 use crate::data_dir::Dirs;
+use crate::membership::callers::Caller;
+use crate::membership::decisions::{KnownCluster, Reply};
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::intent::FirstStart;
+use crate::membership::join::JoinedCluster;
+use crate::membership::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refusal};
 use crate::metrics::Metrics;
 use crate::offline::{Restore, write_member};
 use crate::shared::Clock;
+use crate::shared::Process;
 use crate::{Config, Fatal, RepairMode, RepairStatus, Repairs};
 use std::path::Path;
 use std::sync::Arc;
@@ -204,10 +205,10 @@ impl Member {
             crate::stages::channels::APPLY_REQUESTS_MAX.set(1 << 16),
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
-        let clock = (Clock::Simulated(launch.clock), launch.unix_millis);
-        Self::from_parts(assemble((config, <_>::default()), opened, metrics, clock, |_shared| {
-            mailbox
-        }))
+        let (clock, started_unix_millis) = (Clock::Simulated(launch.clock), launch.unix_millis);
+        let process =
+            Process { config, options: <_>::default(), metrics, clock, started_unix_millis };
+        Self::from_parts(assemble(process, opened, |_shared| mailbox))
     }
 
     pub(super) fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {

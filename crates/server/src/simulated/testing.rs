@@ -6,12 +6,13 @@
 use super::starts::open_intact;
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
-use crate::peers::Peers;
+use crate::queues::inputs::StoreRequest;
+use crate::queues::wakeup::WakingSender;
 use crate::shared::Clock;
-use crate::stages::inputs::StoreRequest;
+use crate::shared::Process;
+use crate::stages::peers::Peers;
 use crate::stages::stage::Stage as _;
 use crate::stages::store::StoreStage;
-use crate::stages::wakeup::WakingSender;
 use crate::sync::lock;
 use crate::{Config, Fatal, RequestResult, Server};
 use api::etcdserverpb::{
@@ -219,7 +220,11 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
     let booted = open_intact(&config, dirs, None, 1).expect("the disk works");
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1)));
     // The 1 next to the clock is the member's start time in Unix milliseconds, from which request ids are derived.
-    assemble((config, <_>::default()), booted, metrics, (clock, 1), |_| peers)
+    assemble(
+        Process { config, options: <_>::default(), metrics, clock, started_unix_millis: 1 },
+        booted,
+        |_| peers,
+    )
 }
 
 /// Returns the hash of a password, as requests contain it.

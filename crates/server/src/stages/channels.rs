@@ -3,9 +3,10 @@
 //!
 //! A *nudge* is a notification without data. Its channel has a capacity of one, so repeated nudges are merged.
 
-use crate::stages::driver::{APPLIES_MAX, Input};
-use crate::stages::inputs::{ApplyRequest, Inbox, Results, StoreRequest, WalSnapshot};
-use crate::stages::wakeup::WakingSender;
+use crate::queues::driver::Input;
+use crate::queues::inputs::{ApplyRequest, Inbox, Results, StoreRequest, WalSnapshot};
+use crate::queues::wakeup::WakingSender;
+use crate::stages::driver::APPLIES_MAX;
 use crate::sync::{Parker, Receiver, Sender, bounded, unbounded};
 use raftpb::Message;
 use std::sync::Arc;

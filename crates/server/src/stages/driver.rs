@@ -21,7 +21,6 @@ mod apply_queue;
 pub(crate) mod backlog;
 mod fast_election;
 mod hints;
-mod io;
 mod late_sync;
 mod leader_removal;
 mod leadership;
@@ -41,8 +40,8 @@ mod service;
 mod supervision;
 mod waiting_request;
 
-pub(crate) use self::io::{Applied, Condition, Input, LogPositions, Outbox, RaftState};
 pub(crate) use self::removal_sync::must_sync;
+use crate::queues::driver::{Applied, Condition, Input, LogPositions, Outbox, RaftState};
 
 use self::ack_coalescing::AckCoalescing;
 use self::append_queue::AppendQueue;

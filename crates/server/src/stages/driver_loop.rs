@@ -6,9 +6,10 @@
 //! resulting work to the log stage (`appends`) and to the apply stage (`applies`).
 
 use crate::Fatal;
+use crate::queues::driver::{Input, Outbox, RaftState};
 use crate::stages::busy_poll::BusyPoll;
 use crate::stages::channels::DriverChannels;
-use crate::stages::driver::{Driver, Input, Outbox, RaftState};
+use crate::stages::driver::Driver;
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::inline_task::{WokenTasks, collect_wakes};
 use crate::stages::stage::Stage;

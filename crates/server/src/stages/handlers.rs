@@ -2,11 +2,13 @@
 //! pass messages to the peers, results to the clients, and changes to the watches.
 
 use crate::guard::gate::Gate;
-use crate::peers::Peers;
+use crate::queues::driver::Condition;
+use crate::queues::driver::{Input, Outbox, RaftState};
 use crate::shared::Shared;
 use crate::stages::apply::EventHandler;
-use crate::stages::driver::{Driver, Input, Outbox, RaftState};
+use crate::stages::driver::Driver;
 use crate::stages::driver_loop::OutputHandler;
+use crate::stages::peers::Peers;
 use crate::sync::lock;
 use crate::{RequestResult, watches};
 use go::format_duration;
@@ -67,7 +69,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             driver.drop_waiting_proposals(|id| self.shared.waiters.is_abandoned(id));
         }
         if inputs.iter().any(|input| matches!(input, Input::Tick)) {
-            driver.condition = super::driver::Condition {
+            driver.condition = Condition {
                 is_impaired: *self.shared.life.stopping.borrow()
                     || !self.shared.repairs.status().damage.is_empty(),
                 unwritten_bytes: self.shared.usage().overlay_bytes,

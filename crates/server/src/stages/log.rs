@@ -2,12 +2,13 @@
 //! its own thread ([`run`]), but if the member has no peers, the driver's thread runs it.
 
 use crate::metrics::Metrics;
-use crate::stages::driver::{Input, must_sync};
+use crate::queues::driver::Input;
+use crate::queues::inputs::{Results, WalSnapshot};
+use crate::queues::wakeup::WakingSender;
+use crate::stages::driver::must_sync;
 use crate::stages::group_commit::GroupCommitDelay;
-use crate::stages::inputs::{Results, WalSnapshot};
 use crate::stages::snapshot::save_snap;
 use crate::stages::stage::Stage;
-use crate::stages::wakeup::WakingSender;
 use crate::sync::{Mutex, Parker, Receiver, lock};
 use crate::{DamagedPart, Fatal, Repairs};
 use crossbeam_channel::TryRecvError;

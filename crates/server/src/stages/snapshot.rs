@@ -7,10 +7,10 @@
 use crate::Fatal;
 use crate::backup::continuous;
 use crate::metrics::Metrics;
+use crate::queues::driver::Input;
+use crate::queues::inputs::{ApplyRequest, SnapshotState, StoreRequest, WalSnapshot};
+use crate::queues::wakeup::WakingSender;
 use crate::shared::{Shared, Snapshots};
-use crate::stages::driver::Input;
-use crate::stages::inputs::{ApplyRequest, SnapshotState, StoreRequest, WalSnapshot};
-use crate::stages::wakeup::WakingSender;
 use raftpb::{Snapshot, SnapshotMetadata};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

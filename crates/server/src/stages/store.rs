@@ -8,9 +8,9 @@
 //! writable record is *due* when its batch is old or large enough. A *segment* is a file of the store.
 
 use crate::Fatal;
+use crate::queues::inputs::{ApplyRequest, Replacing, StoreRequest};
+use crate::queues::wakeup::{WakingSender, receive_unless};
 use crate::shared::Shared;
-use crate::stages::inputs::{ApplyRequest, Replacing, StoreRequest};
-use crate::stages::wakeup::{WakingSender, receive_unless};
 use crate::sync::{Parker, Receiver, bounded};
 use backend::{Compactor, Flusher, Step};
 use crossbeam_channel::RecvTimeoutError;
@@ -261,10 +261,10 @@ pub(crate) fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::queues::inputs::ApplyRequest;
     use crate::simulated::Stage;
     use crate::simulated::testing::{SingleMember, put};
     use crate::stages::channels::STORE_REQUESTS_MAX;
-    use crate::stages::inputs::ApplyRequest;
     use crate::sync::lock;
     use crate::{Config, Server};
     use mvcc::{KeyRange, Read as _};

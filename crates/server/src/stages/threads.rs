@@ -7,15 +7,15 @@
 
 use crate::Fatal;
 use crate::background::thread;
-use crate::repair::records::forbid_waits_on_this_thread;
+use crate::damage::records::forbid_waits_on_this_thread;
+use crate::queues::inputs::StoreRequest;
+use crate::queues::wakeup::WakingSender;
 use crate::shared::Shared;
 use crate::stages::apply::{self, ApplyStage, EventHandler};
 use crate::stages::channels::{DriverChannels, StageReceivers};
 use crate::stages::driver_loop::{self, DriverLoop, OutputHandler, Stages};
-use crate::stages::inputs::StoreRequest;
 use crate::stages::log::{self, LogStage};
 use crate::stages::store::{self, StoreStage};
-use crate::stages::wakeup::WakingSender;
 use crate::sync::{JoinHandle, Mutex, lock};
 use net::boxed;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -6,17 +6,9 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3compactor`.
 
+use crate::AutoCompaction;
 use std::collections::VecDeque;
 use std::time::Duration;
-
-/// The history that a member keeps when it compacts automatically.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// All revisions of the most recent period of this length.
-    Periodic(Duration),
-    /// This number of the most recent revisions.
-    Revision(i64),
-}
 
 /// After the first periodic compaction, the next ones are due at least once an hour, even if the period is longer.
 const HOUR: Duration = Duration::from_secs(3600);

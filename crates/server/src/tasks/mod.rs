@@ -3,21 +3,24 @@
 
 pub(crate) mod cluster_version;
 pub(crate) mod compactor;
+pub(crate) mod history;
 pub(crate) mod moved_members;
 pub(crate) mod own_removal;
 #[cfg(test)]
 mod periods;
+pub(crate) mod promotion;
 pub(crate) mod publish;
 pub(crate) mod space;
 mod timeouts;
 
 pub(crate) use timeouts::expire_waiters;
 
+use crate::config::AutoCompaction;
+use crate::queues::driver::Input;
 use crate::spawner::Spawner;
-use crate::stages::driver::Input;
+use crate::tasks::compactor::Compactor;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::CompactionRequest;
-use compactor::{AutoCompaction, Compactor};
 use go::format_duration;
 use member::Cluster;
 use std::time::Duration;

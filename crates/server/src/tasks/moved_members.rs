@@ -10,9 +10,9 @@
 //! - stored URLs stay as they are if this member or a connected one reaches this member at one of them;
 //! - a `member update` is not undone while the member runs.
 
-use crate::boot::peer_urls::{PeerUrlMatcher, is_same_text};
-use crate::peer_api::Path;
-use crate::peers::join_all_small::join_all_small;
+use crate::membership::peer_urls::{PeerUrlMatcher, is_same_text};
+use crate::peer_messages::Path;
+use crate::peer_messages::join_all_small::join_all_small;
 use crate::peers::network::parse_urls;
 use crate::{AutomaticChange, Config, Server};
 use member::{Member, Version};

@@ -8,7 +8,7 @@
 
 use super::*;
 use crate::peer_api::mock::MockMember;
-use crate::requests::waiters::RequestKind;
+use crate::shared::waiters::RequestKind;
 use crate::simulated::testing::SingleMember;
 use crate::test_clock::assert_waits;
 use apply::Reply;

@@ -4,8 +4,9 @@
 //! `run_in_turn` runs expensive work through this queue, in which users take turns. The work starts on a thread that
 //! runs only while a processor is idle. After a timeout, it also starts on a thread with almost normal priority.
 
-use super::passwords::IDLE_PROCESSOR_TIMEOUT;
-use super::{AuthToken, tokens};
+use crate::credentials::auth_token::AuthToken;
+use crate::credentials::passwords::IDLE_PROCESSOR_TIMEOUT;
+use crate::credentials::tokens;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
 use auth::AuthStore;
@@ -236,7 +237,7 @@ mod tests {
 
     #[tokio::test]
     async fn clients_that_repeat_a_wrong_password_do_not_lock_out_the_others() {
-        let _limit = crate::users::passwords::LOGINS_OF_USER_MAX.set(2);
+        let _limit = crate::credentials::passwords::LOGINS_OF_USER_MAX.set(2);
         let (_dir, server) = start(AuthToken::Simple).await;
         let passwords = [["wrong"; 50], ["word"; 50]].concat();
         let logins =

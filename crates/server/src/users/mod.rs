@@ -1,29 +1,19 @@
 //! Authentication: identifies clients by their tokens and certificates, and handles logins.
 //!
 //! Users, roles and permissions are replicated (crate `auth`), and permissions are checked when an entry is applied or
-//! keys are read. This module has the state that each member keeps only in memory: tokens and verified passwords.
+//! keys are read.
 //! Clients without credentials are not rejected here, because some calls are open to all.
 
-mod auth_token;
-mod jwt;
-mod jwt_error;
-mod keys;
 mod logins;
-mod passwords;
 mod root_password;
-mod shards;
-pub(crate) mod state;
-mod tokens;
 
+use crate::AuthToken;
+use crate::queues::inputs::ApplyRequest;
 use crate::shared::Shared;
-use crate::stages::inputs::ApplyRequest;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use auth::{AuthInfo, AuthStore};
-pub use auth_token::AuthToken;
 use bytes::Bytes;
-pub use jwt::{Jwt, JwtOptions};
-pub use jwt_error::JwtError;
 use prost::Message as _;
 pub(crate) use root_password::RootPassword;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use super::hub::Command;
 use super::{WatchOptions, WatchOutbox};
-use crate::stages::wakeup::WakingSender;
+use crate::queues::wakeup::WakingSender;
 use crate::sync::{AtomicUsize, Parker, Receiver, bounded};
 use mvcc::{Changes, View};
 use std::sync::Arc;

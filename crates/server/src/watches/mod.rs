@@ -14,12 +14,10 @@ pub(crate) mod inbox;
 mod item;
 mod ranges;
 mod stage;
-mod stream;
 mod thread;
 
 pub(crate) use inbox::{ChangesSender, Watches};
 pub use inbox::{WatchCommands, WatchHandle};
 pub use item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 pub use stage::WatchStage;
-pub use stream::WatchStream;
 pub(crate) use thread::{HubStage, spawn, stage};

@@ -4,7 +4,7 @@ use super::*;
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::request_queue::WAITING_REQUESTS_MAX;
-use crate::call::response_queue::ResponseQueue;
+use crate::grpc::response_queue::ResponseQueue;
 use crate::methods::Method;
 use crate::services::auth;
 use crate::services::lease::{self, KeepAlive};

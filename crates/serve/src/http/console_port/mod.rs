@@ -14,7 +14,7 @@ use super::gateway;
 use super::remote::{self, Remote};
 use crate::body::{Body, Response, whole};
 use crate::call::caller::Caller;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
 use config::{ConsoleSettings, Url};
 use console::{Rejection, Rules};
 use http::{HeaderValue, Request, header};

@@ -3,7 +3,7 @@
 //! ```text
 //! POST /v3/kv/put {"key":"YQ=="}  ->  call etcdserverpb.KV/Put  ->  {"header":{...}}
 //! ```
-//! A request is converted to a gRPC call (`grpc/service.rs`), with the same checks, limits and
+//! A request is converted to a gRPC call (`grpc_service.rs`), with the same checks, limits and
 //! metrics. If a method has a stream of messages, each message is one line of the body, or one
 //! message of a WebSocket (`web_socket.rs`).
 //!
@@ -18,11 +18,11 @@ mod web_socket;
 
 use super::path::unescape;
 use super::remote::Remote;
-use super::responses::{error, respond_with};
 use crate::body::{Body, Response, whole};
 use crate::call::caller::{Caller, Metadata as _};
 use crate::grpc::handler::CallReplies;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
+use crate::responses::{error, respond_with};
 use api::schema::Method;
 use deadline::Deadline;
 use grpc::{Code, Status};
@@ -49,7 +49,7 @@ pub(super) fn json_response(result: Result<String, Status>) -> Response {
         |status| (status.code, response::status_json(&status)),
         |json| (Code::Ok, json),
     );
-    super::responses::respond(response::http_status(code), "application/json", text)
+    crate::responses::respond(response::http_status(code), "application/json", text)
 }
 
 /// Responds to a request for `path`.

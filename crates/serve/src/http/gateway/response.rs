@@ -2,8 +2,9 @@
 
 use super::deadline::Deadline;
 use super::{error_response, json, message_types};
+use crate::blocking::block_in_place;
 use crate::body::{Body, Response, in_parts, whole};
-use crate::call::budget::{SMALL_RESPONSE_BYTES, block_in_place, keep_share_until_sent};
+use crate::call::budget::{SMALL_RESPONSE_BYTES, keep_share_until_sent};
 use crate::grpc::handler::{Replies, Reply};
 use crate::grpc::large_message::LargeMessage;
 use api::schema::Method;

@@ -9,7 +9,7 @@ use super::call_method;
 use super::request::json_max;
 use crate::body::{Body, Response, in_parts};
 use crate::call::caller::Caller;
-use crate::grpc::service::GrpcService;
+use crate::grpc_service::GrpcService;
 use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

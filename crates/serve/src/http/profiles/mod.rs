@@ -8,8 +8,8 @@
 
 mod messages;
 
-use super::responses::{PLAIN, error, respond};
 use crate::body::Response;
+use crate::responses::{PLAIN, error, respond};
 use http::{HeaderValue, StatusCode, header};
 use pprof::{ProfilerGuard, ProfilerGuardBuilder, Report};
 use std::sync::atomic::{AtomicBool, Ordering};

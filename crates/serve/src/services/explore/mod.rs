@@ -22,7 +22,7 @@ use crate::call::connection::Connection;
 use crate::call::count::sender;
 use crate::call::gate::Call;
 use crate::call::resources::Resources;
-use crate::call::status::{read_status, status};
+use crate::status::{read_status, status};
 use api::quoratepb;
 use grpc::Status;
 use mvcc::{KeyRanges, View};

@@ -1,7 +1,7 @@
 //! Converts between revisions and times.
 
 use crate::call::gate::Call;
-use crate::call::status::status;
+use crate::status::status;
 use api::quoratepb::{TimesRequest, TimesResponse};
 use grpc::{Code, Status};
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::audit::testing::TestLog;
-use crate::call::response_queue::ResponseQueue;
+use crate::grpc::response_queue::ResponseQueue;
 use crate::methods::Method;
 use crate::services::kv;
 use crate::testing::Member;

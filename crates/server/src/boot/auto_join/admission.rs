@@ -13,10 +13,10 @@
 
 use super::applicant::Applicant;
 use super::client_api;
-use crate::boot::decisions::KnownCluster;
-use crate::boot::join::{JoinedCluster, MEMBERS_REPLY_BYTES_MAX};
-use crate::boot::neighbours::Refusal;
-use crate::peer_api::Path;
+use crate::membership::decisions::KnownCluster;
+use crate::membership::join::{JoinedCluster, MEMBERS_REPLY_BYTES_MAX};
+use crate::membership::neighbours::Refusal;
+use crate::peer_messages::Path;
 use member::Member;
 use peer::{PeerRequest, PeerUrl};
 use std::collections::{BTreeSet, VecDeque};

@@ -1,6 +1,6 @@
 //! [`Applicant`], the sender of a request for admission.
 
-use crate::boot::decisions::Start;
+use crate::membership::decisions::Start;
 use net::Dialer;
 
 /// A member without data that requests an id.

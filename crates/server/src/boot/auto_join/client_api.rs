@@ -7,7 +7,7 @@
 //! token, so they fail if authentication is enabled.
 
 use super::applicant::Applicant;
-use crate::boot::decisions::KnownCluster;
+use crate::membership::decisions::KnownCluster;
 use hyper::Method;
 use member::Member;
 use peer::{PeerRequest, PeerUrl};

@@ -5,12 +5,12 @@
 //! and records the senders of all other requests.
 
 use super::search::own_findings;
-use crate::boot::callers::Callers;
-use crate::boot::decisions::Findings;
-use crate::boot::intent::FirstStart;
 use crate::boot::without_log;
 use crate::data_dir::Dirs;
-use crate::peer_api::Path;
+use crate::membership::callers::Callers;
+use crate::membership::decisions::Findings;
+use crate::membership::intent::FirstStart;
+use crate::peer_messages::Path;
 use crate::repair::journal;
 use crate::{Config, Fatal, Repairs};
 use hyper::body::Incoming;

@@ -22,7 +22,6 @@ pub(crate) mod admission;
 pub(crate) mod applicant;
 mod client_api;
 mod empty_member;
-mod promotion;
 pub(crate) mod replies;
 pub(crate) mod search;
 pub(crate) mod waiting;
@@ -31,7 +30,6 @@ pub use empty_member::EmptyMember;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use empty_member::findings_on_disk;
 pub(crate) use empty_member::serve_one_request;
-pub(crate) use promotion::promote_itself;
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! Requests the state of another member for a member without data.
 
-use crate::boot::cluster_requests::request_cluster;
-use crate::boot::decisions::Reply;
-use crate::peer_api::Path;
+use crate::membership::cluster_requests::request_cluster;
+use crate::membership::decisions::Reply;
+use crate::peer_messages::Path;
 use net::Dialer;
 use peer::{GetError, PeerUrl};
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! One round of `--initial-cluster-state auto`: a member without data collects the states of the other members, and lets
 //! `decisions.rs` evaluate them.
 
-use crate::boot::decisions::{Decision, Findings, Reply, Start};
-use crate::boot::initial_members::InitialMembers;
-use crate::boot::join::JoinedCluster;
-use crate::boot::neighbours::{Neighbours, Refusal};
 use crate::data_dir::{Dirs, Layout, history_file, removed_data};
+use crate::membership::decisions::{Decision, Findings, Reply, Start};
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::join::JoinedCluster;
+use crate::membership::neighbours::{Neighbours, Refusal};
 use crate::{Config, Fatal};
 
 /// The reason why a member without data has to wait.

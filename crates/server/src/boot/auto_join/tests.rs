@@ -6,15 +6,16 @@
 //!
 //! A mock from `MockMember::start` continues to reply after it is dropped, so a test only needs to keep its URL.
 
+use super::EmptyMember;
 use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, request_state};
 use super::search::{Obstacle, round};
 use super::waiting::WaitingLog;
-use super::{EmptyMember, promote_itself};
-use crate::boot::decisions::{Findings, Start};
-use crate::boot::join::JoinedCluster;
 use crate::boot::network::{self, Network, Ports};
 use crate::data_dir::Dirs;
+use crate::membership::decisions::{Findings, Start};
+use crate::membership::join::JoinedCluster;
 use crate::peer_api::mock::MockMember;
+use crate::tasks::promotion::promote_itself;
 use crate::test_clock::assert_takes;
 use crate::{Config, Error, Server};
 use member::{Cluster, InitialCluster, Member};

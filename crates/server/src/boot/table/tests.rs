@@ -1,7 +1,7 @@
 //! Checks the invariants of the table for every combination of its inputs.
 
 use super::*;
-use crate::boot::intent::Force;
+use crate::membership::intent::Force;
 
 /// Lists all variants. It does not compile if one is missing.
 macro_rules! all {

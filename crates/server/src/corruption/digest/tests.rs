@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Config;
-use crate::repair::finding::{Cause, Finding};
+use crate::damage::finding::{Cause, Finding};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use api::etcdserverpb::{
     AlarmRequest, AuthRoleAddRequest, CompactionRequest, DeleteRangeRequest,

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::Config;
+use crate::queues::driver::Input;
+use crate::queues::inputs::Priority;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, enable_auth, put};
-use crate::stages::driver::Input;
-use crate::stages::inputs::Priority;
 use api::etcdserverpb::LeaseGrantRequest;
 use testkit::Logs;
 use tracing::Level;

@@ -5,7 +5,7 @@ use crate::Config;
 use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
 use crate::peer_api::mock::MockMember;
 use crate::peer_api::mock::{padded_json, padded_message};
-use crate::peer_api::request_body::PEER_BODY_TIMEOUT;
+use crate::peer_messages::request_body::PEER_BODY_TIMEOUT;
 use crate::simulated::testing::put;
 use crate::test_clock::assert_takes;
 use crate::{RENEWALS_PATH, RenewBatchRequest, RenewBatchResponse};

@@ -1,7 +1,7 @@
 //! The request for records and its response, on both sides (`docs/formats/peer.md`).
 
 use super::Round;
-use crate::repair::finding::Part;
+use crate::damage::finding::Part;
 use crate::shared::Shared;
 use backend::Revision;
 use prost::Message as _;

@@ -5,8 +5,8 @@
 
 use super::Round;
 use crate::Repairs;
+use crate::damage::finding::Wait;
 use crate::data_dir::Dirs;
-use crate::repair::finding::Wait;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
 use prost::Message as _;

@@ -3,7 +3,7 @@
 use super::Round;
 use super::messages::{BATCH_BYTES, RecordsRequest};
 use crate::Server;
-use crate::peer_api::{Path, request_body};
+use crate::peer_messages::{Path, request_body};
 use crate::repair::records::messages;
 use crate::shared::Shared;
 use hyper::body::Incoming;

@@ -1,7 +1,7 @@
 //! Damages the store of a single member. A second member with the same writes acts as its peer.
 
 use super::*;
-use crate::repair::finding::Finding;
+use crate::damage::finding::Finding;
 use crate::repair::rewind::make_openable;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, put};

@@ -5,7 +5,7 @@
 
 mod target;
 
-use crate::repair::finding::Part;
+use crate::damage::finding::Part;
 use crate::shared::Shared;
 use crate::{Fatal, background};
 use std::ops::ControlFlow;

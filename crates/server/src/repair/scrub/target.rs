@@ -4,7 +4,7 @@
 //! only bytes that were written before it, and a failed check counts only if the member still uses the file afterwards.
 
 use super::Pace;
-use crate::repair::finding::{Cause, Finding, Part};
+use crate::damage::finding::{Cause, Finding, Part};
 use crate::shared::Shared;
 use crate::{Fatal, RepairMode};
 use std::ops::ControlFlow;

@@ -19,8 +19,8 @@
 //! Source: etcd 3.5 `server/etcdserver/apply.go: removeNeedlessRangeReqs`, `apply_auth.go`,
 //! `server/auth/store.go: RoleGrantPermission`.
 
-use crate::requests::waiters::Cancellation;
-use crate::requests::waiters::{Outcome, Waiter};
+use crate::shared::waiters::Cancellation;
+use crate::shared::waiters::{Outcome, Waiter};
 use crate::{Error, Server};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{

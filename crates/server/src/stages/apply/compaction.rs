@@ -5,7 +5,7 @@
 
 use super::{ApplyStage, EventHandler};
 use crate::Fatal;
-use crate::stages::inputs::ApplyRequest;
+use crate::queues::inputs::ApplyRequest;
 use mvcc::{KeyHash, Progress};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -4,8 +4,8 @@
 //! No thread blocks, because the driver's thread also applies entries, and serves the peers that repair their records.
 
 use super::{ApplyStage, EventHandler};
-use crate::repair::records::Progress;
-use crate::stages::driver::Applied;
+use crate::damage::records::Progress;
+use crate::queues::driver::Applied;
 use crate::{Error, Fatal, RequestResult};
 use raftpb::Message;
 use std::time::Duration;

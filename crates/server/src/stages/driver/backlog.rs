@@ -4,7 +4,7 @@
 //! them, and moves them from its memory to a file (`log_storage.rs`). Only if its memory is *full* anyway, a follower
 //! acknowledges nothing, and a leader appends no proposals.
 
-use super::io::{Node, RaftState};
+use crate::queues::driver::{Node, RaftState};
 use std::time::Duration;
 
 limits::limit! {

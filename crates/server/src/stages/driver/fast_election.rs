@@ -16,8 +16,8 @@
 //! - Each vote that arrives after its election has ended slows down the timer of the next candidacy. Silence does not, so
 //!   lost messages delay no election.
 
-use super::io::{Node, Outbox};
 use super::peer_activity::PeerActivity;
+use crate::queues::driver::{Node, Outbox};
 use raft::{NONE, StateType};
 use raftpb::{Message, MessageType};
 use std::cmp::Reverse;

@@ -1,6 +1,6 @@
 //! Removes entries from raft's log in memory, once a snapshot covers them.
 
-use super::io::Node;
+use crate::queues::driver::Node;
 use crate::stages::log_retention::LogRetention;
 use raftpb::Snapshot;
 

@@ -1,6 +1,6 @@
 //! Removes messages and entries from the output of raft.
 
-use super::io::Node;
+use crate::queues::driver::Node;
 use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};
 

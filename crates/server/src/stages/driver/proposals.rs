@@ -11,8 +11,9 @@
 //! proposal to their successor, so its outcome is unknown (`lost_proposals.rs`).
 
 use super::removal_sync::decode_change;
-use super::{Driver, Outbox, WaitingRequest};
+use super::{Driver, WaitingRequest};
 use crate::Error;
+use crate::queues::driver::Outbox;
 use bytes::Bytes;
 use raft::StateType;
 use raftpb::Message;

@@ -43,7 +43,7 @@ pub(super) struct ReadIndex {
 #[derive(Debug)]
 struct Request {
     /// The id of a read, and a counter if this is a repetition. Compat: a leader that runs etcd before 3.7 needs contexts that
-    /// are unique in the cluster. The ids of reads are, because they include a part of the member's id (`requests/ids.rs`).
+    /// are unique in the cluster. The ids of reads are, because they include a part of the member's id (`shared/ids.rs`).
     context: Bytes,
     sent_at: Duration,
     ticks: u32,

@@ -9,8 +9,8 @@
 //! - does not send that commit index. A removed member that runs etcd exits as soon as it has applied its removal.
 
 use super::append_queue::AppendQueue;
-use super::io::Outbox;
 use crate::log_storage::LogStorage;
+use crate::queues::driver::Outbox;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::RawNode;

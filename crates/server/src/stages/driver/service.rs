@@ -1,7 +1,7 @@
 //! Notices that this member cannot serve its clients, although it runs.
 
 use super::hints::LeaderHint;
-use super::io::RaftState;
+use crate::queues::driver::RaftState;
 use std::time::Duration;
 
 /// A member is cut off after this many election timeouts. A lower limit would move clients in an ordinary election.

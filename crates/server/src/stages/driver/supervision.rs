@@ -1,9 +1,10 @@
 //! The driver's work at each tick: it collects facts from raft and from the hints of its peers, passes them to the parts that
 //! judge them, and carries out their decisions.
 
+use super::Driver;
 use super::hints::LeaderHint;
 use super::leadership::{Decision, Facts};
-use super::{Driver, Outbox};
+use crate::queues::driver::Outbox;
 use raftpb::{Message, MessageType};
 
 impl Driver {

@@ -1,0 +1,63 @@
+//! Converts errors of a member to gRPC statuses.
+
+use grpc::{Code, Status};
+use server::Error;
+
+/// Converts the error of a request. Compat: as in etcd, an error that is not an `api::Error` has the code `Unknown`.
+pub(crate) fn status(error: Error) -> Status {
+    match error {
+        // Compat: etcd sends the text of Go's context error here, without the usual prefix `etcdserver: `.
+        Error::Api(api::Error::DeadlineExceeded) => {
+            Status::new(Code::DeadlineExceeded, "context deadline exceeded")
+        }
+        Error::Api(error) => error.into(),
+        Error::Other(text) => Status::new(Code::Unknown, text),
+    }
+}
+
+/// Converts an error of a read. Any error other than a compacted or future revision, such as damaged data or a disk
+/// error, is a fault of this member and not of the request. So it is logged, and has the code `DataLoss`.
+pub(crate) fn read_status(error: &mvcc::Error) -> Status {
+    match error {
+        mvcc::Error::Compacted => api::Error::Compacted.into(),
+        mvcc::Error::FutureRev => api::Error::FutureRev.into(),
+        error => {
+            tracing::error!(error = go::error_text(error), "a read failed");
+            Status::new(Code::DataLoss, go::error_text(error))
+        }
+    }
+}
+
+/// Returns the error for a reply of the state machine that does not match the request.
+pub(crate) fn wrong_reply_type() -> Status {
+    Status::new(Code::Internal, "the state machine's reply does not match the request type")
+}
+
+/// Returns grpc-go's error for an undecodable message in a unary call.
+pub(crate) fn malformed() -> Status {
+    let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
+    Status::new(Code::Internal, text)
+}
+
+/// Returns grpc-go's error for an undecodable message in a streaming call.
+pub(crate) fn malformed_on_stream() -> Status {
+    let text = "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data";
+    Status::new(Code::Internal, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_have_the_codes_and_texts_of_etcd() {
+        let check = |error: Error, code, text: &'static str| {
+            assert_eq!(status(error), Status::new(code, text));
+        };
+        let timeout = "etcdserver: request timed out";
+        check(api::Error::Timeout.into(), Code::Unavailable, timeout);
+        let deadline = "context deadline exceeded";
+        check(api::Error::DeadlineExceeded.into(), Code::DeadlineExceeded, deadline);
+        check(Error::Other("text".to_owned()), Code::Unknown, "text");
+    }
+}

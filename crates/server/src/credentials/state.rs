@@ -1,0 +1,71 @@
+//! The state of authentication that the stages and tasks of a member share.
+
+use super::passwords::Passwords;
+use super::tokens::Tokens;
+use apply::TokenEvent;
+use auth::AuthStore;
+use parking_lot::RwLock;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Users and roles as last applied, and the logins that this member knows.
+pub(crate) struct Users {
+    store: RwLock<Arc<AuthStore>>,
+    // Copies of two fields of `store`, which each request reads without a lock.
+    is_enabled: AtomicBool,
+    revision: AtomicU64,
+    pub tokens: Tokens,
+    pub(crate) passwords: Passwords,
+}
+
+impl Users {
+    pub(crate) fn new(store: &Arc<AuthStore>, token_ttl: Duration) -> Self {
+        Self {
+            store: RwLock::new(Arc::clone(store)),
+            is_enabled: store.is_enabled().into(),
+            revision: store.revision().into(),
+            tokens: Tokens::new(token_ttl),
+            passwords: Passwords::default(),
+        }
+    }
+
+    pub(crate) fn store(&self) -> Arc<AuthStore> {
+        Arc::clone(&self.store.read())
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
+    }
+
+    /// Returns the auth revision, which counts the changes of users and roles.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    /// Publishes users and roles, as last applied. The caller must do this before it publishes the keys that the same
+    /// batch of entries has written, so that no client reads these keys with outdated permissions.
+    pub(crate) fn publish(&self, auth: &Arc<AuthStore>) {
+        if !Arc::ptr_eq(&self.store.read(), auth) {
+            *self.store.write() = Arc::clone(auth);
+            self.revision.store(auth.revision(), Ordering::Release);
+            self.is_enabled.store(auth.is_enabled(), Ordering::Release);
+        }
+    }
+
+    /// Adds and removes tokens as recorded in the log. A revocation for one user also removes the cached password.
+    pub(crate) fn update_tokens(&self, events: Vec<TokenEvent>, now: impl Fn() -> Duration) {
+        for event in events {
+            match event {
+                TokenEvent::Assigned { username, token } => {
+                    self.tokens.assign(&token, &username, now());
+                }
+                TokenEvent::Revoked { username } => {
+                    self.tokens.revoke(&username);
+                    self.passwords.remove(&username);
+                }
+                TokenEvent::AllRevoked => self.tokens.revoke_all(),
+            }
+        }
+    }
+}
