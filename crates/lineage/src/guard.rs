@@ -312,6 +312,10 @@ impl Guard {
         self.drop_outdated_contacts(cluster, now);
         self.review_quarantine(cluster);
         let is_waiting = self.report_waiting(cluster, now);
+        debug_assert!(
+            self.record.split_from.is_none() || self.exit.is_some(),
+            "a member that has split never runs"
+        );
         let is_urgent = take(&mut self.is_urgent);
         let has_news = is_waiting
             || self.greeted.1 != self.log.durable

@@ -261,6 +261,10 @@ impl Job {
     }
 
     fn concatenate(&self, parts: &[Part]) -> Result<()> {
+        debug_assert!(
+            parts.is_sorted_by(|part, next| part.end.index == next.name.after),
+            "a merged object has no gap"
+        );
         let mut content = Vec::new();
         for part in parts {
             let bytes = self.context.target.get(&part.name.to_string())?;

@@ -375,6 +375,10 @@ impl Writer {
     }
 
     fn write(&mut self, run: OpenRun) -> Step {
+        debug_assert!(
+            matches!(self.phase, Phase::Claimed { .. } | Phase::StartsTimeline),
+            "a run starts only after a claim"
+        );
         (self.phase, self.has_waited) = (Phase::Writing(Box::new(run)), false);
         self.probe = Probe::default();
         self.context.feed.lock().base = None;

@@ -170,6 +170,8 @@ impl OpenRun {
         }
         notes.retain(|note| note.position.index <= index);
         let end = Position { index, ..notes.last().map_or(self.end, |note| note.position) };
+        debug_assert!(end.index > self.end.index, "each part of a run has a new name");
+        debug_assert!(end.time >= self.end.time, "the times in a timeline never decrease");
         let name = Name {
             run: self.run,
             after: self.end.index,

@@ -98,6 +98,11 @@ impl Guard {
         if self.update_contact(&peer, verdict, channel, now) {
             log_verdict(&peer, verdict, difference);
         }
+        debug_assert_eq!(
+            self.accepts(from),
+            verdict == Verdict::Accepted,
+            "a verdict applies before the next message"
+        );
         if verdict == Verdict::OtherHistory {
             self.stop_if_outsider(&own, &peer, now);
             return Err("the members have different histories");
@@ -164,6 +169,11 @@ impl Guard {
 
     /// Uses the greeting of a peer with the same history.
     fn learn_from(&mut self, own: &Greeting, peer: &Greeting, now: Duration) {
+        debug_assert_ne!(
+            own.history.relation(&peer.history),
+            Relation::Different,
+            "no fact comes from another history"
+        );
         // A process goes back in time if its virtual machine is restored with its memory.
         let is_rewound = peer.memory.is_some_and(|memory| {
             memory.run == own.run

@@ -24,6 +24,13 @@ impl ApplyQueue {
             .filter(|last| last.snapshot.is_none() && work.snapshot.is_none())
         {
             Some(last) => {
+                debug_assert!(
+                    last.entries
+                        .last()
+                        .zip(work.entries.first())
+                        .is_none_or(|(end, next)| end.index() + 1 == next.index()),
+                    "each committed entry is applied once, and in order"
+                );
                 last.entries.extend(work.entries);
                 last.responses.extend(work.responses);
             }
