@@ -82,6 +82,10 @@ mod tests {
     }
 }
 
+/// Starts the description of damage. A member that waits for a repair sends no facts, and only closes connections with this text.
+#[doc(hidden)]
+pub const DAMAGE_PREFIX: &str = "damage in ";
+
 /// A word in the user agent of a client that repeats a call after [`NOT_EXECUTED`].
 #[doc(hidden)]
 pub const REPEATS_CALLS: &str = "repeats-calls";

@@ -83,6 +83,7 @@ fn clock(facts: &FactsResponse, sent: f64) -> RangeInclusive<f64> {
 
 impl Observation {
     fn of_facts(mut facts: FactsResponse, sent: f64) -> Self {
+        crate::texts::complete(&mut facts);
         Self {
             url: String::new(),
             status: facts.status.clone().unwrap_or_default(),

@@ -7,6 +7,7 @@ mod checks;
 mod examine;
 mod metrics;
 mod overview;
+mod texts;
 mod thresholds;
 
 pub use examine::{Access, Cluster, Member, Observation, examine, examine_with};

@@ -1,9 +1,7 @@
 //! Describes the damage of a member for health checks and `Maintenance.Status`.
 
+use api::DAMAGE_PREFIX;
 use server::{DamagedPart, RepairMode, RepairStatus, Server};
-
-/// The start of the text for each finding. The console searches for it.
-pub(crate) const FINDING_PREFIX: &str = "damage in ";
 
 /// Returns a text for each finding, followed by the state of the repair. Completed repairs are omitted, because Cluster
 /// API treats a member with any error in its status as unhealthy.
@@ -18,7 +16,7 @@ pub(crate) fn describe(status: &RepairStatus, mode: RepairMode) -> Vec<String> {
         None => "repair in progress".to_owned(),
     };
     let findings = status.damage.iter();
-    let findings = findings.map(|(part, text)| format!("{FINDING_PREFIX}{}: {text}", part.name()));
+    let findings = findings.map(|(part, text)| format!("{DAMAGE_PREFIX}{}: {text}", part.name()));
     findings.chain([repair]).collect()
 }
 

@@ -206,6 +206,9 @@ pub struct Effect {
     /// Requests above a limit that only reports.
     #[prost(int64, tag = "5")]
     pub reported: i64,
+    /// The target of the operator's rule, such as "prefix /a/". Empty for the member's own limits.
+    #[prost(string, tag = "6")]
+    pub target: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RulesRequest {}
@@ -1482,6 +1485,11 @@ pub struct FactsResponse {
     /// The one of `key_generations` that the last rotation has added, if the file records it.
     #[prost(string, tag = "47")]
     pub newest_key_generation: ::prost::alloc::string::String,
+    /// The findings of damage, and the state of their repair. Empty without damage.
+    #[prost(string, tag = "48")]
+    pub damage: ::prost::alloc::string::String,
+    #[prost(bool, tag = "49")]
+    pub is_repair_off: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Handover {

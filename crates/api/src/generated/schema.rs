@@ -587,6 +587,7 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 3, name: "delayed", json_name: "delayed", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 4, name: "rejected", json_name: "rejected", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 5, name: "reported", json_name: "reported", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 6, name: "target", json_name: "target", kind: Kind::String, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.EffectsRequest", fields: &[
     ] },
@@ -650,6 +651,8 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 45, name: "unknown_keys", json_name: "unknownKeys", kind: Kind::String, repeated: true, oneof: None },
         Field { number: 46, name: "backup_conflict", json_name: "backupConflict", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 47, name: "newest_key_generation", json_name: "newestKeyGeneration", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 48, name: "damage", json_name: "damage", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 49, name: "is_repair_off", json_name: "isRepairOff", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -2,20 +2,22 @@
 
 use super::{Checks, join};
 
-use crate::{Cluster, Member};
-
-const DAMAGE_PREFIX: &str = "damage in ";
+use crate::{Cluster, Member, texts};
+use api::etcdserverpb::AlarmType;
 
 const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. Only if their \
     data is lost for good, see";
 
 impl Member {
-    pub(super) fn damage(&self) -> Option<String> {
-        let text = self
-            .observation
-            .as_ref()
-            .map_or_else(String::clone, |found| found.status.errors.join("; "));
-        Some(text[text.find(DAMAGE_PREFIX)?..].trim_end_matches("\")").to_owned())
+    /// Returns the damage, and whether repairs are off.
+    pub(super) fn damage(&self) -> Option<(String, bool)> {
+        match &self.observation {
+            Ok(crate::Observation { facts: Some(facts), .. }) if !facts.damage.is_empty() => {
+                Some((facts.damage.clone(), facts.is_repair_off))
+            }
+            Ok(found) => texts::damage(&found.status.errors.join("; ")),
+            Err(error) => texts::damage(error),
+        }
     }
 }
 
@@ -60,7 +62,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             )
         });
     let absent = Vec::from_iter(absent.chain(missing).chain(cluster.failures.clone())).join("; ");
-    if cluster.members.is_empty() && absent.contains("learner") {
+    if cluster.members.is_empty() && texts::is_from_learner(&absent) {
         checks
             .problem("unreachable", "The endpoint is a learner, which accepts no password.")
             .evidence(absent)
@@ -102,13 +104,13 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
 
 pub(super) fn damage(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;
-    for (member, damage) in
+    for (member, (damage, is_repair_off)) in
         cluster.members.iter().filter_map(|member| Some((member, member.damage()?)))
     {
         checks
             .problem("damage", format!("{} has damaged data.", member.name()))
             .evidence(&damage)
-            .remedy(match damage.contains("--repair=off") {
+            .remedy(match is_repair_off {
                 true => {
                     "Restart it without --repair=off: it then fetches the data from the other \
                      members."
@@ -121,8 +123,7 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
     }
     let alarm = cluster
         .observed()
-        .flat_map(|(_, found)| found.status.errors.clone())
-        .find(|error| error.contains("CORRUPT"));
+        .find_map(|(_, found)| texts::alarm(&found.status, AlarmType::Corrupt).cloned());
     let witness = cluster.facts().find(|(_, _, facts)| facts.differs_from_peers);
     if let Some(evidence) =
         alarm.or(witness.map(|(member, ..)| format!("{} has logged a difference", member.name())))
@@ -148,7 +149,7 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
     {
         let name = member.name();
         match &member.observation {
-            Err(reason) if reason.contains(api::NOT_EXECUTED) => {
+            Err(reason) if texts::is_cut_off(reason) => {
                 checks
                     .problem("member-down", format!("{name} runs, but is cut off from the cluster."))
                     .evidence(reason)
@@ -248,14 +249,10 @@ pub(super) fn connections(checks: &mut Checks<'_>) {
 
 pub(super) fn client_ports(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;
-    // Otherwise, our own flags can be the cause of an error of TLS.
     let has_working_tls = cluster.observed().any(|(_, found)| found.url.starts_with("https:"));
     for member in cluster.voters() {
         let Some(error) = &member.client_error else { continue };
-        let has_word = |word| error.to_lowercase().contains(word);
-        if has_word("expired")
-            || (has_working_tls && (has_word("certificate") || has_word("fatal alert")))
-        {
+        if texts::is_about_certificate(error, has_working_tls) {
             checks
                 .problem(
                     "certificate",

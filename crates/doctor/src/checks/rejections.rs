@@ -40,11 +40,9 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
         Vec::from_iter(all().flat_map(|facts| &facts.effects).filter(|effect| effect.rejected > 0));
     for (target, copies) in rules {
         let limits = || copies.iter().flat_map(|rule| &rule.limits);
-        let is_its_limit =
-            |name: &str| name.split_once(" of ").is_some_and(|(_, named)| named == target);
         let count: i64 = rejected
             .iter()
-            .filter(|effect| is_its_limit(&effect.limit))
+            .filter(|effect| effect.target == target)
             .map(|effect| effect.rejected)
             .sum();
         let is_reached = |limit: &&LimitUse| limit.used >= limit.max;
@@ -70,7 +68,7 @@ pub(super) fn limits(checks: &mut Checks<'_>) {
     let mut overloaded = Vec::from_iter(
         rejected
             .iter()
-            .filter(|effect| !effect.limit.contains(" of "))
+            .filter(|effect| effect.target.is_empty())
             .map(|effect| format!("{} ({})", effect.client, effect.limit)),
     );
     overloaded.sort();

@@ -1,7 +1,8 @@
 //! The quota, the disks, and compactions.
 
 use super::{Checks, duration, size};
-use crate::Observation;
+use crate::{Observation, texts};
+use api::etcdserverpb::AlarmType;
 use api::quoratepb::FactsResponse;
 
 const ADVICE_PERCENT: f64 = 80.0;
@@ -42,7 +43,7 @@ pub(super) fn quota(checks: &mut Checks<'_>) {
     let (cluster, unknown) = (checks.cluster, FactsResponse::default());
     let has_alarm = cluster
         .observed()
-        .any(|(_, found)| found.status.errors.iter().any(|error| error.contains("NOSPACE")));
+        .any(|(_, found)| texts::alarm(&found.status, AlarmType::Nospace).is_some());
     let members = cluster.observed().map(|(member, found)| {
         let facts = found.facts.as_ref().unwrap_or(&unknown);
         let percent = if facts.quota_bytes > 0.0 {

@@ -207,3 +207,11 @@ fn clocks_that_agree_can_still_be_wrong() {
         |seconds: f64| findings(move |found, _| found.clock = Some(seconds..=seconds + 1.0));
     assert_eq!([clock(-3600.0), clock(5.0), clock(3600.0)].concat(), [("clock", false); 2]);
 }
+
+#[test]
+fn the_verdict_on_damage_does_not_depend_on_its_description() {
+    let damaged =
+        cluster(|_, facts| (facts.damage, facts.is_repair_off) = ("any words".into(), true));
+    let finding = &damaged.report(&Thresholds::default()).findings[0];
+    assert!(finding.is_problem && finding.remedy.contains("without --repair=off"), "{finding:?}");
+}

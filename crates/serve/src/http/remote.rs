@@ -7,13 +7,13 @@
 
 use crate::call::caller::Caller;
 use crate::call::gate::Call;
-use crate::damage::FINDING_PREFIX;
 use crate::grpc::handler::{CallReplies, Messages, Reply};
 use crate::grpc_service::GrpcService;
 use crate::methods::Method;
 use crate::relay;
 use crate::services::doctor::collect;
 use crate::status::malformed;
+use api::DAMAGE_PREFIX;
 use api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
@@ -235,7 +235,7 @@ impl Remote {
             return None;
         };
         // The library for HTTP/2 puts the reason in quotes and parentheses.
-        Some(cause[cause.find(FINDING_PREFIX)?..].trim_end_matches("\")").to_owned())
+        Some(cause[cause.find(DAMAGE_PREFIX)?..].trim_end_matches("\")").to_owned())
     }
 
     fn config(&self, urls: Vec<String>, token: &str) -> Config {

@@ -36,6 +36,21 @@ struct State {
 
 impl Effects {
     pub(crate) fn record(&self, limit: &str, sender: Sender<'_>, action: Action) {
+        self.add(limit, "", sender, action);
+    }
+
+    /// Like [`Effects::record`], for a limit in the operator's rule for `target`.
+    pub(crate) fn record_rule(
+        &self,
+        limit: &str,
+        target: &str,
+        sender: Sender<'_>,
+        action: Action,
+    ) {
+        self.add(&format!("{limit} of {target}"), target, sender, action);
+    }
+
+    fn add(&self, limit: &str, target: &str, sender: Sender<'_>, action: Action) {
         let (now, id) = (Instant::now(), hash((limit, sender.account.flow().identity)));
         let mut state = self.0.lock();
         state.totals[action as usize] += 1;
@@ -43,7 +58,12 @@ impl Effects {
         if state.rows.len() >= ROWS_MAX && !state.rows.contains_key(&id) {
             return;
         }
-        let new = || Effect { limit: limit.to_owned(), client: sender.name(), ..Effect::default() };
+        let new = || Effect {
+            limit: limit.to_owned(),
+            target: target.to_owned(),
+            client: sender.name(),
+            ..Effect::default()
+        };
         let (time, row) = state.rows.entry(id).or_insert_with(|| (now, new()));
         *time = now;
         *[&mut row.delayed, &mut row.rejected, &mut row.reported][action as usize] += 1;

@@ -207,7 +207,7 @@ impl Rules {
         match delay {
             Some(Duration::ZERO) => Ok(Duration::ZERO),
             Some(delay) if !active.rule.is_report_only => {
-                self.effects.record(&active.name(limit), sender, Action::Delayed);
+                self.effects.record_rule(limit.name(), &active.target(), sender, Action::Delayed);
                 Ok(delay)
             }
             _ => self.exceeded(active, limit, sender).map(|()| Duration::ZERO),
@@ -226,7 +226,7 @@ impl Rules {
             Limit::Bytes | Limit::Keys => (Action::Rejected, Err(api::Error::NoSpace.into())),
             _ => (Action::Rejected, Err(api::Error::TooManyRequests.into())),
         };
-        self.effects.record(&active.name(limit), sender, action);
+        self.effects.record_rule(limit.name(), &active.target(), sender, action);
         result
     }
 
@@ -343,7 +343,7 @@ impl ActiveRule {
         }
     }
 
-    fn name(&self, limit: Limit) -> String {
-        format!("{} of {}", limit.name(), self.rule.target.words().join(" "))
+    fn target(&self) -> String {
+        self.rule.target.words().join(" ")
     }
 }

@@ -230,6 +230,8 @@ impl Vitals {
                 && config.auto_join,
             has_root_password,
             config_file: options.config_file.clone().unwrap_or_default(),
+            damage: crate::damage::describe(&server.repairs().status(), config.repair).join("; "),
+            is_repair_off: config.repair == server::RepairMode::Off,
             unknown_keys: options.unknown_keys.clone(),
             backup_conflict: backup
                 .as_ref()
