@@ -4,14 +4,13 @@ use crate::shell;
 use anyhow::{Result, ensure};
 
 /// The name of each benchmark, with its package.
-const BENCHES: [(&str, &str); 9] = [
+const BENCHES: [(&str, &str); 8] = [
     ("commits", "quorate-raft"),
     ("append", "quorate-wal"),
     ("store", "quorate-beside-lmdb"),
     ("compact", "quorate-backend"),
     ("image", "quorate-bolt"),
     ("puts", "quorate-raftexample"),
-    ("server", "quorate-process"),
     ("auth", "quorate-process"),
     ("gateway", "quorate-process"),
 ];

@@ -4,7 +4,7 @@ use crate::declarations::Workspace;
 use crate::programs::{self, Program};
 use crate::schedule::Queue;
 use crate::selection::{Selection, Tier, USAGE, matches};
-use crate::{peers, report, root, shell, time_limit};
+use crate::{peers, report, shell, time_limit};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -186,18 +186,7 @@ fn package_options(packages: &[&str]) -> Vec<String> {
 
 /// Sets the environment variables of a test that starts `server`.
 pub fn prepare(command: &mut Command, server: Option<&Path>) {
-    if env::var_os("QUORATE_RAFT_SCRIPTS").is_none()
-        && let Some(scripts) = shared_scripts()
-    {
-        command.env("QUORATE_RAFT_SCRIPTS", scripts);
-    }
     command.envs(server.map(|server| ("QUORATE_BIN", server)));
-}
-
-/// Returns etcd's raft scripts, if they are next to the checkout.
-fn shared_scripts() -> Option<PathBuf> {
-    let scripts = root().join("../shared/conformance/raft");
-    scripts.is_dir().then_some(scripts)
 }
 
 #[cfg(test)]
