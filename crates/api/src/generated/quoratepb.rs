@@ -1361,6 +1361,9 @@ pub struct FactsRequest {
     /// Keeps the fields of warnings that can name keys.
     #[prost(bool, tag = "2")]
     pub key_names: bool,
+    /// Returns only the settings and the state of the backup, at once, and sends no entry.
+    #[prost(bool, tag = "3")]
+    pub only_backup: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FactsResponse {

@@ -602,6 +602,7 @@ pub static MESSAGES: &[Message] = &[
     Message { name: "quoratepb.FactsRequest", fields: &[
         Field { number: 1, name: "details", json_name: "details", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 2, name: "key_names", json_name: "keyNames", kind: Kind::Bool, repeated: false, oneof: None },
+        Field { number: 3, name: "only_backup", json_name: "onlyBackup", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FactsResponse", fields: &[
         Field { number: 1, name: "release", json_name: "release", kind: Kind::String, repeated: false, oneof: None },

@@ -40,6 +40,7 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
     let request = FactsRequest {
         details: bundle_path.is_some(),
         key_names: call.switch("include-key-names"),
+        only_backup: false,
     };
     let cluster = doctor::examine(&access, request).await.map_err(|error| {
         let lacks_user =

@@ -63,9 +63,9 @@ pub(crate) async fn rehearse(call: &mut Call) -> Result<(), Exit> {
 /// Waits until a member reports that its present state is saved, which takes a new timeline after a restore or a change
 /// of keys. Returns the location of its backup.
 async fn wait_for_upload(call: &Call, client: &Client) -> Option<String> {
-    let (started, request) = (Instant::now(), FactsRequest::default());
+    let (started, request) =
+        (Instant::now(), FactsRequest { only_backup: true, ..FactsRequest::default() });
     loop {
-        // This call takes a second.
         let facts = client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request);
         let facts = tokio::time::timeout(call.duration("command-timeout"), facts)
             .await
@@ -83,6 +83,7 @@ async fn wait_for_upload(call: &Call, client: &Client) -> Option<String> {
                 .iter()
                 .find_map(|flag| Some(flag.strip_prefix("--backup-to=")?.to_owned()));
         }
+        tokio::time::sleep(WAIT_PAUSE / 4).await;
     }
 }
 

@@ -31,13 +31,12 @@ impl Certificates {
         Some(ClientCertificate { name: name.to_string(), expiry_time: end.saturating_mul(1000) })
     }
 
-    /// Returns each kind of holder with its first expiry, in seconds since 1970. Blocks.
-    pub(super) fn first_expiries(&self) -> Vec<(&'static str, i64)> {
-        let member = self.files().iter().map(|file| ("member", file.expiry_time / 1000)).min();
-        self.first_expiring_client()
-            .map(|client| ("client", client.expiry_time / 1000))
-            .into_iter()
-            .chain(member)
-            .collect()
+    /// Returns each kind of holder with its first expiry in seconds since 1970, which is infinite without a certificate. Blocks.
+    pub(super) fn first_expiries(&self) -> [(&'static str, f64); 2] {
+        let client = self.first_expiring_client().map(|client| client.expiry_time);
+        let member = self.files().iter().map(|file| file.expiry_time).min();
+        [("client", client), ("member", member)].map(|(holder, millis)| {
+            (holder, millis.map_or(f64::INFINITY, |millis| millis as f64 / 1e3))
+        })
     }
 }

@@ -151,9 +151,7 @@ impl Metrics {
         self.render(&mut page);
         let help = "Time at which the first certificate of this member, or of a connected client, expires.";
         page.family("quorate_certificate_expiry_timestamp_seconds", "gauge", help, |family| {
-            expiries
-                .iter()
-                .for_each(|(holder, time)| family.sample(&[("holder", holder)], *time as f64));
+            expiries.iter().for_each(|(holder, time)| family.sample(&[("holder", holder)], *time));
         });
         if let Some(audit) = self.audit.get() {
             // This metric does not exist in etcd.

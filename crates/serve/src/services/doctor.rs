@@ -30,6 +30,9 @@ pub(crate) async fn own_facts(
     resources: &Resources,
     request: FactsRequest,
 ) -> Result<FactsResponse, Status> {
+    if request.only_backup {
+        return Ok(vitals(resources)?.backup_facts());
+    }
     let (vitals, server) = (vitals(resources)?, resources.server());
     let activity =
         usage::measure_activity(resources, Group::Client, OBSERVATION, ACTIVITY_ROWS_MAX);

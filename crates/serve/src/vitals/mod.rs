@@ -213,8 +213,7 @@ impl Vitals {
         let (certificates, free_bytes) = files.ok().and_then(Result::ok).unwrap_or_default();
 
         let series = self.series.lock();
-        let (end, view, config, backup) =
-            (self.totals(), server.view(), server.config(), server.backup_status());
+        let (end, view, config) = (self.totals(), server.view(), server.config());
         let (syncs, sync_seconds) =
             self.latest_syncs(series::between(&start, end), series.recent(end, 5));
         let (growth_bytes_per_second, growth_seconds) = series.growth(end);
@@ -233,10 +232,6 @@ impl Vitals {
             damage: crate::damage::describe(&server.repairs().status(), config.repair).join("; "),
             is_repair_off: config.repair == server::RepairMode::Off,
             unknown_keys: options.unknown_keys.clone(),
-            backup_conflict: backup
-                .as_ref()
-                .and_then(|status| status.conflict.clone())
-                .unwrap_or_default(),
             newest_key_generation: options
                 .member_key
                 .as_ref()
@@ -257,7 +252,6 @@ impl Vitals {
             release: api::version::QUORATE_VERSION.to_owned(),
             start_time: start.time,
             end_time: end.time,
-            shared_settings: shared_settings(config),
             links: links
                 .into_iter()
                 .map(|(member, time)| Link { member, round_trip_seconds: time.as_secs_f64() })
@@ -281,9 +275,6 @@ impl Vitals {
             open_urls: open_client_urls.chain(&self.setup.open_peer_urls).cloned().collect(),
             repairs: server.repairs().status().repaired.values().sum(),
             differs_from_peers: server.metrics().histories_differ.get() > 0,
-            has_continuous_backup: backup.is_some(),
-            backup_lag_seconds: end.backup_lag_seconds,
-            backup_error: backup.unwrap_or_default().last_error,
             snapshot_time: self.snapshots.lock().1,
             flags: if request.details { self.setup.flags.clone() } else { String::new() },
             warnings: if request.details {
@@ -300,6 +291,20 @@ impl Vitals {
             rejections: self.rejections(),
             has_authentication: server.is_auth_enabled(),
             history_share: history_share.unwrap_or_default(),
+            ..self.backup_facts()
+        }
+    }
+
+    pub(crate) fn backup_facts(&self) -> FactsResponse {
+        let (config, backup) =
+            (self.server.config(), self.server.backup_status().unwrap_or_default());
+        FactsResponse {
+            shared_settings: shared_settings(config),
+            is_serving: self.server.has_leader(),
+            has_continuous_backup: config.backup.is_some(),
+            backup_lag_seconds: backup.lag.as_secs_f64(),
+            backup_error: backup.last_error,
+            backup_conflict: backup.conflict.unwrap_or_default(),
             ..FactsResponse::default()
         }
     }

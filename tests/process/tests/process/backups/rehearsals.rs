@@ -73,6 +73,15 @@ async fn a_rehearsal_names_another_cluster_and_a_missing_object() {
     rehearse(&backup, &members, &[]).unwrap();
     assert!(rehearse(&backup, &others, &[]).unwrap_err().contains("of another cluster"));
 
+    // In its own folder, the member would upload its newest object again.
+    let (original, backup) = (&backup.location, Backup::in_folder());
+    assert!(
+        std::process::Command::new("cp")
+            .args(["-rT", original, &backup.location])
+            .status()
+            .unwrap()
+            .success()
+    );
     let objects = backup.objects();
     for (from_end, cause) in
         [(2, "a part of the requested state is missing"), (1, "newest objects are missing")]
