@@ -58,6 +58,7 @@ pub struct Error {
 #[derive(Debug)]
 struct UserPermissions {
     user: User,
+    is_root: bool,
     read: Intervals,
     write: Intervals,
 }
@@ -209,7 +210,7 @@ impl AuthStore {
         auth_info: AuthInfo<'_>,
     ) -> Result<Option<Vec<KeyRange>>, api::Error> {
         let permissions = self.permissions(auth_info)?;
-        let not_root = permissions.filter(|permissions| !is_root(&permissions.user));
+        let not_root = permissions.filter(|permissions| !permissions.is_root);
         Ok(not_root.map(|permissions| permissions.read.ranges().collect()))
     }
 
@@ -223,7 +224,7 @@ impl AuthStore {
     ) -> Result<(), api::Error> {
         let Some(permissions) = self.permissions(auth_info)? else { return Ok(()) };
         let granted = select(permissions);
-        let permitted = is_root(&permissions.user)
+        let permitted = permissions.is_root
             || if range_end.is_empty() {
                 granted.contains_key(key)
             } else {
@@ -313,7 +314,7 @@ impl AuthStore {
                 write.insert(granted);
             }
         }
-        UserPermissions { user, read, write }
+        UserPermissions { is_root: is_root(&user), user, read, write }
     }
 }
 
