@@ -117,3 +117,29 @@ fn two_writers_of_one_history_need_no_choice_also_after_the_retention() {
         assert_eq!(site.value(Goal::Time(410_000), None), Ok(410));
     }
 }
+
+#[test]
+fn a_backup_that_appears_during_the_first_upload_is_reported() {
+    let (site, mut new) = (Site::new(), Member { cluster_id: 2, ..Member::new() });
+    site.write(&mut Member::new(), 1..=3);
+    let hidden = Vec::from_iter(
+        site.names()
+            .iter()
+            .map(|name| (name.to_string(), site.target.get(&name.to_string()).unwrap())),
+    );
+    hidden.iter().for_each(|(name, _)| site.target.delete(name).unwrap());
+    site.start(&mut new);
+    let mut history = lineage::History::default();
+    history.origin = Some(lineage::EMPTY_ORIGIN);
+    new.feed().set_history(history);
+    new.put(9);
+    let (feed, writer) = new.process.as_mut().unwrap();
+    while !matches!(writer.step(), Step::NeedsImage) {
+        site.clock.fetch_add(SECOND / 20, Relaxed);
+        feed.polled(feed.now().monotonic, Vec::new(), true);
+    }
+    hidden.into_iter().for_each(|(name, content)| site.target.put(&name, content).unwrap());
+    assert_eq!(new.feed().status().conflict, None);
+    site.idle(&mut new);
+    assert!(new.feed().status().conflict.is_some_and(|text| text.contains("began empty")));
+}

@@ -2,7 +2,7 @@
 //! shows whether the timeline is still complete.
 
 use super::base::Base;
-use super::{Context, FAILURE_PAUSE, Step, retention};
+use super::{Context, FAILURE_PAUSE, Step, conflict, retention};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Header};
 use crate::catalog::{Part, pieces};
 use crate::feed::Note;
@@ -25,6 +25,8 @@ pub(super) enum Task {
     Cleanup,
     /// Only lists the target, to notice a lost object.
     Check,
+    /// A check of a cluster that has been idle for a whole period.
+    ShowLife,
 }
 
 /// Starts one job at a time.
@@ -35,6 +37,7 @@ pub(super) struct Jobs {
     cleanup_period: Duration,
     cleanup_at: Duration,
     check_at: Duration,
+    idle_since: Duration,
     last_base: Position,
 }
 
@@ -50,6 +53,7 @@ impl Jobs {
             cleanup_period,
             cleanup_at,
             check_at: feed.now().monotonic + cleanup_period / CHECKS_PER_CLEANUP,
+            idle_since: feed.now().monotonic,
             last_base: Position::default(),
         }
     }
@@ -84,8 +88,13 @@ impl Jobs {
     ) -> Step {
         let now = context.feed.now().monotonic;
         self.check_at = now + self.cleanup_period / CHECKS_PER_CLEANUP;
+        if !matches!(task, Task::Check) {
+            self.idle_since = now;
+        } else if now >= self.idle_since + self.cleanup_period {
+            (task, self.idle_since) = (Task::ShowLife, now);
+        }
         match &mut task {
-            Task::Check => {}
+            Task::Check | Task::ShowLife => {}
             Task::Cleanup => self.cleanup_at = now + self.cleanup_period,
             Task::Base(_, Note { position, .. }) => {
                 // A second base of the same state needs other names, which sort last.
@@ -134,6 +143,7 @@ impl Job {
     fn work(&mut self) -> Result<Option<Base>> {
         let (is_base, is_check) =
             (matches!(self.task, Task::Base(..)), matches!(self.task, Task::Check));
+        let shows_life = matches!(self.task, Task::ShowLife);
         if let Task::Base(image, note) = std::mem::replace(&mut self.task, Task::Cleanup) {
             let mut name =
                 Name { run: self.run, after: 0, end: note.position, kind: Kind::BasePiece };
@@ -158,9 +168,18 @@ impl Job {
             self.context.feed.failed(&Error::Other(reason.to_owned()));
             return Ok(None);
         };
+        // The disk with an earlier backup can have been mounted since the writer has found the target empty.
+        if is_base
+            && let Ok(found) =
+                conflict::find(&self.context, &catalog.timelines(), Some(&timeline), false)
+        {
+            self.context.feed.lock().conflict = found;
+        }
         let cleaned = if is_base {
             retention::expire(&self.context, &catalog, &timeline)
         } else if is_check {
+            Ok(())
+        } else if shows_life {
             self.show_life(&catalog, &timeline)
         } else {
             self.merge(&catalog, &timeline)

@@ -77,7 +77,7 @@ async fn a_rehearsal_names_another_cluster_and_a_missing_object() {
     let (original, backup) = (&backup.location, Backup::in_folder());
     assert!(
         std::process::Command::new("cp")
-            .args(["-rT", original, &backup.location])
+            .args(["-aT", original, &backup.location])
             .status()
             .unwrap()
             .success()

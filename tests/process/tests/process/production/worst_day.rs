@@ -38,11 +38,11 @@ fn an_empty_cluster_does_not_hide_its_backup() {
     hosts.site.run("mv mount disk; touch mount; find disk -type f -printf '%P\n' | sort >objects");
     hosts.restart(1);
     hosts.site.wait_for("for i in 1 2 3; do quoratectl put key new; done; echo written", "written");
-    hosts.site.run("rm mount; mv disk mount");
+    hosts.site.run("ln -s disk link; mv -T link mount");
     hosts
         .site
         .wait_for(DOCTOR, "PROBLEM  The target of the backup has the data of another cluster");
-    hosts.site.run("find mount -type f -printf '%P\n' | sort | diff - objects");
+    hosts.site.run("find disk -type f -printf '%P\n' | sort | diff - objects");
 
     hosts.site.run("sed -i /wait-for-restore/d $NET.1/quorate.yml");
     for _ in 0..2 {
