@@ -76,8 +76,8 @@ impl ConnectionPermits {
     }
 }
 
-/// The time for its request that a connection has before it makes way for a new one. A probe waits this long for each full
-/// port of idle connections before it.
+/// Minimum age of a connection that a full port closes. Each `METRICS_CONNECTIONS_MAX` idle connections in the listen queue
+/// delay a probe by this time.
 const PROTECTED_TIME: Duration = Duration::from_millis(50);
 
 const WARNING_PERIOD: Duration = Duration::from_secs(60);

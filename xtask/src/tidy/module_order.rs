@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const ACCEPTED: [(&str, &str); 3] = [
     // The metrics of a file depend on its name.
     ("crates/server/src/metrics/disk.rs", "data_dir"),
-    // Before it deletes files of the log, it asks the two other readers of the log which ones they need.
+    // The snapshot task must keep the log files that the backup and a repair still need.
     ("crates/server/src/stages/snapshot.rs", "backup"),
     ("crates/server/src/stages/snapshot.rs", "repair"),
 ];

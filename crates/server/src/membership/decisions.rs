@@ -244,7 +244,7 @@ impl Start<'_> {
         Err(Fatal::Config { field: "stay-removed", reason })
     }
 
-    /// Tells an operator what to do with a member that stays removed.
+    /// Returns the instructions for retiring or readmitting a removed member.
     pub(crate) fn way_back(&self) -> String {
         format!(
             "To retire this host, disable its service. To let it join again, move {} away, and start the member",
