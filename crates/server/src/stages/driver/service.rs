@@ -53,7 +53,8 @@ impl Service {
         }
         self.leader_served.take_if(|_| state.leads || state.lead == raft::NONE);
         self.committed = self.committed.max(state.committed);
-        if applied >= self.committed {
+        // Without contact, the member cannot know what is committed.
+        if applied >= self.committed && tick <= self.contact_due {
             self.applied_at = tick;
         }
     }

@@ -68,3 +68,15 @@ fn a_member_is_behind_only_if_its_leader_has_served_for_the_whole_time() {
         [false, false, false, true]
     );
 }
+
+#[test]
+fn a_member_that_finds_a_leader_again_stays_cut_off_while_it_lacks_entries() {
+    for (committed, is_cut_off) in [(1, false), (9, true)] {
+        let mut driver = follower_of_third();
+        (0..100).for_each(|_| drop(settle(&mut driver, Input::Tick)));
+        for input in [heartbeat_with_hint(true, committed), Input::Tick] {
+            settle(&mut driver, input);
+        }
+        assert_eq!(driver.raft_state().is_cut_off, is_cut_off, "{committed}");
+    }
+}
