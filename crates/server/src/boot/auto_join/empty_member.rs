@@ -24,15 +24,11 @@ use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// Time limit for a request to a member that has no data yet. The response is short, and needs no computation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum number of connections that a member without data serves at the same time.
-const CONNECTIONS_MAX: usize = 256;
 
 /// A member that has no data yet, and has not decided whether to create a cluster or to join one.
 #[derive(Debug, Clone)]
@@ -43,8 +39,6 @@ pub struct EmptyMember {
     pub(crate) callers: Arc<Callers>,
     /// The secret with which this member proves that it responds at its peer URL.
     pub(crate) ticket: u64,
-    /// Limits the number of concurrent connections to `CONNECTIONS_MAX`.
-    pub(super) connections: Arc<Semaphore>,
 }
 
 impl EmptyMember {
@@ -65,13 +59,11 @@ impl EmptyMember {
                 .await;
         // The outer error means that the blocking task has panicked or was canceled. "start" is its name in the error.
         let state = state.map_err(Fatal::ended("start"))??;
-        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         Ok(state.map(|Findings { new_cluster_id, has_set_aside_data, .. }| Self {
             new_cluster_id,
             has_set_aside_data,
             callers: Arc::default(),
             ticket: getrandom::u64().expect("the system has a source of random numbers"),
-            connections,
         }))
     }
 
@@ -85,8 +77,6 @@ impl EmptyMember {
     /// receive no response, as from a member that does not run.
     pub fn respond(self, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
-            // If there are too many connections, close this one.
-            let Ok(_permit) = self.connections.try_acquire() else { return };
             serve_one_request(incoming, |request| self.response(request)).await;
         })
     }

@@ -369,7 +369,6 @@ async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     let url = format!("http://{}", port.local_address().expect("the listener is bound"));
     let url = peer::PeerUrl::parse(&url).expect("the URL is valid");
     let id = empty.findings().new_cluster_id.expect("the flags list the member");
-    let connections = Arc::clone(&empty.connections);
     tokio::spawn(async move {
         while let Ok(incoming) = port.accept().await {
             tokio::spawn(empty.clone().respond(incoming));
@@ -381,10 +380,6 @@ async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     let reply = get("/quorate/new-cluster").await.expect("the member replies");
     assert_eq!(reply.body, member::format_id(id));
     let closed = get("/members").await;
-    assert!(matches!(closed, Err(peer::GetError::Failed(_))), "{closed:?}");
-    // A closed semaphore has no permits, as if the limit of connections were reached.
-    connections.close();
-    let closed = get("/quorate/new-cluster").await;
     assert!(matches!(closed, Err(peer::GetError::Failed(_))), "{closed:?}");
 }
 
