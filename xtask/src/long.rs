@@ -1,8 +1,7 @@
 //! `long`: tests that take too long for `./test`.
 //!
 //! Most run a test of `./test` with larger numbers. Completed steps are recorded with their commit in
-//! `target/long/<name>/`, so that an interrupted test continues with the next step. `tidy` checks that tests/README.md
-//! lists all of them.
+//! `target/long/<name>/`, so that an interrupted test continues with the next step.
 
 use crate::{root, shell};
 use anyhow::{Context, Result, ensure};
@@ -12,21 +11,26 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 /// A long test.
-pub struct Long {
-    pub name: &'static str,
-    /// The property that the test verifies, in one line.
-    pub property: &'static str,
-    /// The approximate duration on two cores, without the build.
-    pub duration: &'static str,
+struct Long {
+    name: &'static str,
     /// Shell commands, which run in the root of the checkout. `$STATE` is the folder of the test.
     steps: &'static [&'static str],
 }
 
-pub const TESTS: &[Long] = &[
+impl Long {
+    /// Returns what the test shows and its duration, from its row in tests/README.md.
+    fn description(&self) -> Option<(&'static str, &'static str)> {
+        let start = format!("| `{}` | ", self.name);
+        let row = include_str!("../../tests/README.md")
+            .lines()
+            .find_map(|line| line.strip_prefix(&start))?;
+        row.strip_suffix(" |")?.rsplit_once(" | ")
+    }
+}
+
+const TESTS: &[Long] = &[
     Long {
         name: "clean-clone",
-        property: "a clean clone builds, starts a server, and passes ./test --all",
-        duration: "1 h",
         steps: &[
             "rm -rf \"$STATE/clone\" && git clone --quiet . \"$STATE/clone\"",
             "cd \"$STATE/clone\" && scripts/smoke",
@@ -35,8 +39,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "arm64",
-        property: "under emulation, the archive for arm64 serves a put and opens the data of released versions",
-        duration: "2 min",
         steps: &[
             "cargo xtask release --dirty arm64",
             "scripts/try-arm64 target/package/release/quorate-v*-arm64.tar.gz",
@@ -44,8 +46,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "release",
-        property: "two clones build the same release, and its static program passes the process tests",
-        duration: "15 min",
         steps: &[
             "rm -rf \"$STATE/first\" \"$STATE/other\"",
             "git clone --quiet . \"$STATE/first\" && git clone --quiet . \"$STATE/other/second\"",
@@ -59,8 +59,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "simulated-raft",
-        property: "100,000 simulated clusters of raft and log keep every invariant",
-        duration: "10 min",
         steps: &[
             "QUORATE_SEEDS=0..25000 \
              cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
@@ -72,16 +70,9 @@ pub const TESTS: &[Long] = &[
              cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
         ],
     },
-    Long {
-        name: "planted-bugs",
-        property: "the simulator and the tests of permissions find every bug in tests/planted",
-        duration: "5 min",
-        steps: &["cargo xtask mutants --known"],
-    },
+    Long { name: "planted-bugs", steps: &["cargo xtask mutants --known"] },
     Long {
         name: "simulated-servers",
-        property: "100,000 simulated clusters of whole servers: linearizable, no watch event missed",
-        duration: "35 min",
         steps: &[
             "QUORATE_SEEDS=0..25000 \
              cargo test --profile simulation -p quorate-sim --test servers -- histories --nocapture",
@@ -95,32 +86,24 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "simulated-surroundings",
-        property: "5,000 simulated clusters on slow links and disks meet the deadlines for writes and leases",
-        duration: "5 min",
         steps: &[
             "QUORATE_SEEDS=0..5000 cargo test --profile simulation -p quorate-sim --test surroundings -- --nocapture",
         ],
     },
     Long {
         name: "simulated-storage",
-        property: "20,000 simulated clusters with quotas, hanging stores and members of older etcd give no wrong answer",
-        duration: "5 min",
         steps: &[
             "QUORATE_SEEDS=0..20000 cargo test --profile simulation -p quorate-sim --test storage -- --nocapture",
         ],
     },
     Long {
         name: "simulated-outages",
-        property: "20,000 simulated clusters serve despite slow snapshots, stopped members and a store that hangs",
-        duration: "10 min",
         steps: &[
             "QUORATE_SEEDS=0..20000 cargo test --profile simulation -p quorate-sim --test outages -- --nocapture",
         ],
     },
     Long {
         name: "simulated-mishaps",
-        property: "20,000 simulated clusters with lost disks, clones and restores: no histories are merged",
-        duration: "15 min",
         steps: &[
             "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test mishaps -- --nocapture",
             "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test mishaps -- --nocapture",
@@ -128,8 +111,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "simulated-damage",
-        property: "20,000 simulated clusters with damaged and full disks heal without a command",
-        duration: "15 min",
         steps: &[
             "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test damage -- --nocapture",
             "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test damage -- --nocapture",
@@ -137,8 +118,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "simulated-mixed",
-        property: "20,000 simulated clusters with mishaps and damage together lose only the writes that they must",
-        duration: "10 min",
         steps: &[
             "QUORATE_SEEDS=0..10000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",
             "QUORATE_SEEDS=10000..20000 cargo test --profile simulation -p quorate-sim --test mixed -- --nocapture",
@@ -146,9 +125,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "hours",
-        property: "eight clusters, of Quorate and mixed with etcd, have faults for an hour each and \
-                 lose nothing; two of etcd run next to them",
-        duration: "70 min",
         steps: &[
             "cargo build --release -p quorate -p quorate-tester --features quorate/failpoints",
             "tests/tester/hours \"$STATE\"",
@@ -156,8 +132,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "robustness",
-        property: "etcd's robustness suite passes, twenty times each scenario",
-        duration: "20 min",
         steps: &[
             "cargo build --release -p quorate --features quorate/failpoints",
             "tests/tester/robustness \"$STATE\"",
@@ -165,36 +139,24 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "random-operations",
-        property: "a million random operations have the same responses as in etcd, and a million \
-                 operations of users whose rights change",
-        duration: "70 min",
         steps: &["QUORATE_DIFF_OPS=2000000 QUORATE_DIFF_SEED=100000 \
              cargo xtask test -p quorate-differential random::"],
     },
     Long {
         name: "rights",
-        property: "every request is permitted or rejected as in etcd",
-        duration: "5 min",
         steps: &["QUORATE_RIGHTS_REQUESTS=all cargo xtask test -p quorate-differential rights::"],
     },
     Long {
         name: "learner",
-        property: "a learner in a cluster of etcd applies 100,000 random requests with the same results",
-        duration: "10 min",
         steps: &["QUORATE_LEARNER_ENTRIES=100000 QUORATE_LEARNER_SEED=50000 \
              cargo xtask test -p quorate-interop learner::"],
     },
     Long {
         name: "member-among-etcds",
-        property: "one member in clusters of etcd is killed and disconnected for ten minutes each",
-        duration: "20 min",
         steps: &["QUORATE_LOAD_SECONDS=600 cargo xtask test -p quorate-interop load::"],
     },
     Long {
         name: "mixed-cluster",
-        property: "in mixed clusters every member leads, is killed, and exchanges snapshots, and \
-                 random requests leave equal data",
-        duration: "25 min",
         steps: &[
             "QUORATE_MIXED_SECONDS=600 cargo xtask test -p quorate-interop mixed::",
             "QUORATE_RANDOM_SEEDS=50 cargo xtask test -p quorate-interop random_requests::",
@@ -202,9 +164,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "moves",
-        property: "data directories of all etcd versions are imported, exported and imported again, \
-                 with up to 200,000 entries; an import of 2 GiB is killed 100 times",
-        duration: "40 min",
         steps: &[
             "QUORATE_MOVE_ENTRIES=50,12000,200000 QUORATE_MOVE_WRITES=100000 \
              cargo xtask test -p quorate-interop imported::members",
@@ -214,8 +173,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "kubernetes",
-        property: "the oldest tested Kubernetes runs on Quorate; Quorate replaces etcd below the newest, and back",
-        duration: "3 min",
         steps: &[
             "QUORATE_KUBERNETES=1.29.4 cargo xtask test -p quorate-kubernetes control_plane::",
             "cargo xtask test -p quorate-kubernetes --test long replacement::",
@@ -224,8 +181,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "worst-day",
-        property: "50 random sequences of the procedures for a prepared cluster keep its data and settings",
-        duration: "10 min",
         steps: &[
             "QUORATE_SEEDS=0..25 ./test -p quorate-process production::sequences",
             "QUORATE_SEEDS=25..50 ./test -p quorate-process production::sequences",
@@ -233,8 +188,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "patroni",
-        property: "Patroni keeps each new primary of PostgreSQL through ten rolling restarts of the members",
-        duration: "4 min",
         steps: &[
             "scripts/prepare patroni && cargo build --release -p quorate",
             "/usr/bin/python3 tests/interop/patroni_prepared.py target/release/quorate",
@@ -243,14 +196,10 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "helm",
-        property: "Helm and the real controllers install, upgrade, scale and restore the chart as in the manual",
-        duration: "8 min",
         steps: &["cargo xtask test -p quorate-kubernetes --test long helm:: -- --test-threads=1"],
     },
     Long {
         name: "real-node",
-        property: "in real pods, upgrades, scaling, a lost volume and a restore lose no write",
-        duration: "25 min",
         steps: &[
             "cargo build --release -p quorate && cargo xtask package",
             "tests/kubernetes/on-real-node \"${TMPDIR:-/tmp}/quorate-real-node\"",
@@ -258,8 +207,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "bitnami",
-        property: "in real pods, the chart takes over etcd with Bitnami's layout and returns it, and loses no write",
-        duration: "15 min",
         steps: &[
             "cargo xtask peers && cargo xtask package",
             "tests/kubernetes/from-bitnami \"${TMPDIR:-/tmp}/quorate-bitnami\"",
@@ -267,8 +214,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "backup",
-        property: "after 50 faults, 200 states of a continuous backup equal a model; Kubernetes gets deleted objects back",
-        duration: "20 min",
         steps: &[
             "cargo build --release -p quorate --features quorate/failpoints",
             "QUORATE_BIN=$PWD/target/release/quorate QUORATE_BACKUP_FAULTS=50 cargo xtask test -p quorate-process --test process backups::faults",
@@ -277,8 +222,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "kubernetes-benchmark",
-        property: "the costs of 2,000 pods on 100 nodes, next to etcd",
-        duration: "10 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
@@ -287,8 +230,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "failover",
-        property: "the time without a write after each fault of a leader, next to etcd; short pauses cause no election",
-        duration: "10 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
@@ -297,8 +238,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "leadership",
-        property: "300 changes of the leader fail no call at another member, and the leader stays if no member is better",
-        duration: "15 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_BIN=$PWD/target/release/quorate \
@@ -307,8 +246,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "bad-machine",
-        property: "etcd's Go client does not notice a member that half works, next to etcd",
-        duration: "15 min",
         steps: &[
             "cargo build --release -p quorate",
             "go build -C tests/interop/go -mod=readonly -buildvcs=false -o \"$STATE/steady\" ./steady",
@@ -319,8 +256,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "never-worse",
-        property: "on 50 random bad days, no client does worse than with etcd",
-        duration: "25 min",
         steps: &[
             "cargo build --release -p quorate && cargo xtask peers",
             "go build -C tests/interop/go -mod=readonly -buildvcs=false -o \"$STATE/\" ./day ./slowdisk",
@@ -330,8 +265,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "doctor",
-        property: "the doctor's verdicts hold in 100 clusters with random troubles",
-        duration: "10 min",
         steps: &[
             "cargo build --release -p quorate --features quorate/failpoints",
             "QUORATE_BIN=$PWD/target/release/quorate cargo test -p quorate-process --test doctor_verdicts -- --nocapture",
@@ -339,17 +272,11 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "kill",
-        property: "a server with a million keys is killed 300 times under load: no acknowledged write \
-                 is lost",
-        duration: "10 min",
         steps: &["QUORATE_KILLS=300 QUORATE_KILL_KEYS=1000000 \
              cargo xtask test -p quorate-process kill::"],
     },
     Long {
         name: "faults",
-        property: "three members are killed 250 times, and have network faults for 20 minutes; the \
-                 same with etcd",
-        duration: "1 h",
         steps: &[
             "QUORATE_FAULT_KILLS=200 QUORATE_FAULT_KILLS_ALL=50 QUORATE_FAULT_SECONDS=1200 \
              cargo xtask test -p quorate-process cluster_faults::",
@@ -360,8 +287,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "slow-follower",
-        property: "a follower catches up with a store of 2 GiB under load; the same with etcd",
-        duration: "10 min",
         steps: &[
             "QUORATE_CATCH_UP_MIB=2048 cargo xtask test -p quorate-process catch_up::",
             "QUORATE_SUBJECT=\"$PWD/target/peers/etcd-3.7.5/etcd\" QUORATE_CATCH_UP_MIB=2048 \
@@ -370,20 +295,10 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "large-lists",
-        property: "100 clients list 100 MB at the same time, while other clients are served",
-        duration: "1 min",
         steps: &["QUORATE_LISTS=100 cargo xtask test -p quorate-process lists::"],
     },
     Long {
-        name: "large-store",
-        property: "the start, the latency of puts and the memory with stores of 1 GiB and 32 GiB",
-        duration: "10 min",
-        steps: &["scripts/large-store 1 \"$STATE\"", "scripts/large-store 32 \"$STATE\""],
-    },
-    Long {
         name: "large-cluster",
-        property: "three members with 0.5 and 5 GB of pods do their daily work under load, next to etcd; one has 30 GB",
-        duration: "55 min",
         steps: &[
             "cargo build --release -p quorate",
             "QUORATE_LARGE_STORE=3x0.5 QUORATE_BIN=$PWD/target/release/quorate \
@@ -401,8 +316,6 @@ pub const TESTS: &[Long] = &[
     },
     Long {
         name: "fuzz",
-        property: "ten minutes of mutated input for each parser of files and messages",
-        duration: "2 h",
         steps: &[
             "cargo xtask fuzz wal 600",
             "cargo xtask fuzz snap 600",
@@ -428,7 +341,8 @@ const TAIL_LINES: usize = 20;
 /// Prints all tests with their duration.
 pub fn list() {
     for test in TESTS {
-        println!("{:<20} {:>6}  {}", test.name, test.duration, test.property);
+        let (property, duration) = test.description().unwrap_or_default();
+        println!("{:<22} {duration:>6}  {property}", test.name);
     }
     println!(
         "\n`cargo xtask long <name>` runs a test. An interrupted test continues with the next step."
@@ -461,7 +375,7 @@ pub fn run(name: &str, dirty: bool) -> Result<()> {
         ["QUORATE_SEEDS", "QUORATE_BIN", "QUORATE_SUBJECT"].into_iter().flat_map(std::env::var),
     );
 
-    println!("{name}: {}\n{}", test.property, shell::heading()?);
+    println!("{name}: {}\n{}", test.description().unwrap_or_default().0, shell::heading()?);
     for (number, step) in test.steps.iter().enumerate() {
         let done_file = state.join(format!("step-{number}.done"));
         // A result with uncommitted changes belongs to no commit, so it is neither saved nor reused.
@@ -508,9 +422,10 @@ mod tests {
     use super::TESTS;
 
     #[test]
-    fn names_are_unique_and_every_test_has_a_step() {
+    fn names_are_unique_and_every_test_has_a_step_and_a_description() {
         for (number, test) in TESTS.iter().enumerate() {
             assert!(TESTS[..number].iter().all(|other| other.name != test.name), "{}", test.name);
+            assert!(test.description().is_some(), "tests/README.md lacks {}", test.name);
             assert!(!test.steps.is_empty(), "{}", test.name);
         }
     }

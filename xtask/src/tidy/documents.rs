@@ -1,9 +1,9 @@
 //! Checks text files, and documents that depend on the code: links must have a target, ARCHITECTURE.md must name every
-//! crate, tests/README.md every long test, docs/log-lines.md every warning and error in the server's log, and the
+//! crate, docs/log-lines.md every warning and error in the server's log, and the
 //! README's image must show the figures of docs/benchmarks.md.
 
 use super::{File, Violation};
-use crate::{chart, long};
+use crate::chart;
 use proc_macro2::{TokenStream, TokenTree};
 use std::path::{Component, Path, PathBuf};
 use syn::LitStr;
@@ -41,25 +41,10 @@ pub(super) fn check_architecture(files: &[File]) -> Vec<Violation> {
         let folder = file.path.strip_suffix("/Cargo.toml")?;
         folder.starts_with("crates/").then_some(folder)
     });
-    let missing = unnamed(files, PAGE, crates);
-    missing.map(|rule| Violation { path: PAGE.into(), line: 0, rule }).collect()
-}
-
-pub(super) fn check_long_tests(files: &[File]) -> Vec<Violation> {
-    const PAGE: &str = "tests/README.md";
-    let missing = unnamed(files, PAGE, long::TESTS.iter().map(|test| test.name));
-    missing.map(|rule| Violation { path: PAGE.into(), line: 0, rule }).collect()
-}
-
-/// Returns an error for each name that the page does not contain in backquotes.
-fn unnamed<'a>(
-    files: &'a [File],
-    page: &str,
-    names: impl Iterator<Item = &'a str> + 'a,
-) -> impl Iterator<Item = String> + 'a {
-    let text = files.iter().find(|file| file.path == page).map_or("", |file| &file.text);
-    let missing = names.filter(move |name| !text.contains(&format!("`{name}`")));
-    missing.map(|name| format!("the page must describe `{name}`"))
+    let text = files.iter().find(|file| file.path == PAGE).map_or("", |file| &file.text);
+    let missing = crates.filter(|name| !text.contains(&format!("`{name}`")));
+    let rules = missing.map(|name| format!("the page must describe `{name}`"));
+    rules.map(|rule| Violation { path: PAGE.into(), line: 0, rule }).collect()
 }
 
 /// Checks that the page about log lines has the text of each warning and error, or at least its beginning.
@@ -224,13 +209,6 @@ mod tests {
         let found = check_architecture(&files);
         assert_eq!(found.len(), 1);
         assert!(found[0].rule.contains("crates/ab"));
-    }
-
-    #[test]
-    fn every_long_test_is_on_the_page() {
-        assert_eq!(check_long_tests(&[]).len(), long::TESTS.len());
-        let one = file("tests/README.md", &format!("`{}`", long::TESTS[0].name));
-        assert_eq!(check_long_tests(&[one]).len(), long::TESTS.len() - 1);
     }
 
     #[test]

@@ -89,7 +89,6 @@ fn violations() -> Result<Vec<Violation>> {
     found.extend(cycles::check(&files));
     found.extend(shared_state::check(&files));
     found.extend(documents::check_architecture(&files));
-    found.extend(documents::check_long_tests(&files));
     found.extend(documents::check_log_lines(&files));
     found.extend(documents::check_chart());
     found.extend(planted::check(&files));
