@@ -15,8 +15,16 @@ const BENCHES: [(&str, &str); 8] = [
     ("gateway", "quorate-process"),
 ];
 
-/// Runs the benchmark `name`, or all of them.
-pub fn run(name: Option<&str>) -> Result<()> {
+/// Runs the benchmark that `args` names, or all of them, or the comparison with etcd.
+pub fn run(args: &[String]) -> Result<()> {
+    if args.iter().any(|arg| arg.starts_with("--beside")) {
+        let mut comparison =
+            shell::cargo(&["run", "--release", "--package=quorate-comparison", "--"]);
+        comparison.args(args).current_dir(".");
+        return shell::run(comparison);
+    }
+    ensure!(args.len() <= 1, "name one benchmark; options need --beside etcd");
+    let name = args.first().map(String::as_str);
     let exists = name.is_none_or(|name| BENCHES.iter().any(|(bench, _)| *bench == name));
     ensure!(
         exists,

@@ -9,14 +9,11 @@ use std::process::ExitCode;
 use tools::run as run_tool;
 
 mod api;
-#[cfg(feature = "tools")]
 mod bench;
 mod budget;
 mod chart;
 mod check;
 mod codegen;
-#[cfg(feature = "tools")]
-mod comparison;
 mod coverage;
 mod examples;
 mod fix;
@@ -87,7 +84,11 @@ enum Command {
         args: Vec<String>,
     },
     /// Run all benchmarks, or one of them; or compare Quorate with the real etcd
-    Bench(Unparsed),
+    Bench {
+        /// The name of a benchmark; or `--beside etcd`, which has its own --help
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Draw the image of the README from the figures in docs/benchmarks.md
     Picture,
     /// Compare the public items of the crates with the lists of released ones
@@ -175,9 +176,8 @@ fn run(command: Command) -> Result<()> {
         Command::Coverage(options) => coverage::run(&options),
         Command::Fuzz { target, distill: true, .. } => fuzz::distill(&target),
         Command::Fuzz { target, seconds, distill: false } => fuzz::run(&target, seconds),
-        Command::Bench(_) | Command::Mutants(_) | Command::Package | Command::Release(_) => {
-            run_tool()
-        }
+        Command::Bench { args } => bench::run(&args),
+        Command::Mutants(_) | Command::Package | Command::Release(_) => run_tool(),
     }
 }
 

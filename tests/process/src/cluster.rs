@@ -45,7 +45,7 @@ impl Cluster {
     /// If a member does not become ready. The message contains its log.
     #[must_use]
     pub fn start(programs: &[Program], options: &Options) -> Self {
-        Self::start_members(Self::prepare(programs, options), Vec::new())
+        Self::start_prepared(Self::prepare(programs, options))
     }
 
     /// Like [`Cluster::start`], but calls `prepare` for each member before the start, for example to create its data.
@@ -62,7 +62,7 @@ impl Cluster {
         let members = Self::prepare(programs, options);
         let all = initial_cluster(&members);
         members.iter().for_each(|member| prepare(member, &all));
-        Self::start_members(members, Vec::new())
+        Self::start_prepared(members)
     }
 
     /// Combines running members of one cluster, without proxies between them.
@@ -83,7 +83,8 @@ impl Cluster {
             member.set_advertised_peer_url(proxy.url());
             proxies.push(proxy);
         }
-        let mut cluster = tokio::task::block_in_place(|| Self::start_members(members, proxies));
+        let mut cluster = tokio::task::block_in_place(|| Self::start_prepared(members));
+        cluster.proxies = proxies;
         cluster.learn_ids().await;
         cluster
     }
@@ -95,7 +96,9 @@ impl Cluster {
         }
     }
 
-    fn prepare(programs: &[Program], options: &Options) -> Vec<Server> {
+    /// Returns a member of each program for [`Cluster::start_prepared`].
+    #[must_use]
+    pub fn prepare(programs: &[Program], options: &Options) -> Vec<Server> {
         let named = |(index, program)| {
             let options = Options { name: format!("m{index}"), ..options.clone() };
             Server::prepare(program, options)
@@ -103,15 +106,16 @@ impl Cluster {
         programs.iter().enumerate().map(named).collect()
     }
 
-    fn start_members(mut members: Vec<Server>, proxies: Vec<Proxy>) -> Self {
+    /// Starts members as a new cluster, and waits until all are ready.
+    #[must_use]
+    pub fn start_prepared(mut members: Vec<Server>) -> Self {
         let all = initial_cluster(&members);
         for member in &mut members {
             member.set_initial_cluster(&all);
             member.spawn();
         }
         members.iter().for_each(Server::wait_ready);
-        let faults = vec![None; members.len()];
-        Self { members, proxies, ids: Vec::new(), faults }
+        Self::with_members(members)
     }
 
     /// Returns the proxy in front of a member's peer port.

@@ -20,6 +20,15 @@ pub struct Program {
 }
 
 impl Program {
+    /// Returns the program at a path. The name of an etcd contains its version, which is taken from the directory's name.
+    #[must_use]
+    pub fn at(path: &Path) -> Self {
+        let folder = path.parent().and_then(Path::file_name).and_then(OsStr::to_str);
+        let release = folder.and_then(|folder| folder.strip_prefix("etcd-"));
+        let name = release.map_or_else(|| QUORATE.to_owned(), |version| format!("etcd {version}"));
+        Self { path: path.to_owned(), name }
+    }
+
     /// Returns an etcd release, if `cargo xtask peers` has installed it. Otherwise reports the test as skipped.
     #[must_use]
     pub fn etcd(version: &str) -> Option<Self> {
@@ -87,7 +96,7 @@ pub fn subject() -> Program {
 fn find() -> Program {
     for variable in ["QUORATE_SUBJECT", "QUORATE_BIN"] {
         if let Some(path) = std::env::var_os(variable) {
-            return at_path(Path::new(&path));
+            return Program::at(Path::new(&path));
         }
     }
     let this = std::env::current_exe().expect("the path of this program is known");
@@ -100,15 +109,7 @@ fn find() -> Program {
     };
     build(option);
     let built = this.ancestors().map(|folder| folder.join(path)).find(|path| path.exists());
-    at_path(&built.expect("this program and the server are both below target"))
-}
-
-/// Returns the program at a path. The name of an etcd contains its version, which is taken from the directory's name.
-fn at_path(path: &Path) -> Program {
-    let folder = path.parent().and_then(Path::file_name).and_then(OsStr::to_str);
-    let release = folder.and_then(|folder| folder.strip_prefix("etcd-"));
-    let name = release.map_or_else(|| QUORATE.to_owned(), |version| format!("etcd {version}"));
-    Program { path: path.to_owned(), name }
+    Program::at(&built.expect("this program and the server are both below target"))
 }
 
 fn build(option: &str) {
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn older_releases_are_recognized() {
-        let is_older = |folder: &str| at_path(&Path::new(folder).join("etcd")).is_older();
+        let is_older = |folder: &str| Program::at(&Path::new(folder).join("etcd")).is_older();
         assert!(is_older("peers/etcd-3.6.17") && is_older("peers/etcd-3.5.1"));
         assert!(!is_older(&format!("peers/etcd-{VERSION}")) && !is_older("target/release"));
     }

@@ -83,6 +83,7 @@ pub struct Server {
     child: Option<Child>,
     log: Log,
     program: Program,
+    wrapper: Vec<String>,
     options: Options,
     client: SocketAddr,
     peer: SocketAddr,
@@ -150,6 +151,7 @@ impl Server {
             child,
             log,
             program,
+            wrapper: Vec::new(),
             options,
             client,
             peer,
@@ -186,6 +188,17 @@ impl Server {
     /// If it is already running or cannot be started.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "the server already runs");
+        let mut command = self.command();
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}"));
+        let stderr = child.stderr.take().expect("stderr is piped");
+        self.log = Log::read_from(&self.program, stderr);
+        self.child = Some(child);
+    }
+
+    /// Returns the command that starts the server.
+    #[must_use]
+    pub fn command(&self) -> Command {
         let schemes = match &*self.options.client_schemes {
             [] => &["http"],
             schemes => schemes,
@@ -193,7 +206,14 @@ impl Server {
         let urls = schemes.iter().map(|scheme| format!("{scheme}://{}", self.client));
         let client = urls.collect::<Vec<_>>().join(",");
         let (peer, advertised) = (self.listen_peer_url(), self.peer_url());
-        let mut command = Command::new(&self.program.path);
+        let mut command = match self.wrapper.split_first() {
+            Some((wrapper, args)) => {
+                let mut command = Command::new(wrapper);
+                command.args(args).arg(&self.program.path);
+                command
+            }
+            None => Command::new(&self.program.path),
+        };
         let mut members = format!("{}={advertised}", self.options.name());
         if !self.initial_cluster.is_empty() {
             members.clone_from(&self.initial_cluster);
@@ -214,11 +234,12 @@ impl Server {
         }
         // Unix sockets are created in this directory: the address in `unix://127.0.0.1:2379` is a relative path.
         command.current_dir(self.folder.path());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}"));
-        let stderr = child.stderr.take().expect("stderr is piped");
-        self.log = Log::read_from(&self.program, stderr);
-        self.child = Some(child);
+        command
+    }
+
+    /// Puts the words of `wrapper` before the command of the next start.
+    pub fn run_under(&mut self, wrapper: &str) {
+        self.wrapper = wrapper.split(' ').map(str::to_owned).collect();
     }
 
     /// Waits until the server logs that it is ready.

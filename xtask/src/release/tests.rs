@@ -2,11 +2,11 @@
 //! takes less time than a release build.
 
 use super::{etcd_archive, etcd_archives, wheel, write_checksums};
-use crate::comparison::Addresses;
 use crate::package::{Files, Platform};
 use crate::{root, shell};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -25,8 +25,9 @@ impl Drop for Script {
 
 /// Runs a script in `folder`, and returns its output. Servers and clients in it use free ports.
 fn run(script: &str, folder: &Path) -> String {
-    let Addresses { client, peer } = Addresses::free().expect("there are free ports");
-    let [client, peer] = [client, peer].map(|address| format!("http://{address}"));
+    let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
+    let [client, peer] =
+        ports.map(|port| format!("http://{}", port.local_addr().expect("it is bound")));
     let output = folder.join("output");
     let file = File::create(&output).expect("the file can be created");
     let mut command = Command::new("sh");
@@ -206,4 +207,14 @@ fn packages_follow_the_conventions_of_debian_and_of_image_tools() {
         zgrep '^ -- .*>  ..., .* +0000$' root/usr/share/doc/quorate/changelog.gz
         grep '^glibc .*LGPL' root/usr/share/doc/quorate/copyright";
     run(check, home.path());
+}
+
+#[test]
+fn a_release_has_no_unoptimized_package() {
+    let manifest = include_str!("../../../Cargo.toml");
+    let levels = manifest.split("\n[").find(|table| table.starts_with("profile.release.package]"));
+    for name in levels.unwrap().lines().filter_map(|line| line.strip_suffix(".opt-level = 0")) {
+        let release = include_str!("../../../packaging/release.toml");
+        assert!(release.contains(&format!("\n{name} = ")), "packaging/release.toml lacks {name}");
+    }
 }

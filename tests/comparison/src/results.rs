@@ -1,9 +1,10 @@
 //! The results of a row, saved in a file.
 
-use super::Options;
-use super::programs::Programs;
-use crate::shell;
+use crate::Options;
+use crate::programs::{Programs, hash};
 use anyhow::{Context as _, Result};
+use process::Program;
+use runner::shell;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -17,8 +18,6 @@ pub struct Results {
     pub rate: Option<Rate>,
     /// The JSON output of the load generator for each pair: Quorate, then etcd.
     pub pairs: Vec<[Value; 2]>,
-    /// The JSON output for the empty server.
-    pub empty_server_runs: Vec<Value>,
 }
 
 /// The rate of an open load, with the measurements on which it is based.
@@ -53,14 +52,13 @@ pub struct Key {
 }
 
 impl Key {
-    pub fn new(programs: &Programs, options: &Options) -> Self {
-        let servers = [&programs.quorate, &programs.etcd];
-        let servers = servers.map(|program| [program.name.clone(), program.hash.clone()]);
-        Self {
-            programs: servers,
-            load_generator: programs.empty.hash.clone(),
+    pub fn new(programs: &Programs, options: &Options) -> Result<Self> {
+        let identify = |program: &Program| anyhow::Ok([program.name.clone(), hash(&program.path)?]);
+        Ok(Self {
+            programs: [identify(&programs.quorate)?, identify(&programs.etcd)?],
+            load_generator: hash(&programs.load_generator)?,
             seconds: options.seconds,
-        }
+        })
     }
 
     fn json(&self) -> Value {
@@ -71,8 +69,7 @@ impl Key {
 impl Results {
     /// Loads earlier results with the same key if `resume` is set. Otherwise, the results are empty.
     pub fn load(file: PathBuf, key: Key, resume: bool) -> Result<Self> {
-        let mut results =
-            Self { file, key, rate: None, pairs: Vec::new(), empty_server_runs: Vec::new() };
+        let mut results = Self { file, key, rate: None, pairs: Vec::new() };
         if !resume || !results.file.exists() {
             return Ok(results);
         }
@@ -90,7 +87,6 @@ impl Results {
         for pair in saved["pairs"].as_array().into_iter().flatten() {
             self.pairs.push([pair[0].clone(), pair[1].clone()]);
         }
-        self.empty_server_runs = saved["ceilings"].as_array().cloned().unwrap_or_default();
     }
 
     /// Saves the results.
@@ -101,7 +97,6 @@ impl Results {
             "heading": shell::heading()?,
             "rate": self.rate.map(Rate::json),
             "pairs": self.pairs,
-            "ceilings": self.empty_server_runs,
         });
         fs::write(&self.file, serde_json::to_string_pretty(&saved)?)
             .with_context(|| format!("writing {}", self.file.display()))

@@ -1,18 +1,18 @@
 //! A single run: starts a server with new data, prepares it, and runs the load generator.
 
-use super::cluster::{Cluster, SlowMember, etcdctl, member_flags};
-use super::production::{ENABLE_USERS, Tls};
-use super::programs::{Program, Programs};
-use super::results;
-use super::rows::{Row, ServerSetup, WARMUP_SECONDS};
-use super::server::Addresses;
-use super::slow::{self, SyncCounts};
-use super::steal_time::CpuTicks;
-use crate::{root, shell};
+use crate::cluster::{self, block_on, empty_folder, list_flag};
+use crate::production::{ENABLE_USERS, Tls};
+use crate::programs::Programs;
+use crate::results;
+use crate::rows::{Row, ServerSetup, WARMUP_SECONDS};
+use crate::slow::{self, SyncCounts};
+use crate::steal_time::CpuTicks;
 use anyhow::{Context as _, Result, ensure};
+use process::{Cluster, Program, Server};
+use runner::shell;
 use serde_json::{Value, json};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Runs a row on one server, and returns the output of the load generator.
@@ -25,17 +25,17 @@ pub fn once(
 ) -> Result<Value> {
     let folder = empty_folder()?;
     let file = folder.join("figures.json");
-    let addresses = (0..row.members).map(|_| Addresses::free()).collect::<Result<_>>()?;
     let is_secure = matches!(row.server_setup, ServerSetup::Secure { .. });
     let tls = if is_secure { Tls::create(&folder)? } else { Tls::default() };
-    let run = Run { row, program, programs, addresses, rate, tls };
+    let members = cluster::prepare(program, row.members, &tls.member_options, &folder);
+    let run = Run { row, programs, rate, tls };
     let first_ticks = CpuTicks::now()?;
     let result = match row.server_setup {
         ServerSetup::Running | ServerSetup::Secure { .. } => {
-            run.run_on_cluster(&folder, &file, seconds, None)
+            run.run_on_cluster(members, &file, seconds, None)
         }
-        ServerSetup::SlowDisk { leads } => run.run_on_cluster(&folder, &file, seconds, Some(leads)),
-        ServerSetup::StartedByLoad { killed } => run.run_with_start(&folder, &file, killed),
+        ServerSetup::SlowDisk { leads } => run.run_on_cluster(members, &file, seconds, Some(leads)),
+        ServerSetup::StartedByLoad { killed } => run.run_with_start(members, &file, killed),
     };
     let syncs =
         result.with_context(|| format!("{} {} on {}", row.group, row.name, program.name))?;
@@ -51,16 +51,6 @@ pub fn once(
     Ok(figures)
 }
 
-/// Returns the folder for the data of a run.
-pub fn empty_folder() -> Result<PathBuf> {
-    let folder = root().join("target/beside-run");
-    if folder.exists() {
-        fs::remove_dir_all(&folder).context("removing an earlier run's data")?;
-    }
-    fs::create_dir_all(&folder)?;
-    Ok(folder)
-}
-
 /// Checks that the delay had an effect: no put can complete before a sync.
 fn check_delay(figures: &Value) -> Result<()> {
     let lowest = results::figure(figures, "/reports/1/latency_us/min")?;
@@ -74,9 +64,7 @@ fn check_delay(figures: &Value) -> Result<()> {
 
 struct Run<'a> {
     row: &'a Row,
-    program: &'a Program,
     programs: &'a Programs,
-    addresses: Vec<Addresses>,
     rate: Option<f64>,
     tls: Tls,
 }
@@ -86,17 +74,17 @@ impl Run<'_> {
     /// counts are returned. The member is then the leader if `slow_leads` is true, and otherwise a follower.
     fn run_on_cluster(
         &self,
-        folder: &Path,
+        mut members: Vec<Server>,
         file: &Path,
         seconds: u32,
         slow_leads: Option<bool>,
     ) -> Result<Option<SyncCounts>> {
-        let trace = folder.join("trace");
-        let slow_member = slow_leads.map(|_| SlowMember { member: SLOW_MEMBER, trace: &trace });
-        let mut cluster =
-            Cluster::start(self.program, folder, &self.addresses, slow_member, &self.tls)?;
-        if let Some(leads) = slow_leads.filter(|_| self.addresses.len() > 1) {
-            cluster.set_leadership(&etcdctl(&self.programs.etcd), SLOW_MEMBER, leads)?;
+        if slow_leads.is_some() {
+            slow::delay_syncs(&mut members[SLOW_MEMBER], slow::DELAY)?;
+        }
+        let mut cluster = Cluster::start_prepared(members);
+        if let Some(leads) = slow_leads.filter(|_| self.row.members > 1) {
+            block_on(cluster.transfer_leadership(SLOW_MEMBER + usize::from(!leads)))?;
         }
         self.prepare(&cluster)?;
         let mut additional = vec![format!("--json={}", file.display())];
@@ -106,29 +94,29 @@ impl Run<'_> {
         }
         additional.extend(self.rate.map(|rate| format!("--rate={rate}")));
         self.load(&cluster, self.row.load, &additional)?;
-        let pid = cluster.pid(SLOW_MEMBER);
-        cluster.kill()?;
-        slow_member.map(|slow| slow::read(slow.trace, pid)).transpose()
+        ensure!(cluster.members.iter_mut().all(Server::runs), "a member has exited");
+        slow_leads.map(|_| slow::kill(&mut cluster.members[SLOW_MEMBER])).transpose()
     }
 
     /// Lets the load generator start the server, on the data of an earlier server.
     fn run_with_start(
         &self,
-        folder: &Path,
+        mut members: Vec<Server>,
         file: &Path,
         killed: bool,
     ) -> Result<Option<SyncCounts>> {
         if !self.row.prepare.is_empty() {
-            let mut cluster =
-                Cluster::start(self.program, folder, &self.addresses, None, &self.tls)?;
+            let cluster = Cluster::start_prepared(members);
             self.prepare(&cluster)?;
-            if killed { cluster.kill()? } else { cluster.stop()? }
+            members = cluster.members;
+            members.iter_mut().for_each(if killed { Server::kill } else { Server::stop });
         }
+        let server = members[0].command();
         let mut command = Command::new(&self.programs.load_generator);
         command.args(self.row.load.split_whitespace());
         command.arg(format!("--json={}", file.display()));
-        command.arg(format!("--endpoints={}", self.addresses[0].client));
-        command.arg("--").arg(&self.program.path).args(member_flags(0, &self.addresses, folder));
+        command.arg(format!("--endpoints={}", members[0].client_address()));
+        command.arg("--").arg(server.get_program()).args(server.get_args());
         run_successfully(command)?;
         Ok(None)
     }
@@ -136,9 +124,10 @@ impl Run<'_> {
     fn prepare(&self, cluster: &Cluster) -> Result<()> {
         if self.row.server_setup == (ServerSetup::Secure { has_users: true }) {
             for command in ENABLE_USERS {
-                let words =
-                    command.split(' ').chain(self.tls.client_flags.iter().map(String::as_str));
-                cluster.run_etcdctl(&etcdctl(&self.programs.etcd), &words.collect::<Vec<_>>())?;
+                let mut etcdctl = Command::new(self.programs.etcd.path.with_file_name("etcdctl"));
+                etcdctl.args(command.split(' ')).args(&self.tls.client_flags);
+                etcdctl.arg(list_flag("endpoints", cluster, Server::client_address));
+                run_successfully(etcdctl)?;
             }
         }
         for load in self.row.prepare {
@@ -151,8 +140,8 @@ impl Run<'_> {
     fn load(&self, cluster: &Cluster, load: &str, additional: &[String]) -> Result<()> {
         let mut command = Command::new(&self.programs.load_generator);
         command.args(load.split_whitespace()).args(additional).args(&self.tls.client_flags);
-        command.arg(format!("--endpoints={}", cluster.endpoints()));
-        command.arg(format!("--server-pid={}", cluster.pids()));
+        command.arg(list_flag("endpoints", cluster, Server::client_address));
+        command.arg(list_flag("server-pid", cluster, Server::pid));
         run_successfully(command)
     }
 }
@@ -162,7 +151,7 @@ const SLOW_MEMBER: usize = 0;
 
 pub fn run_successfully(mut command: Command) -> Result<()> {
     command.stdin(Stdio::null());
-    let output = command.output().context("starting the load generator")?;
+    let output = command.output().with_context(|| shell::show(&command))?;
     let (text, errors) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "{}: {errors}{text}", shell::show(&command));

@@ -1,7 +1,7 @@
 //! The rows for clusters as people run them: three members with certificates on both ports.
 
-use super::figures::{CPU, Figure, P50, P99};
-use super::rows::{KEYS, ROW, Row, ServerSetup};
+use crate::figures::{CPU, Figure, P50, P99};
+use crate::rows::{KEYS, ROW, Row, ServerSetup};
 use anyhow::{Context as _, Result, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -84,7 +84,7 @@ pub const ENABLE_USERS: [&str; 6] = [
 /// The flags with which members and clients use one certificate. The default has none.
 #[derive(Debug, Default)]
 pub struct Tls {
-    pub member_flags: Vec<String>,
+    pub member_options: process::Options,
     pub client_flags: Vec<String>,
 }
 
@@ -118,12 +118,12 @@ impl Tls {
         };
         let client_flags =
             vec![format!("--cacert={ca}"), format!("--cert={cert}"), format!("--key={key}")];
-        Ok(Self { member_flags: [of_port(""), of_port("peer-")].concat(), client_flags })
-    }
-
-    /// Adds TLS to the flags of a member.
-    pub fn secure(&self, flags: Vec<String>) -> Vec<String> {
-        let scheme = if self.member_flags.is_empty() { "http://" } else { "https://" };
-        flags.iter().chain(&self.member_flags).map(|flag| flag.replace("http://", scheme)).collect()
+        let member_options = process::Options {
+            flags: [of_port(""), of_port("peer-")].concat(),
+            client_schemes: vec!["https"],
+            peer_scheme: "https",
+            ..process::Options::default()
+        };
+        Ok(Self { member_options, client_flags })
     }
 }

@@ -3,7 +3,7 @@
 //! A load is a command line of the load generator, to which the runner adds the duration, rate, endpoints and process
 //! ids. A load with `--total` has no duration, so both servers end with the same amount of data.
 
-use super::figures::{
+use crate::figures::{
     ANON_AFTER, ANON_MAX, BYTES_WRITTEN, CLOSED_LOAD, CORES, CPU, EVENTS, Figure, OPEN_LOAD, P50,
     P99, PEAK, START, SWITCHES, THROUGHPUT, figure,
 };
@@ -23,8 +23,6 @@ pub struct Row {
     pub server_setup: ServerSetup,
     /// For an open load: the rate, as a share of the highest rate that etcd sustains.
     pub rate_share: Option<f64>,
-    /// Whether the load also runs with the empty server.
-    pub with_empty_server: bool,
     /// The main figures, which have targets.
     pub figures: &'static [Figure],
     /// Additional figures, which are omitted if `figures` contains them.
@@ -87,7 +85,6 @@ pub const ROW: Row = Row {
     members: 1,
     server_setup: ServerSetup::Running,
     rate_share: None,
-    with_empty_server: false,
     figures: &[],
     additional_figures: CLOSED_LOAD,
 };
@@ -99,7 +96,6 @@ pub const ROWS: &[Row] = &[
         name: "put",
         title: "put of 256 bytes, 500 clients on 100 connections",
         load: "put --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.35)],
         ..ROW
     },
@@ -109,7 +105,6 @@ pub const ROWS: &[Row] = &[
         title: "compare of the revision, put of 256 bytes or range, 500 clients on 100 connections",
         load: "k8s --lists 0 --leases 0 --no-watch --objects 10000 --val-size 256 \
                --conns 100 --clients 500",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.35)],
         ..ROW
     },
@@ -119,7 +114,6 @@ pub const ROWS: &[Row] = &[
         title: "linearizable range of one of 10,000 keys, 500 clients on 100 connections",
         prepare: &[KEYS],
         load: "range --consistency l --key-space-size 10000 --conns 100 --clients 500",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.4)],
         ..ROW
     },
@@ -129,7 +123,6 @@ pub const ROWS: &[Row] = &[
         title: "serializable range of one of 10,000 keys, 500 clients on 100 connections",
         prepare: &[KEYS],
         load: "range --consistency s --key-space-size 10000 --conns 100 --clients 500",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.5)],
         ..ROW
     },
@@ -139,7 +132,6 @@ pub const ROWS: &[Row] = &[
         title: "lease renewals, each on its own stream like in etcd's benchmark, \
                 500 clients on 100 connections",
         load: "lease-keepalive --conns 100 --clients 500",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.4)],
         ..ROW
     },
@@ -149,7 +141,6 @@ pub const ROWS: &[Row] = &[
         title: "lease renewals on one open stream per client, \
                 500 clients on 100 connections",
         load: "lease-keepalive --stream --conns 100 --clients 500",
-        with_empty_server: true,
         figures: &[CPU.at_most(0.4)],
         ..ROW
     },
@@ -528,7 +519,7 @@ mod tests {
         let started =
             ROWS.iter().filter(|row| matches!(row.server_setup, ServerSetup::StartedByLoad { .. }));
         for row in started {
-            assert!(row.rate_share.is_none() && !row.with_empty_server, "{}", row.name);
+            assert!(row.rate_share.is_none(), "{}", row.name);
         }
     }
 }

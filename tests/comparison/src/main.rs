@@ -13,55 +13,58 @@ mod programs;
 mod results;
 mod rows;
 mod run;
-mod server;
 mod slow;
 mod steal_time;
 mod surroundings;
 mod sustained_rate;
 mod table;
 
-use crate::{root, shell};
 use anyhow::{Result, bail, ensure};
+use clap::Parser;
 use programs::Programs;
 use results::{Key, Results};
 use rows::{ROWS, Row};
-#[cfg(test)]
-pub(crate) use server::Addresses;
+use runner::{root, shell};
 use std::path::PathBuf;
+use std::process::ExitCode;
 
-/// The options of the comparison.
-#[derive(Clone, Debug, clap::Args)]
-pub struct Options {
+/// Compare Quorate with the real etcd
+#[derive(Clone, Debug, Parser)]
+#[command(bin_name = "cargo xtask bench")]
+struct Options {
+    /// A group such as cpu, or a row such as put [default: all rows]
+    name: Option<String>,
     /// Compare Quorate with this program; only etcd is supported
     #[arg(long, value_parser = ["etcd"])]
-    pub beside: Option<String>,
+    beside: String,
     /// Pairs of runs for each row [default: 5; for the surroundings: 1, and 3 after a miss]
-    #[arg(long, requires = "beside")]
-    pub pairs: Option<usize>,
+    #[arg(long)]
+    pairs: Option<usize>,
     /// Duration of the measurement in each run, in seconds
-    #[arg(long, default_value_t = 5, requires = "beside")]
-    pub seconds: u32,
+    #[arg(long, default_value_t = 5)]
+    seconds: u32,
     /// Continue an earlier run with the same programs
-    #[arg(long, requires = "beside")]
-    pub resume: bool,
+    #[arg(long)]
+    resume: bool,
     /// Folder for the results
-    #[arg(long, default_value = "target/beside", requires = "beside")]
-    pub results: PathBuf,
+    #[arg(long, default_value = "target/beside")]
+    results: PathBuf,
     /// Another program instead of Quorate
-    #[arg(long = "ours", requires = "beside")]
-    pub quorate: Option<PathBuf>,
+    #[arg(long = "ours")]
+    quorate: Option<PathBuf>,
     /// Another program instead of etcd
-    #[arg(long = "theirs", requires = "beside")]
-    pub etcd: Option<PathBuf>,
+    #[arg(long = "theirs")]
+    etcd: Option<PathBuf>,
 }
 
 const PAIRS: usize = 5;
 
-/// The number of runs with the empty server.
-const EMPTY_SERVER_RUNS: usize = 3;
+fn main() -> ExitCode {
+    shell::exit_code(run(&Options::parse()))
+}
 
-/// Runs the rows of a group, a single row, or all rows.
-pub fn run(name: Option<&str>, options: &Options) -> Result<()> {
+fn run(options: &Options) -> Result<()> {
+    let name = options.name.as_deref();
     ensure!(
         options.pairs != Some(0) && options.seconds > 0,
         "--pairs and --seconds must be above 0"
@@ -92,7 +95,7 @@ pub fn run(name: Option<&str>, options: &Options) -> Result<()> {
 
 /// Runs the pairs of a row that are not in its results yet.
 fn measure(row: &Row, programs: &Programs, options: &Options) -> Result<Results> {
-    let key = Key::new(programs, options);
+    let key = Key::new(programs, options)?;
     let file = results_file(row.name, options);
     let mut results = Results::load(file, key, options.resume)?;
     if let Some(share) = row.rate_share
@@ -109,12 +112,6 @@ fn measure(row: &Row, programs: &Programs, options: &Options) -> Result<Results>
         results.pairs.push([quorate, etcd]);
         results.save()?;
         eprintln!("{} {}: pair {} of {pairs}", row.group, row.name, results.pairs.len());
-    }
-    let empty_server_runs = if row.with_empty_server { pairs.min(EMPTY_SERVER_RUNS) } else { 0 };
-    while results.empty_server_runs.len() < empty_server_runs {
-        let output = run::once(row, &programs.empty, programs, options.seconds, rate)?;
-        results.empty_server_runs.push(output);
-        results.save()?;
     }
     Ok(results)
 }

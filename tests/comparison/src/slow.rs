@@ -6,6 +6,7 @@
 //! io_uring, whose syncs strace does not see. So strace also records the calls that open files.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use process::Server;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -16,13 +17,8 @@ use std::time::{Duration, Instant};
 /// The delay of a sync in the rows with one slow disk.
 pub const DELAY: Duration = Duration::from_millis(120);
 
-/// The disk of a member whose syncs are delayed.
-#[derive(Clone, Copy, Debug)]
-pub struct SlowDisk<'a> {
-    pub delay: Duration,
-    /// The file to which strace writes the syncs.
-    pub trace: &'a Path,
-}
+/// The output of strace, in the folder of its server.
+const TRACE_FILE: &str = "trace";
 
 const SYNC_CALLS: [&str; 6] = ["fsync", "fdatasync", "sync_file_range", "msync", "syncfs", "sync"];
 
@@ -39,22 +35,20 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the command that runs a program under strace. The program stays a direct child process, with its own process
-/// id.
-pub fn under_strace(program: &Path, SlowDisk { delay, trace }: SlowDisk<'_>) -> Result<Command> {
+/// Lets a server start under strace. It stays a direct child process, with its own process id.
+pub fn delay_syncs(server: &mut Server, delay: Duration) -> Result<()> {
     let strace = Command::new("strace").arg("-V").stdout(Stdio::null()).status();
     ensure!(
         strace.is_ok_and(|status| status.success()),
         "strace is required to simulate a slow disk: run scripts/prepare bench, or install it otherwise"
     );
-    let mut command = Command::new("strace");
-    command.args(["--daemonize", "--follow-forks", "--seccomp-bpf", "-q", "-e", "signal=kill"]);
-    command.arg("-o").arg(trace);
     let syncs = SYNC_CALLS.join(",");
-    command.args(["-e", &format!("trace={syncs},{CHECKED_CALLS},{THREAD_START}")]);
-    command.args(["-e", &format!("inject={syncs}:delay_exit={}", delay.as_micros())]);
-    command.arg(program);
-    Ok(command)
+    server.run_under(&format!(
+        "strace --daemonize --follow-forks --seccomp-bpf -q -e signal=kill -o {TRACE_FILE} \
+         -e trace={syncs},{CHECKED_CALLS},{THREAD_START} -e inject={syncs}:delay_exit={}",
+        delay.as_micros()
+    ));
+    Ok(())
 }
 
 /// The number of delayed syncs, by the name of the system call.
@@ -67,8 +61,15 @@ impl SyncCounts {
     }
 }
 
+/// Kills a server that runs under strace, and returns its syncs.
+pub fn kill(server: &mut Server) -> Result<SyncCounts> {
+    let pid = server.pid().as_raw_pid();
+    server.kill();
+    read(&server.folder().join(TRACE_FILE), pid)
+}
+
 /// Reads the output of strace about a process that has exited.
-pub fn read(trace: &Path, pid: u32) -> Result<SyncCounts> {
+fn read(trace: &Path, pid: i32) -> Result<SyncCounts> {
     let prefix = format!("{pid} ");
     let deadline = Instant::now() + TRACE_TIMEOUT;
     loop {

@@ -4,14 +4,15 @@ mod cells;
 mod measure;
 mod relay;
 
-use super::programs::{Program, Programs};
+use super::programs::Programs;
 use super::results::{self, Key, Results, median};
 use super::{Options, results_file};
-use crate::shell;
 use anyhow::{Context as _, Result, ensure};
 pub use cells::select;
 use cells::{Cell, Load};
 use measure::IS_ELECTED;
+use process::Program;
+use runner::shell;
 use serde_json::Value;
 
 /// The factor by which a rate or a median may be worse than etcd's.
@@ -34,7 +35,7 @@ pub fn run(cells: &[Cell], options: &Options) -> Result<()> {
     let mut missed = 0;
     for cell in cells {
         let file = results_file(&cell.names().join("-"), options);
-        let mut results = Results::load(file, Key::new(&programs, options), options.resume)?;
+        let mut results = Results::load(file, Key::new(&programs, options)?, options.resume)?;
         add_pairs(cell, &mut results, options.pairs.unwrap_or(1), &programs)?;
         if options.pairs.is_none() && !summarize(cell, &results.pairs)?.1.is_empty() {
             add_pairs(cell, &mut results, SUSPECT_PAIRS, &programs)?;

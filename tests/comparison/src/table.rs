@@ -1,8 +1,8 @@
 //! Formats the figures of a row as a table.
 
-use super::results::{self, Rate, Results, median};
-use super::rows::{Row, ServerSetup};
-use super::slow::DELAY;
+use crate::results::{self, Rate, Results, median};
+use crate::rows::{Row, ServerSetup};
+use crate::slow::DELAY;
 use anyhow::Result;
 use std::fmt::Write as _;
 
@@ -44,13 +44,6 @@ pub fn show(row: &Row, results: &Results) -> Result<(String, usize)> {
             write!(text, "  {target}: {}", if is_reached { "reached" } else { "MISSED" })?;
         }
         writeln!(text, "  [{}]", ratio_texts.join(" "))?;
-        if !results.empty_server_runs.is_empty() {
-            let values =
-                results.empty_server_runs.iter().map(|json| results::figure(json, figure.pointer));
-            let values: Vec<f64> = values.collect::<Result<_>>()?;
-            let column = spread(values.into_iter().map(|value| value / figure.unit).collect());
-            writeln!(text, "{:>59}", format!("empty tonic: {column}"))?;
-        }
     }
     for (name, server) in [(quorate, 0), (etcd, 1)] {
         let errors = results.pairs.iter().filter_map(|pair| results::errors(&pair[server]));

@@ -6,10 +6,10 @@
 //! grows during the whole run, and latencies of two runs can differ by a factor of fifty. So this module tries rates
 //! with the open load itself, in steps of a twentieth of the closed throughput, and returns the highest sustained rate.
 
-use super::programs::Programs;
-use super::results::{self, Rate};
-use super::rows::Row;
-use super::run;
+use crate::programs::Programs;
+use crate::results::{self, Rate};
+use crate::rows::Row;
+use crate::run;
 use anyhow::{Result, ensure};
 
 /// The number of runs that measure the closed throughput, and of runs at each rate, of which the majority decides.

@@ -1,6 +1,8 @@
 //! A TCP relay that delays every byte. It knows no protocol, so it burdens both servers equally.
+//!
+//! Unlike the proxies of `tests/process`, it uses threads. Tokio rounds timers up to milliseconds, and the shortest delay is 1 ms.
 
-use crate::comparison::slow::pause_until;
+use crate::slow::pause_until;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;

@@ -1,0 +1,69 @@
+//! The programs that are compared.
+
+use crate::Options;
+use anyhow::{Context as _, Result};
+use process::Program;
+use runner::{root, shell};
+use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::path::{Path, PathBuf};
+
+/// All programs of a comparison.
+#[derive(Clone, Debug)]
+pub struct Programs {
+    pub quorate: Program,
+    pub etcd: Program,
+    pub load_generator: PathBuf,
+}
+
+/// The versions of the real etcd in order of preference. `cargo xtask peers` installs them.
+const ETCD_VERSIONS: [&str; 2] = ["3.7.5", "3.5.1"];
+
+impl Programs {
+    /// Builds Quorate and the load generator, and finds the real etcd.
+    pub fn find(options: &Options) -> Result<Self> {
+        // Two builds, because a single one would enable the features of both packages in their common dependencies.
+        for package in ["quorate", "quorate-benchmark"] {
+            shell::run(shell::cargo(&["build", "--release", "--quiet", "-p", package]))?;
+        }
+        let release = root().join("target/release");
+        let load_generator = release.join("quorate-benchmark");
+        let quorate = options.quorate.clone().unwrap_or_else(|| release.join("quorate"));
+        let etcd = match &options.etcd {
+            Some(path) => path.clone(),
+            None => {
+                let peer = |version| root().join(format!("target/peers/etcd-{version}/etcd"));
+                let path = ETCD_VERSIONS.into_iter().map(peer).find(|path| path.exists());
+                path.context("etcd is not installed: run cargo xtask peers")?
+            }
+        };
+        Ok(Self {
+            quorate: Program::at(&std::path::absolute(quorate)?),
+            etcd: Program::at(&std::path::absolute(etcd)?),
+            load_generator,
+        })
+    }
+
+    /// Returns the programs and the available processors.
+    pub fn heading(&self) -> Result<String> {
+        let mut text = String::new();
+        for program in [&self.quorate, &self.etcd] {
+            let bytes = fs::metadata(&program.path)?.len();
+            let path = program.path.strip_prefix(root()).unwrap_or(&program.path);
+            let (name, hash) = (&program.name, hash(&program.path)?);
+            text += &format!("{name}: {} ({bytes} bytes, {hash})\n", path.display());
+        }
+        let status = fs::read_to_string("/proc/self/status")?;
+        let cpus = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+        let cpus = cpus.map_or("unknown", str::trim);
+        text += &format!("processors of servers and client: {cpus}");
+        Ok(text)
+    }
+}
+
+/// Identifies the build of a program.
+pub fn hash(path: &Path) -> Result<String> {
+    let mut hasher = DefaultHasher::new();
+    fs::read(path).with_context(|| path.display().to_string())?.hash(&mut hasher);
+    Ok(format!("{:016x}", hasher.finish()))
+}
