@@ -3,7 +3,7 @@
 
 use futures_util::future::try_join_all;
 use quorate_process::{
-    Cluster, ConsistencyLoad, MemberFault, Options, Program, subject, wait_for_status,
+    Cluster, ConsistencyLoad, MemberFault, Options, Program, Watchers, subject, wait_for_status,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,5 +100,39 @@ async fn a_pause_below_the_timeout_causes_no_election() {
         leader.resume();
         sleep(Duration::from_millis(200 + rng.below(100))).await;
         assert_eq!(wait_for_status(leader).await.raft_term, term, "pause {pause}");
+    }
+}
+
+/// Without `QUORATE_EARLIER_BIN`, the cluster starts with etcd.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_under_load_loses_no_write_and_no_event() {
+    let earlier = Program::earlier_release().unwrap_or_else(Program::newest_etcd);
+    for size in [3, 5] {
+        let mut cluster = Cluster::start(&vec![earlier.clone(); size], &Options::default());
+        let (load, mut clients) = ConsistencyLoad::start(&cluster.channels());
+        clients.spawn(Arc::clone(&load).probe(cluster.channels()));
+        let watchers = Watchers::start(&load, &cluster.channels());
+        for index in 0..size {
+            // Each version leads each mixture.
+            cluster.transfer_leadership(index).await;
+            load.wait_for_progress().await;
+            let member = &mut cluster.members[index];
+            block_in_place(|| member.stop());
+            member.set_program(&subject());
+            block_in_place(|| member.restart());
+            cluster.transfer_leadership(index).await;
+            let written = load.written();
+            while load.written() < written + 1000 {
+                load.wait_for_progress().await;
+            }
+        }
+        let (written, gap) = (load.written(), load.longest_write_gap());
+        load.end(clients).await;
+        watchers.end().await;
+        cluster.equal_hashes().await;
+        figures::note(
+            &format!("upgrade-{size}"),
+            format!("{written} writes; longest pause {gap:.0?}"),
+        );
     }
 }
