@@ -114,7 +114,7 @@ pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
         let ages = shared
             .times
             .notes()
-            .without_long_pauses(millis(period / 10), crate::times::unix_millis());
+            .with_shortened_pauses(millis(period / 10), crate::times::unix_millis());
         compactor.recall(|age| ages.revision_before(-millis(age)));
     }
     loop {

@@ -106,22 +106,18 @@ impl Notes {
         self.0.last().map_or(0, |note| note.revision)
     }
 
-    /// Returns notes whose times count back from 0, which is the last write before `now`. A longer pause than `pause_max`
-    /// counts as none, because a correction of the clock looks the same.
-    pub(crate) fn without_long_pauses(&self, pause_max: i64, now: i64) -> Self {
+    /// Returns notes whose times count back from 0, which is `now`. A pause counts for at most `pause_max`, because a
+    /// correction of the clock looks the same.
+    pub(crate) fn with_shortened_pauses(&self, pause_max: i64, now: i64) -> Self {
         let count = self
             .0
             .iter()
             .rposition(|note| !note.is_late && note.time <= now)
             .map_or(0, |last| last + 1);
-        let (mut notes, mut age, mut later) = (self.0[..count].to_vec(), 0, None);
+        let (mut notes, mut age, mut later) = (self.0[..count].to_vec(), 0_i64, now);
         for note in notes.iter_mut().rev() {
-            age += later
-                .replace(note.time)
-                .map(|later| later - note.time)
-                .filter(|pause| *pause <= pause_max)
-                .unwrap_or(0);
-            note.time = -age;
+            age = age.saturating_add(later.saturating_sub(note.time).min(pause_max));
+            (later, note.time) = (note.time, -age);
         }
         Self(notes)
     }
@@ -173,7 +169,7 @@ mod tests {
         own.add(Note { revision: 4, time: 20 * MINUTE, is_late: true });
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (None, None));
         assert_eq!(own.revision_before(6 * MINUTE), Some(2));
-        assert_eq!(own.without_long_pauses(HOUR, i64::MAX).revision_before(0), Some(2));
+        assert_eq!(own.with_shortened_pauses(HOUR, i64::MAX).revision_before(0), Some(2));
         own.merge(&peer.encode_after(0), 4);
         assert_eq!((own.revision_at(6 * MINUTE), own.time_of(3)), (Some(3), Some(5 * MINUTE)));
         assert_eq!((own.revision_at(-1), own.time_of(1), own.time_of(5)), (None, None, None));
@@ -236,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_clock_adds_nothing_to_an_age() {
+    fn a_jump_of_the_clock_adds_little_to_an_age() {
         let times = [1, 2, 3, 9000, 9001].map(|seconds| seconds * SECOND);
         let notes = Notes(
             (1..)
@@ -244,10 +240,19 @@ mod tests {
                 .map(|(revision, time)| Note { revision, time, is_late: false })
                 .collect(),
         );
-        let ages = notes.without_long_pauses(MINUTE, i64::MAX);
+        let ages = notes.with_shortened_pauses(MINUTE, 9001 * SECOND);
         assert_eq!(
-            [1, 2, 3, 4].map(|seconds| ages.revision_before(-seconds * SECOND)),
+            [1, 62, 63, 64].map(|seconds| ages.revision_before(-seconds * SECOND)),
             [Some(4), Some(2), Some(1), None]
+        );
+    }
+
+    #[test]
+    fn revisions_grow_old_even_if_all_pauses_are_long() {
+        let hourly = notes(&Vec::from_iter((2..=12).map(|revision| (revision, 60 * revision))));
+        assert_eq!(
+            hourly.with_shortened_pauses(MINUTE, 13 * HOUR).revision_before(-10 * MINUTE),
+            Some(3)
         );
     }
 }
