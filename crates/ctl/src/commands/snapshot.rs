@@ -28,13 +28,23 @@ use vfs::Fs as _;
 /// The length of the hash at the end of an image, in bytes.
 const HASH_LEN: usize = 32;
 
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
     let file = path(super::one_argument(call, "snapshot save expects one argument <filename>")?);
-    save_as(call, &file).await
+    save_as(call, &file).await.map(drop)
+}
+
+/// The state of the member that has sent a snapshot.
+#[derive(PartialEq, Eq)]
+enum Source {
+    Ordinary,
+    /// Its data can be older than earlier backups.
+    Leaderless,
 }
 
 /// Saves the data of a member to `file`. Fails unless there is exactly one endpoint.
-async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
+async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
     let config = call.prepare_config()?;
     let endpoints = call.endpoints()?;
     if endpoints.len() != 1 {
@@ -44,6 +54,9 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
         return Err(Exit::interrupted(text));
     }
     let client = call.connect_prepared(config).await.map_err(|exit| exit.with_code(5))?;
+    // The download reports a member that does not respond.
+    let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await;
+    let leaderless = status.ok().and_then(Result::ok).filter(|status| status.leader == 0);
     let mut part = file.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
@@ -78,7 +91,14 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     let version = renamed?;
     let version_line =
         if version.is_empty() { version } else { format!("Server version {version}\n") };
-    call.io.print(format!("Snapshot saved at {name}\n{version_line}"))
+    call.io.print(format!("Snapshot saved at {name}\n{version_line}"))?;
+    let Some(status) = leaderless else { return Ok(Source::Ordinary) };
+    call.io.print_error(&format!(
+        "Warning: this member has no leader, and its data ends at revision {}. Other members can have newer data: compare \
+         them with `endpoint status -w json`",
+        status.header.unwrap_or_default().revision
+    ));
+    Ok(Source::Leaderless)
 }
 
 /// Waits for `timeout`, or forever if it is `None`.

@@ -1,7 +1,7 @@
 //! `snapshot rotate`: saves a backup to a new file in a folder, and deletes the oldest backups. Scheduled jobs use it in
 //! containers, which have no shell.
 
-use super::save_as;
+use super::{Source, save_as};
 use crate::command::{Call, path};
 use crate::commands::one_argument;
 use crate::exit::Exit;
@@ -30,7 +30,9 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
     // With this order, the backup that is completed last always remains.
     let surplus = surplus_backups(&folder, &new, keep);
-    save_as(call, &folder.join(&new)).await?;
+    if save_as(call, &folder.join(&new)).await? == Source::Leaderless {
+        return call.io.print("Deleted no backup, because earlier ones can have newer data\n");
+    }
     let failed = |error: io::Error| {
         let why = io_error_text(&error);
         Exit::error(format!("could not delete old backups in {} ({why})", folder.display()))
@@ -207,6 +209,28 @@ mod tests {
             "",
         );
         assert_eq!((unused.exists(), used.exists()), (false, true));
+    }
+
+    #[test]
+    fn the_backup_of_a_member_without_a_leader_replaces_no_other() {
+        for (leader, backups) in [(0, 2), (7, 1)] {
+            let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
+            fs::write(folder.path().join("2026-01-01T000000Z.db"), "").unwrap();
+            let status = api::etcdserverpb::StatusResponse { leader, ..Default::default() };
+            test_server.server.queue_outcome(
+                "Status",
+                Outcome::Respond(vec![prost::Message::encode_to_vec(&status)]),
+            );
+            test_server.server.queue_outcome("Snapshot", snapshot());
+            let ended = test_server
+                .run(&["snapshot", "rotate", folder.path().to_str().unwrap(), "--keep=1"], "");
+            assert_eq!(
+                (ended.code, ended.errors.contains("has no leader")),
+                (0, leader == 0),
+                "{ended:?}"
+            );
+            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), backups);
+        }
     }
 
     #[test]
