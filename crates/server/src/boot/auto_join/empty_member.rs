@@ -74,7 +74,7 @@ impl EmptyMember {
     }
 
     /// Responds to the request on a connection to the peer port, and closes the connection. Requests for other paths
-    /// receive no response, as from a member that does not run.
+    /// receive no response, as from a member that does not run. The caller limits the number of connections.
     pub fn respond(self, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
             serve_one_request(incoming, |request| self.response(request)).await;

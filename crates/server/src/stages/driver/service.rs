@@ -15,7 +15,7 @@ pub(super) struct Service {
     contact_due: u64,
     /// The highest commit index that a leader has reported.
     committed: u64,
-    /// The last tick at which the member had applied all that was committed, or applied anything.
+    /// The last tick at which the member knew that it had applied all that was committed, or applied anything.
     applied_at: u64,
     /// The ticks of the first and the last heartbeat in a row whose leader served.
     leader_served: Option<(u64, u64)>,
