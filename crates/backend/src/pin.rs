@@ -9,7 +9,7 @@ use crate::footer::Footer;
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, StoreFile};
 use crate::shared::{Shared, Slot, UnwrittenFrame};
-use crate::{KeyValue, Liveness, RevisionKey, record};
+use crate::{KeyValue, Liveness, Location, RevisionKey, record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -126,6 +126,14 @@ impl Pin {
             remaining = remaining.saturating_sub(frame.bytes.len() as u64);
         }
         Ok(false)
+    }
+
+    /// Returns a scan that omits the files before the one with `location`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scan_from_file_of(&self, location: Location) -> PinScan {
+        let file = self.files.partition_point(|(file, _)| file.name.last < location.segment);
+        PinScan { file, ..PinScan::default() }
     }
 
     /// Passes the key and the length of the value of each live revision to `visit`, in ascending order. Reads only the

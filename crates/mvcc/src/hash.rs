@@ -21,7 +21,7 @@
 
 use crate::Result;
 use crate::index::{Index, KeyRange};
-use backend::{Liveness, Pin, PinScan, Revision, RevisionKey};
+use backend::{Liveness, Locator, Pin, PinScan, Revision, RevisionKey};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
@@ -52,6 +52,8 @@ pub(crate) struct Parameters {
 limits::limit! {
     /// Keys that one step of a hash reads from the index. With more, writes wait for longer than a millisecond.
     pub(crate) const HASH_STEP_KEYS: usize = 1000, random_min 1;
+    /// Bytes of kept records that are read at once. They should fit into the processor's cache.
+    const KEPT_READ_BYTES: usize = 256 << 10, random_min 1;
 }
 
 /// From this average size on, the work for each record hardly counts, so a step reads twice as much.
@@ -113,7 +115,7 @@ struct Runs {
 }
 
 /// Merges the runs in ascending order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Merge {
     all: Vec<Revision>,
     /// For each run: its next revision, the index of this revision in `all`, and the end of the run.
@@ -135,13 +137,43 @@ impl HashJob {
         }
     }
 
-    /// Computes the whole hash at once.
-    pub(crate) fn run(mut self, liveness: &dyn Liveness) -> Result<KeyHash> {
+    /// Computes the whole hash at once. `locator` must find the records of the pin.
+    pub(crate) fn run(mut self, locator: &Locator, liveness: &dyn Liveness) -> Result<KeyHash> {
+        self.hash_kept_records(locator)?;
         loop {
             if let Some(hash) = self.step(u64::MAX, Some(liveness))? {
                 return Ok(hash);
             }
         }
+    }
+
+    /// Reads the kept records by their locations, because most of their neighbours are replaced in a busy store. Does
+    /// nothing if there are none.
+    fn hash_kept_records(&mut self, locator: &Locator) -> Result<()> {
+        let Parameters { compact_revision, revision, .. } = self.parameters;
+        let mut kept = Vec::new();
+        let _ = self.index.visit(KeyRange::From(b""), 0, |_, history| {
+            let item = history.at(revision).filter(|item| item.main() <= compact_revision);
+            kept.extend(item.map(|item| (item.revision(), item.location())));
+            ControlFlow::Continue(())
+        });
+        kept.sort_unstable_by_key(|(revision, _)| *revision);
+        let Some(&(_, last)) = kept.last() else { return Ok(()) };
+        let records = locator.find(kept.iter().map(|(_, location)| *location).collect())?;
+        let (mut next, mut bytes) = (0, 0);
+        for end in 1..=kept.len() {
+            bytes += records.value_len(end - 1);
+            if bytes >= KEPT_READ_BYTES.get() || end == kept.len() {
+                bytes = 0;
+                records.read(next..end, |value| {
+                    let key = RevisionKey::new(kept[next].0, false);
+                    self.hash = with_record(self.hash, key.as_bytes(), value);
+                    next += 1;
+                })?;
+            }
+        }
+        self.stage = Stage::Scan(self.pin.scan_from_file_of(last), Merge::default());
+        Ok(())
     }
 
     /// Reads some keys of the index, or about `bytes` of records. Returns the hash after the last step. Without
@@ -174,8 +206,7 @@ impl HashJob {
                     }
                     (records, record_bytes) = (records + 1, record_bytes + value.len());
                     if is_included(record, compact_revision, kept) {
-                        *hash = crc32c::crc32c_append(*hash, key);
-                        *hash = crc32c::crc32c_append(*hash, value);
+                        *hash = with_record(*hash, key, value);
                     }
                     Ok(())
                 });
@@ -256,6 +287,10 @@ impl Merge {
         }
         false
     }
+}
+
+fn with_record(hash: u32, key: &[u8], value: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value)
 }
 
 /// Returns true if a record up to the revision of the hash is included. Must be called in the order of revisions.

@@ -149,7 +149,7 @@ impl View {
                 return Err(Error::FutureRev);
             }
             let revision = if revision == 0 { state.revision } else { revision };
-            let pin = state.reader.pin();
+            let (pin, locator) = (state.reader.pin(), state.reader.locator());
             if self.views.state().compact_revision != compact_revision {
                 // The pin keeps records readable only from the moment at which it was created. A compaction was
                 // published after `state`, so the store's compactor may have removed records before that moment.
@@ -158,7 +158,7 @@ impl View {
             }
             let parameters = Parameters { compact_revision, revision, by_compaction: false };
             return HashJob::new(state.index.clone(), pin, parameters)
-                .run(&LiveRevisions { state });
+                .run(&locator, &LiveRevisions { state });
         }
     }
 

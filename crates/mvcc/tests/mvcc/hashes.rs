@@ -1,4 +1,4 @@
-//! Hashes of keys that were deleted after a compaction.
+//! Hashes of keys that were deleted or replaced after a compaction.
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
 use crate::common::Member;
@@ -66,4 +66,26 @@ fn a_compaction_reads_its_records_once_and_no_later_ones() {
         disk.recorded().into_iter().filter(|access| access.operation == vfs::Operation::Read);
     let read: usize = reads.map(|access| access.bytes).sum();
     assert!((2_000_000..2_500_000).contains(&read), "{read} bytes");
+}
+
+#[test]
+fn a_requested_hash_reads_few_replaced_records() {
+    let disk = MemFs::new();
+    let options = backend::Options { segment_bytes: 200_000, ..backend::Options::default() };
+    let (mut member, mut model) = (Member::open_with(&disk, options), Model::default());
+    let mut put = |member: &mut Member, key: usize, value: &str| {
+        let (key, revision) = (key.to_string(), Revision { main: model.revision + 1, sub: 0 });
+        member.put(&key, value);
+        model.put(revision, key.as_bytes(), value.as_bytes(), 0);
+    };
+    (0..200).for_each(|key| put(&mut member, key, &"v".repeat(15_000)));
+    member.compact(201).unwrap();
+    member.finish_compaction();
+    (0..200).filter(|key| key % 10 != 9).for_each(|key| put(&mut member, key, "new"));
+    member.shrink();
+    disk.record();
+    let found = member.views.latest().hash_by_revision(0).unwrap().hash;
+    assert_eq!(found, model.hash(201, model.revision, false));
+    let read: usize = disk.recorded().iter().map(|access| access.bytes).sum();
+    assert!(read < 1_000_000, "{read} of 3,000,000 bytes");
 }
