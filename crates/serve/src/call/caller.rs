@@ -159,12 +159,14 @@ impl Caller {
         let Self { needs_leader, moves_renewals, .. } = *self;
         Box::pin(async move {
             let cut_off = async {
-                // A member that gets no entries may still reach its leader, so a new stream has time for its first renewals.
-                if server.has_leader() {
-                    tokio::time::sleep(server.config().election_timeout()).await;
+                // With a leader, renewals may still succeed: see `renewal_overdue`.
+                loop {
+                    server.cut_off().await;
+                    tokio::time::sleep(sending_on::PAUSE).await;
+                    if !server.has_leader() {
+                        break;
+                    }
                 }
-                server.cut_off().await;
-                tokio::time::sleep(sending_on::PAUSE).await;
                 connection.sent_on.notify_one();
             };
             tokio::select! {
@@ -176,6 +178,16 @@ impl Caller {
                 () = server.leader_lost(), if needs_leader => api::Error::NoLeader,
             }
         })
+    }
+
+    /// Returns the error that moves a stream whose renewal gets no response at a member that is cut off. A stream whose
+    /// renewals succeed must stay, because the next member may not serve at all.
+    pub(crate) async fn renewal_overdue(&self, server: &Server) -> api::Error {
+        let due = tokio::time::Instant::now() + server.config().election_timeout();
+        server.cut_off().await;
+        tokio::time::sleep_until(due).await;
+        self.connection.sent_on.notify_one();
+        api::Error::TimeoutDueToConnectionLost
     }
 
     /// Records in the audit log that a watcher was created, or was rejected with `error`.

@@ -248,7 +248,12 @@ impl StreamMethod for KeepAlive {
     ) -> Result<(), Status> {
         let ids: Vec<i64> = requests.into_iter().map(|request| request.id).collect();
         let respond = |response| sink.send(CallResponse::KeepAlive(response));
-        renew_all(&self.server, &self.caller, &ids, respond).await
+        let Self { server, caller, .. } = self;
+        tokio::select! {
+            biased;
+            result = renew_all(server, caller, &ids, respond) => result,
+            error = caller.renewal_overdue(server), if caller.moves_renewals => Err(error.into()),
+        }
     }
 
     fn receive_failures(&self) -> &Counter {

@@ -1,8 +1,9 @@
 //! A member that runs, but cannot serve. `cargo xtask long bad-machine` has more faults, and etcd's Go client.
 
 use crate::http::client::send_request;
-use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::lease_client::LeaseClient;
+use api::etcdserverpb::{LeaseKeepAliveRequest, PutRequest};
 use api::healthpb::HealthCheckRequest;
 use api::healthpb::health_check_response::ServingStatus;
 use api::healthpb::health_client::HealthClient;
@@ -82,24 +83,41 @@ async fn renew(url: String, lease: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_distant_member_that_gets_no_entries_still_forwards_renewals() {
+async fn a_member_that_gets_no_entries_keeps_renewals_until_they_fail() {
     let cluster = Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
     let leader = cluster.leader().await;
     let bad = (leader + 1) % 3;
     cluster.proxy(bad).set_fault(Fault::DropLargePackets);
-    cluster.proxy(leader).set_rules(&[
-        Rule {
-            from: None,
-            request: Some(RequestKind::Other),
-            fault: Fault::Delay(Duration::from_millis(150)),
-        },
-        Rule { from: Some(cluster.id(bad)), request: None, fault: Fault::DropLargePackets },
-    ]);
+    let delay_renewals = |delay| {
+        cluster.proxy(leader).set_rules(&[
+            Rule { from: None, request: Some(RequestKind::Other), fault: Fault::Delay(delay) },
+            Rule { from: Some(cluster.id(bad)), request: None, fault: Fault::DropLargePackets },
+        ]);
+    };
+    delay_renewals(Duration::from_millis(150));
     let client = crate::rejoin::client(&cluster.members[leader..=leader]);
     let lease = client.grant(60).await.unwrap().id;
     client.put("key", vec![0; 30_000]).await.unwrap();
     wait_for_readiness(&cluster.members[bad], ServingStatus::NotServing).await;
-    renew(format!("http://{}", cluster.members[bad].client_address()), lease).await;
+
+    let url = format!("http://{}", cluster.members[bad].client_address());
+    let endpoint = Endpoint::new(url).unwrap().user_agent(api::REPEATS_CALLS).unwrap();
+    let (requests, mut queue) = tokio::sync::mpsc::channel(1);
+    let stream = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
+    let send = || requests.try_send(LeaseKeepAliveRequest { id: lease }).unwrap();
+    send();
+    let mut leases = LeaseClient::new(endpoint.connect_lazy());
+    let mut responses = leases.lease_keep_alive(stream).await.unwrap().into_inner();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 60);
+    // Longer than an election timeout.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    send();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl, 60);
+
+    delay_renewals(TIMEOUT);
+    send();
+    let error = responses.message().await.unwrap_err();
+    assert_eq!(error.message(), api::Error::TimeoutDueToConnectionLost.to_string());
 }
 
 /// Returns a URL that passes connections to the members in turn, and the number of these connections.
