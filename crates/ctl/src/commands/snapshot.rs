@@ -28,7 +28,7 @@ use vfs::Fs as _;
 /// The length of the hash at the end of an image, in bytes.
 const HASH_LEN: usize = 32;
 
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
     let file = path(super::one_argument(call, "snapshot save expects one argument <filename>")?);
@@ -38,9 +38,10 @@ pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
 /// The state of the member that has sent a snapshot.
 #[derive(PartialEq, Eq)]
 enum Source {
-    Ordinary,
+    /// It had all acknowledged writes.
+    Current,
     /// Its data can be older than earlier backups.
-    Leaderless,
+    Unconfirmed,
 }
 
 /// Saves the data of a member to `file`. Fails unless there is exactly one endpoint.
@@ -54,9 +55,8 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
         return Err(Exit::interrupted(text));
     }
     let client = call.connect_prepared(config).await.map_err(|exit| exit.with_code(5))?;
-    // The download reports a member that does not respond.
-    let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await;
-    let leaderless = status.ok().and_then(Result::ok).filter(|status| status.leader == 0);
+    // After a linearizable read, the member has all acknowledged writes. No rule of `limit` applies to this key.
+    let read = tokio::time::timeout(READ_TIMEOUT, client.get("health")).await;
     let mut part = file.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
@@ -92,13 +92,14 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
     let version_line =
         if version.is_empty() { version } else { format!("Server version {version}\n") };
     call.io.print(format!("Snapshot saved at {name}\n{version_line}"))?;
-    let Some(status) = leaderless else { return Ok(Source::Ordinary) };
-    call.io.print_error(&format!(
-        "Warning: this member has no leader, and its data ends at revision {}. Other members can have newer data: compare \
-         them with `endpoint status -w json`",
-        status.header.unwrap_or_default().revision
-    ));
-    Ok(Source::Leaderless)
+    if matches!(read, Ok(Ok(_))) {
+        return Ok(Source::Current);
+    }
+    call.io.print_error(
+        "Warning: this member did not serve a linearizable read, so other members can have newer data. Compare their \
+         revisions with `endpoint status -w json`",
+    );
+    Ok(Source::Unconfirmed)
 }
 
 /// Waits for `timeout`, or forever if it is `None`.

@@ -30,7 +30,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
     // With this order, the backup that is completed last always remains.
     let surplus = surplus_backups(&folder, &new, keep);
-    if save_as(call, &folder.join(&new)).await? == Source::Leaderless {
+    if save_as(call, &folder.join(&new)).await? == Source::Unconfirmed {
         return call.io.print("Deleted no backup, because earlier ones can have newer data\n");
     }
     let failed = |error: io::Error| {
@@ -212,21 +212,19 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_of_a_member_without_a_leader_replaces_no_other() {
-        for (leader, backups) in [(0, 2), (7, 1)] {
+    fn a_backup_that_may_be_old_replaces_no_other() {
+        for (read_fails, backups) in [(true, 2), (false, 1)] {
             let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
             fs::write(folder.path().join("2026-01-01T000000Z.db"), "").unwrap();
-            let status = api::etcdserverpb::StatusResponse { leader, ..Default::default() };
-            test_server.server.queue_outcome(
-                "Status",
-                Outcome::Respond(vec![prost::Message::encode_to_vec(&status)]),
-            );
+            if read_fails {
+                test_server.server.queue_outcome("Range", Outcome::Ignore);
+            }
             test_server.server.queue_outcome("Snapshot", snapshot());
             let ended = test_server
                 .run(&["snapshot", "rotate", folder.path().to_str().unwrap(), "--keep=1"], "");
             assert_eq!(
-                (ended.code, ended.errors.contains("has no leader")),
-                (0, leader == 0),
+                (ended.code, ended.errors.contains("can have newer data")),
+                (0, read_fails),
                 "{ended:?}"
             );
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), backups);
