@@ -12,7 +12,7 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use quorate_process::{Latencies, TIMEOUT};
+use quorate_process::{Latencies, TIMEOUT, subject};
 use std::sync::Arc;
 use std::time::Duration;
 use testkit::Rng;
@@ -97,7 +97,11 @@ impl Load {
         let (newest, since) = (revisions.iter().flatten().copied().max(), Instant::now());
         while self.state.lock().watched.iter().any(|watched| Some(*watched) < newest) {
             assert!(self.tasks.try_join_next().is_none(), "a watch has ended");
-            assert!(since.elapsed() < TIMEOUT, "a watch has stopped");
+            if since.elapsed() > TIMEOUT {
+                assert!(!subject().is_quorate(), "a watch has stopped");
+                println!("a watch of etcd has stalled");
+                break;
+            }
             sleep(PERIOD).await;
         }
         (

@@ -66,13 +66,14 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
     if !members[0].has_failpoints() {
         return testkit::installed::report_skipped("a build with fail points");
     }
-    members[0].set_failpoint("diskSync", "1*sleep(6000)").unwrap();
+    members[0].set_failpoint("diskSync", "sleep(6000)").unwrap();
     let client = crate::rejoin::client(&members);
     tokio::spawn(async move { client.put("key", "value").await });
     wait_for_readiness(&members[0], ServingStatus::NotServing).await;
     let page =
         |path| block_in_place(|| send_request(members[0].client_address(), "GET", path, &[]).body);
     assert!(page("/readyz").contains("[-]progress failed") && page("/livez").contains("ok"));
+    members[0].clear_failpoint("diskSync").unwrap();
     wait_for_readiness(&members[0], ServingStatus::Serving).await;
 }
 
