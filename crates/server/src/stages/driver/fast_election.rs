@@ -38,8 +38,8 @@ pub(super) struct FastElection {
     loss: Option<Loss>,
     /// The last term whose leader has returned. Its port may be closed by a firewall, so this no longer counts.
     false_alarm_term: u64,
-    /// True if a peer became inactive in the last tick.
-    has_lost_peer: bool,
+    /// The peers that became inactive within half an election timeout, each with its tick.
+    lost_peers: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +59,7 @@ impl FastElection {
     /// A voter is silent from its vote until the first heartbeat, which takes long if another one has a slow disk.
     pub(super) fn won(&mut self, peers: &mut PeerActivity) {
         peers.restart(self.ticks);
-        self.has_lost_peer = false;
+        self.lost_peers.clear();
     }
 
     /// Advances raft's clock, and acts on the silence of the leader or of its followers.
@@ -75,13 +75,17 @@ impl FastElection {
         if self.should_tick_raft(raw, is_writing) {
             raw.tick();
         }
+        let earliest = self.ticks.saturating_sub(u64::from(raw.election_ticks()) / 2);
+        self.lost_peers.retain(|(id, tick)| *tick >= earliest && !peers.is_active(*id));
         // The first tick can follow a message at once, so a full timeout needs one more tick.
         let is_lost = match raw.basic_status().soft_state.lead {
             NONE => leader != NONE,
-            _ if leader == self.id => self.has_lost_peer && !self.hears_majority(raw, peers),
+            _ if leader == self.id => {
+                !self.lost_peers.is_empty() && self.has_lost_majority_at_once(raw)
+            }
             _ => raw.ticks_without_leader() > raw.election_ticks(),
         };
-        self.has_lost_peer = peers.take_inactive(self.ticks).count() > 0;
+        self.lost_peers.extend(peers.take_inactive(self.ticks).map(|id| (id, self.ticks)));
         if is_lost {
             self.give_up(raw, leader);
         }
@@ -91,10 +95,11 @@ impl FastElection {
         }
     }
 
-    fn hears_majority(&self, raw: &Node, peers: &PeerActivity) -> bool {
+    /// Peers that fall silent together indicate a fault of this leader, and can elect another one. Otherwise, an early
+    /// resignation would only lengthen the outage, so raft's own check decides.
+    fn has_lost_majority_at_once(&self, raw: &Node) -> bool {
         let voters = raw.status().config.voters.ids();
-        voters.iter().filter(|id| **id == self.id || peers.is_active(**id)).count()
-            > voters.len() / 2
+        self.lost_peers.iter().filter(|(id, _)| voters.contains(id)).count() > voters.len() / 2
     }
 
     /// Members of etcd before 3.6 ignore the message. Later ones forget the leader, and so can vote.

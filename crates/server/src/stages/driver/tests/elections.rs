@@ -68,3 +68,20 @@ fn a_leader_without_a_majority_makes_its_followers_campaign() {
     );
     assert!(!driver.raft_state().leads);
 }
+
+#[test]
+fn a_leader_outlasts_a_short_silence_of_its_last_follower() {
+    let mut driver = follower_of_third();
+    sent(&mut driver, Input::PeerExited(3));
+    for kind in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp] {
+        sent(&mut driver, from_rival(kind, 3, 0));
+    }
+    // Raft checks the quorum at every tenth tick.
+    for tick in 1..60 {
+        if !(23..38).contains(&tick) {
+            sent(&mut driver, from_rival(MessageType::MsgHeartbeatResp, 3, 0));
+        }
+        sent(&mut driver, Input::Tick);
+        assert!(driver.raft_state().leads, "{tick}");
+    }
+}
