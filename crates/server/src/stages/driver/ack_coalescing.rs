@@ -27,7 +27,7 @@ pub(super) struct AckCoalescing {
     delayable_index: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,
-    /// The term of the last append, if it came from etcd.
+    /// The term of the last append or heartbeat, if it came from etcd.
     etcd_term: Option<u64>,
     /// While that leader probes: the ticks until the next response to a heartbeat.
     silent_ticks: Option<u32>,
@@ -36,7 +36,8 @@ pub(super) struct AckCoalescing {
 
 impl AckCoalescing {
     pub(super) fn new(election_ticks: u32) -> Self {
-        Self { election_ticks, ..Self::default() }
+        // A leader probes a member that starts.
+        Self { election_ticks, silent_ticks: Some(0), ..Self::default() }
     }
 
     /// Records a received message. `committed` is the commit index before the message.
@@ -46,12 +47,14 @@ impl AckCoalescing {
         committed: u64,
         is_from_etcd: bool,
     ) {
+        if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) {
+            self.etcd_term = message.term.filter(|_| is_from_etcd);
+        }
         if message.r#type() == MessageType::MsgApp {
             let has_new_commit = message.entries.is_empty() && message.commit() > committed;
             self.delayable_index = has_new_commit.then(|| message.index());
             let bytes: usize = message.entries.iter().map(|entry| entry.data().len()).sum();
             let catches_up = message.index() < message.commit() && bytes > PROBE_BYTES_MAX;
-            self.etcd_term = message.term.filter(|_| is_from_etcd);
             self.silent_ticks = catches_up.then_some(u32::MAX).or(self.silent_ticks);
         }
     }

@@ -491,6 +491,7 @@ fn a_follower_causes_few_copies_of_a_large_probe_from_etcd() {
         sent.iter().any(|message| message.r#type() == MessageType::MsgHeartbeatResp)
     };
     assert!(responds(&mut driver));
+    assert!(!responds(&mut driver), "the first probe after a start can match the log");
     let after_gap =
         Message { index: Some(9), log_term: Some(2), ..from_leader(MessageType::MsgApp) };
     assert!(settle(&mut driver, Input::Step(Box::new(after_gap)))[0].reject());
