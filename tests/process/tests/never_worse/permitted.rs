@@ -20,8 +20,10 @@ pub const PERMITTED: &[Permitted] = &[
         reason: "a stop does not wait for streams",
         applies: |scenario, finding| {
             finding.measure == "lost locks"
-                && finding.client == "one endpoint"
-                && scenario.has(&[Kind::Stop])
+                && scenario.faults.iter().any(|fault| {
+                    fault.kind == Kind::Stop
+                        && (finding.client == "one endpoint" || fault.role == Role::Everyone)
+                })
         },
     },
     Permitted {
