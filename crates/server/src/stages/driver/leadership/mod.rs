@@ -365,16 +365,16 @@ impl Leadership {
 }
 
 /// Slow disks are no such evidence, because a follower reports an entry before it writes it. Neither is a follower that receives
-/// a snapshot: the next leader would have to start that again.
+/// a snapshot: the next leader would have to start that again. One follower with the entries shows that this leader can send them.
 fn undelivered(state: RaftState, others: &[Candidate]) -> Option<u64> {
     let reporting = others.iter().filter(|other| other.standing.is_some());
     let majority = others.len().div_ceil(2) + 1;
     let is_supplied =
-        |other: &&Candidate| other.received > state.committed || other.receives_snapshot;
+        |other: &Candidate| other.received > state.committed || other.receives_snapshot;
     (state.last_index > state.committed
         && reporting.clone().count() >= majority
-        && 1 + reporting.clone().filter(is_supplied).count() < majority)
-        .then(|| reporting.fold(state.committed, |sum, other| sum.wrapping_add(other.received)))
+        && !reporting.clone().any(is_supplied))
+    .then(|| reporting.fold(state.committed, |sum, other| sum.wrapping_add(other.received)))
 }
 
 fn time_on_thin_link(facts: &Facts<'_>, last_index: u64) -> Duration {
@@ -382,4 +382,24 @@ fn time_on_thin_link(facts: &Facts<'_>, last_index: u64) -> Duration {
     let sent = entries.iter().filter(|entry| entry.index() <= last_index);
     let bytes: u64 = sent.map(|entry| entry.data().len() as u64).sum();
     Duration::from_millis(bytes * 1000 / THIN_LINK_BYTES_PER_SECOND)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_that_supplies_one_of_four_followers_is_not_at_fault() {
+        let state = RaftState { committed: 7, last_index: 8, ..RaftState::default() };
+        let follower = |received| Candidate {
+            id: 2,
+            replicates: true,
+            matched: 7,
+            received,
+            receives_snapshot: false,
+            standing: Some(Standing::default()),
+        };
+        assert!(undelivered(state, &[7, 7, 7, 7].map(follower)).is_some());
+        assert!(undelivered(state, &[7, 7, 8, 7].map(follower)).is_none());
+    }
 }
