@@ -180,8 +180,8 @@ impl Caller {
         })
     }
 
-    /// Returns the error that moves a stream whose renewal gets no response at a member that is cut off. A stream whose
-    /// renewals succeed must stay, because the next member may not serve at all.
+    /// Waits until this member is cut off and an election timeout has passed. The error makes the client try another member.
+    /// Call it only while a renewal waits, because the next member may not serve at all.
     pub(crate) async fn renewal_overdue(&self, server: &Server) -> api::Error {
         let due = tokio::time::Instant::now() + server.config().election_timeout();
         server.cut_off().await;
