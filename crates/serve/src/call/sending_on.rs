@@ -5,7 +5,8 @@
 //! known to repeat. Such a call waits before it starts, so it has no effect.
 //!
 //! The Go client gives up after 100 attempts, and does not say which one it sends. So a member recognizes a call that returns by
-//! its key and its deadline, and lets it wait twice as long each time. A mistake only lengthens a wait.
+//! its key and its deadline, and lets it wait twice as long each time. A call cannot return while it still waits, so equal
+//! calls at the same time count once. A mistake only lengthens a wait.
 
 use crate::call::connection::Connection;
 use crate::methods::{Load, Method};
@@ -41,8 +42,8 @@ const DISMISSAL_BURST: u32 = 100;
 #[derive(Debug)]
 pub(crate) struct SendingOn {
     began: Instant,
-    /// The number of attempts, by the hash of the call.
-    attempts: Mutex<HashMap<u64, u32>>,
+    /// The start and the pause of the latest attempt, by the hash of the call.
+    attempts: Mutex<HashMap<u64, (Instant, Duration)>>,
     /// The time at which a whole burst of dismissals is possible again.
     rested_at: Mutex<Instant>,
 }
@@ -65,14 +66,17 @@ impl SendingOn {
         let call = attempts
             .hasher()
             .hash_one((key, deadline / timeout.map_or(NO_DEADLINE_MILLIS, |_| DEADLINE_MILLIS)));
-        let earlier = attempts.get(&call).copied().unwrap_or_default();
+        let pause = match attempts.get(&call).copied() {
+            Some((began, pause)) if began.elapsed() < pause => return pause,
+            Some((_, pause)) => pause * 2,
+            None if timeout.is_some_and(|timeout| timeout <= SHORT_TIMEOUT) => return PAUSE,
+            None => PAUSE,
+        };
         if attempts.len() >= CALLS_MAX {
             attempts.clear();
         }
-        if earlier > 0 || timeout.is_none_or(|timeout| timeout > SHORT_TIMEOUT) {
-            attempts.insert(call, earlier.saturating_add(1));
-        }
-        PAUSE * 2_u32.saturating_pow(earlier)
+        attempts.insert(call, (Instant::now(), pause));
+        pause
     }
 
     /// Waits until a new connection should end, so that a balancer can choose another member for its client.
@@ -195,6 +199,20 @@ mod tests {
                     "{count} members, {seconds:?} s"
                 );
                 sleep(pause.min(Duration::from_millis(10_500))).await;
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn equal_calls_at_the_same_time_wait_like_a_single_call() {
+        for timeout in [None, Some(Duration::from_secs(60))] {
+            let (quiet, busy, began) = (SendingOn::new(), SendingOn::new(), Instant::now());
+            for _ in 0..6 {
+                let timeout = timeout.map(|timeout| timeout - began.elapsed());
+                let client = RepeatingClient::Go { timeout };
+                let pause = quiet.pause(client, b"key");
+                assert_eq!([(); 20].map(|()| busy.pause(client, b"key")), [pause; 20]);
+                sleep(pause).await;
             }
         }
     }
