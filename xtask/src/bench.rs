@@ -4,14 +4,12 @@ use crate::shell;
 use anyhow::{Result, ensure};
 
 /// The name of each benchmark, with its package.
-const BENCHES: [(&str, &str); 8] = [
+const BENCHES: [(&str, &str); 6] = [
     ("commits", "quorate-raft"),
     ("append", "quorate-wal"),
-    ("store", "quorate-beside-lmdb"),
     ("compact", "quorate-backend"),
     ("image", "quorate-bolt"),
     ("puts", "quorate-raftexample"),
-    ("auth", "quorate-process"),
     ("gateway", "quorate-process"),
 ];
 

@@ -5,8 +5,8 @@
 //! it is set again. So a renewal costs one hash lookup, and the timer is set about once per time to live, however often
 //! the lease is renewed. Timers of revoked leases stay in the heap until they fire, or make up more than half of it.
 //!
-//! A hierarchical timer wheel would set a timer in constant time. But the heap's logarithmic cost is small
-//! (`benches/expiry.rs`), it supports times to live from 2 seconds to 285 years, and it returns the timers in order.
+//! A hierarchical timer wheel would set a timer in constant time. But the heap's logarithmic cost is small,
+//! it supports times to live from 2 seconds to 285 years, and it returns the timers in order.
 //!
 //! Renewals are not in the log, so a new leader gives a lease its full time again, unless the log has a checkpoint with
 //! the lease's remaining time. The sign of a checkpoint's `remaining_ttl` shows its kind, and 0 removes a checkpoint:

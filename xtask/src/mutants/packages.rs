@@ -6,11 +6,10 @@ use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 
 /// Packages that do not test Quorate's behaviour, or that build their own programs.
-const SKIPPED: [&str; 8] = [
+const SKIPPED: [&str; 7] = [
     "xtask",
     "embedding",
     "quorate-features",
-    "quorate-beside-lmdb",
     "quorate-budget",
     "quorate-embedded",
     "quorate-fencing",

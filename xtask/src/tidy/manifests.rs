@@ -6,7 +6,7 @@ use super::{File, Violation};
 const INHERITED: [&str; 5] = ["version", "edition", "rust-version", "license", "publish"];
 
 /// Packages with their own lint settings, for a library with `unsafe` in its interface.
-const OWN_LINTS: [&str; 2] = ["tests/beside-lmdb/Cargo.toml", "tests/fuzz/Cargo.toml"];
+const OWN_LINTS: [&str; 1] = ["tests/fuzz/Cargo.toml"];
 
 pub(super) fn check(file: &File) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -557,7 +557,7 @@ fn check_history(view: &View, model: &Model, random: &mut Rng) {
 static TOTALS: [AtomicU64; 7] = [const { AtomicU64::new(0) }; 7];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: testkit::quick::count(2000), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::scale::count(2000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_operations_equal_a_model(

@@ -182,7 +182,7 @@ fn readers_see_complete_transactions_during_compactions() {
         let mut random = Rng::new(1);
         let started = Instant::now();
         let is_overdue = |txns: i64| txns >= TXNS_MAX && started.elapsed() > testkit::TIMEOUT;
-        let txns_min = i64::from(testkit::quick::count(TXNS));
+        let txns_min = i64::from(testkit::scale::count(TXNS));
         let is_done = |txns, compactions| {
             txns >= txns_min && (is_overdue(txns) || (compactions > 0 && shared.is_enough()))
         };
