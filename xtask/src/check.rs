@@ -1,25 +1,55 @@
 //! `check`: all checks for a change, fastest first. It changes no files; `fix` does.
 
+mod linters;
+mod rust;
+
+use crate::installed::Installed;
 use crate::{api, root, shell, tidy};
 use anyhow::{Context as _, Result};
 use std::fs;
 use std::process::Command;
+use std::time::Instant;
+
+/// The database that cargo-deny downloads.
+const ADVISORIES: &str = "https://github.com/RustSec/advisory-db";
 
 /// Runs the checks, and the tests if `tests` is set. Stops at the first failure.
 pub fn run(tests: bool) -> Result<()> {
-    shell::run(shell::cargo(&["fmt", "--all", "--check"]))?;
-    tidy::run()?;
-    console_scripts()?;
-    api::run(false, None)?;
-    clippy(&["--workspace", "--all-targets", "--features=xtask/tools"])?;
-    // Only the crates that these features change are compiled again.
-    clippy(&["--workspace", "--features", "quorate/heap-profiles", "--bin", "quorate"])?;
-    // A program of another project does not have the features that our tests enable.
-    shell::run(shell::cargo(&["check", "--package=embedding"]))?;
-    let mut doc = shell::cargo(&["doc", "--workspace", "--no-deps"]);
-    doc.env("RUSTDOCFLAGS", "-D warnings");
-    shell::run(doc)?;
-    if tests { runner::run(&["--all".to_owned()]) } else { Ok(()) }
+    let tools = step("installation of linters", || Installed::prepare("linters"))?;
+    let deny = |args: &[&str]| shell::run(tools.command("cargo-deny", args));
+    step("shell", || linters::shell_scripts(&tools))?;
+    step("Python", || linters::python(&tools))?;
+    step("Go", linters::go)?;
+    step("licences and sources", || deny(&["check", "licenses", "sources"]))?;
+    if are_advisories_reachable()? {
+        step("advisories", || deny(&["check", "advisories"]))?;
+    } else {
+        println!("check: advisories: SKIPPED, because {ADVISORIES} is unreachable");
+    }
+    step("public items", || api::run(false, None))?;
+    step("rustfmt", || shell::run(shell::cargo(&["fmt", "--all", "--check"])))?;
+    step("rules of the repository", tidy::run)?;
+    step("JavaScript", console_scripts)?;
+    step("clippy with tests", rust::clippy_with_tests)?;
+    step("clippy with default features", rust::clippy_with_default_features)?;
+    step("rustdoc", rust::rustdoc)?;
+    if tests { step("tests", || runner::run(&["--all".to_owned()])) } else { Ok(()) }
+}
+
+/// Runs a step, and prints its result and duration.
+fn step<T>(name: &str, run: impl FnOnce() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
+    let result = run();
+    let verdict = if result.is_ok() { "passed" } else { "FAILED" };
+    println!("check: {name}: {verdict} in {:.1} s", started.elapsed().as_secs_f64());
+    result
+}
+
+/// Tests the connection separately, because cargo-deny has the same exit status for a failed download and a finding.
+fn are_advisories_reachable() -> Result<bool> {
+    let curl = Installed::prepare("curl")?;
+    let request = curl.command("curl", &["--head", "--fail", "--max-time", "5", ADVISORIES]);
+    Ok(shell::read(request).is_ok())
 }
 
 /// Runs ESLint and TypeScript's checker on the scripts of the console. First installs the versions of the lock file in
@@ -49,10 +79,4 @@ fn console_scripts() -> Result<()> {
     eslint.arg("--config").arg(tools.join("eslint.config.js")).arg("static");
     shell::run(eslint)?;
     shell::run(tool("tsc"))
-}
-
-fn clippy(arguments: &[&str]) -> Result<()> {
-    let mut clippy = shell::cargo(&["clippy"]);
-    clippy.args(arguments).args(["--", "-D", "warnings"]);
-    shell::run(clippy)
 }

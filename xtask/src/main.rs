@@ -18,7 +18,7 @@ mod coverage;
 mod examples;
 mod fix;
 mod fuzz;
-mod long;
+mod installed;
 #[cfg(feature = "tools")]
 mod mutants;
 #[cfg(feature = "tools")]
@@ -29,6 +29,7 @@ mod release;
 mod tidy;
 #[cfg(feature = "tools")]
 mod tools;
+mod verify;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Develop, check and measure Quorate")]
@@ -69,6 +70,8 @@ enum Command {
     },
     /// Check the rules of the repository that no compiler checks
     Tidy,
+    /// Check a release: all tests at their full sizes, simulators, planted bugs and packages
+    Verify(verify::Options),
     /// List the tests that take too long for `./test`, or run one of them
     Long {
         /// Name of the test, such as kill
@@ -76,12 +79,6 @@ enum Command {
         /// Run even if there are uncommitted changes
         #[arg(long)]
         dirty: bool,
-    },
-    /// The former name of `long`
-    #[command(hide = true)]
-    Evidence {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
     },
     /// Run all benchmarks, or one of them; or compare Quorate with the real etcd
     Bench {
@@ -120,8 +117,12 @@ enum Command {
     },
     /// Change the code in small ways, and list the changes that no test notices
     Mutants(Unparsed),
-    /// Run the tests, and list the code that they rarely or never execute
-    Coverage(coverage::Options),
+    /// Run tests, and report the lines that they and their servers execute
+    Coverage {
+        /// Arguments of ./test; without any, the short tier runs
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Run a fuzzer that searches for input that breaks a parser
     Fuzz {
         /// The target; tests/fuzz/src/lib.rs lists all targets
@@ -157,12 +158,8 @@ fn run(command: Command) -> Result<()> {
         Command::Peers => peers::run(),
         Command::Protoc { args } => protoc::run(&args),
         Command::Tidy => tidy::run(),
-        Command::Long { name: None, .. } => {
-            long::list();
-            Ok(())
-        }
-        Command::Long { name: Some(name), dirty } => long::run(&name, dirty),
-        Command::Evidence { args } => long::print_new_name(&args),
+        Command::Verify(options) => verify::run(&options),
+        Command::Long { name, dirty } => verify::run_long(name.as_deref(), dirty),
         Command::Picture => chart::run(),
         Command::Api { write, earlier } => api::run(write, earlier.as_deref()),
         Command::Outside => examples::run(),
@@ -173,7 +170,7 @@ fn run(command: Command) -> Result<()> {
             shell::run(cluster)
         }
         Command::Budget { write } => budget::run(write),
-        Command::Coverage(options) => coverage::run(&options),
+        Command::Coverage { args } => coverage::run(&args),
         Command::Fuzz { target, distill: true, .. } => fuzz::distill(&target),
         Command::Fuzz { target, seconds, distill: false } => fuzz::run(&target, seconds),
         Command::Bench { args } => bench::run(&args),

@@ -1,42 +1,40 @@
 //! Code that tests rarely reach, according to `cargo xtask coverage`. Mutants in this code are tried first.
 
 use super::listing::Mutant;
-use crate::root;
-use std::collections::HashMap;
+use crate::{coverage, root};
+use std::collections::{HashMap, HashSet};
 use std::fs;
-use std::ops::RangeInclusive;
+use std::path::PathBuf;
 
-/// The path of the list, from the root. A line has the file, the first line, the last line and the count, separated by
-/// tabs.
-const LIST: &str = "target/coverage/regions.tsv";
+/// A line with a lower execution count is rare.
+const COVERED_COUNT: u64 = 10;
 
-/// Lines that run rarely or never, by file.
+/// Lines that run rarely or never, by the absolute path of their file.
 #[derive(Debug, Default)]
-pub struct Rare(HashMap<String, Vec<RangeInclusive<usize>>>);
+pub struct Rare(HashMap<PathBuf, HashSet<usize>>);
 
 impl Rare {
-    /// Reads the list. If it does not exist, no line is rare.
+    /// Reads the last report. If it does not exist, no line is rare.
     pub fn read() -> Self {
-        Self::parse(&fs::read_to_string(root().join(LIST)).unwrap_or_default())
+        Self::parse(&fs::read_to_string(root().join(coverage::LINE_COUNTS)).unwrap_or_default())
     }
 
+    /// Parses LCOV, in which `SF:<path>` is followed by `DA:<line>,<count>` for each line with code.
     fn parse(text: &str) -> Self {
-        let mut rare = Self::default();
-        for line in text.lines() {
-            let mut parts = line.split('\t');
-            let file = parts.next().unwrap_or_default();
-            let mut number = || parts.next().and_then(|number| number.parse().ok());
-            if let (Some(first), Some(last)) = (number(), number()) {
-                rare.0.entry(file.to_owned()).or_default().push(first..=last);
-            }
-        }
-        rare
+        let rare_line = |line: &str| {
+            let (number, count) = line.strip_prefix("DA:")?.split_once(',')?;
+            (count.parse::<u64>().ok()? < COVERED_COUNT).then_some(number.parse::<usize>().ok()?)
+        };
+        let files = text.split("\nend_of_record").filter_map(|record| {
+            let file = record.lines().find_map(|line| line.strip_prefix("SF:"))?;
+            Some((root().join(file), record.lines().filter_map(rare_line).collect()))
+        });
+        Self(files.collect())
     }
 
-    /// Returns true if a mutant is on a listed line.
+    /// Returns true if a mutant is on a rare line.
     pub fn contains(&self, mutant: &Mutant) -> bool {
-        let lines = self.0.get(&mutant.file);
-        lines.is_some_and(|lines| lines.iter().any(|lines| lines.contains(&mutant.start.0)))
+        self.0.get(&root().join(&mutant.file)).is_some_and(|lines| lines.contains(&mutant.start.0))
     }
 }
 
@@ -47,8 +45,10 @@ mod tests {
 
     #[test]
     fn mutants_on_listed_lines_are_rare() {
-        let rare =
-            Rare::parse("file\tfirst\tlast\tcount\na.rs\t3\t5\t0\nb.rs\t9\t9\t7\na.rs\t8\t8\t1\n");
+        let rare = Rare::parse(&format!(
+            "SF:b.rs\nDA:9,7\nend_of_record\nSF:{}\nDA:3,0\nDA:5,9\nDA:6,10\nDA:8,1\nend_of_record\n",
+            root().join("a.rs").display()
+        ));
         let contains = |file: &str, line| {
             rare.contains(&Mutant {
                 number: 0,

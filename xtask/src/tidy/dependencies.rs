@@ -1,15 +1,12 @@
-//! Checks the dependencies of the crates: the layers of ARCHITECTURE.md, licences and sources.
+//! Checks that the dependencies of the crates follow the layers of ARCHITECTURE.md.
 //!
-//! A crate can only depend on crates in lower layers. Dependencies for tests can also include the test kit. Every
-//! external crate must have a permitted licence and come from the public registry. Some crates must have a single
-//! version, as their types are part of the interfaces between Quorate's crates.
+//! A crate can only depend on crates in lower layers. Dependencies for tests can also include the test kit. Some
+//! libraries must have a single version. `deny.toml` has the rules for licences and sources.
 
 use super::Violation;
 use crate::shell;
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::iter::Peekable;
-use std::str::SplitWhitespace;
 
 /// The layer of each crate. These crates cannot depend on a crate that is missing here.
 const LAYERS: &[(&str, u32)] = &[
@@ -63,22 +60,6 @@ const FOR_TESTS: [&str; 3] = ["quorate-fake-server", "quorate-schedules", "quora
 const BANNED_IN_RAFT: [&str; 8] =
     ["tokio", "rustix", "nix", "crossbeam-channel", "rand", "mio", "hyper", "parking_lot"];
 
-/// The permitted licences. Of an expression with alternatives, one must be permitted.
-const LICENCES: [&str; 12] = [
-    "CDLA-Permissive-2.0",
-    "MIT",
-    "Apache-2.0",
-    "BSD-2-Clause",
-    "BSD-3-Clause",
-    "ISC",
-    "Unicode-3.0",
-    "Zlib",
-    "0BSD",
-    "Unlicense",
-    "MIT-0",
-    "NCSA",
-];
-
 /// Crates that must have a single version, as their types are part of the interfaces between Quorate's crates.
 const SINGLE_VERSION: [&str; 4] = ["prost", "bytes", "hyper", "thiserror"];
 
@@ -99,19 +80,6 @@ pub(super) fn check() -> Result<Vec<Violation>> {
                     forbidden(name, to, is_internal, for_tests)
                         .map(|rule| violation(package, rule)),
                 );
-            }
-        } else {
-            let source = package["source"].as_str().unwrap_or_default();
-            if !source.starts_with("registry+") {
-                found
-                    .push(violation(package, format!("{name} must come from the public registry")));
-            }
-            let licence = package["license"].as_str().unwrap_or_default();
-            if !is_permitted(licence) {
-                found.push(violation(
-                    package,
-                    format!("{name} has the licence {licence:?}: replace it"),
-                ));
             }
         }
     }
@@ -155,49 +123,6 @@ fn forbidden(from: &str, to: &str, is_internal: bool, for_tests: bool) -> Option
     Some(format!("{from} must not use {to}: crates can only use lower layers"))
 }
 
-/// Returns true if the permitted licences satisfy an SPDX expression. `AND` binds more tightly than `OR`, and `/` is an
-/// old spelling of `OR`. A malformed expression is not permitted.
-fn is_permitted(expression: &str) -> bool {
-    let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
-    let mut words = spaced.split_whitespace().peekable();
-    evaluate_or(&mut words) == Some(true) && words.next().is_none()
-}
-
-/// The remaining words and parentheses of a licence expression.
-type Words<'a> = Peekable<SplitWhitespace<'a>>;
-
-/// Reads alternatives, and returns whether one of them is permitted, or `None` if they are malformed.
-fn evaluate_or(words: &mut Words<'_>) -> Option<bool> {
-    let mut permitted = evaluate_and(words)?;
-    while words.next_if_eq(&"OR").is_some() {
-        permitted |= evaluate_and(words)?;
-    }
-    Some(permitted)
-}
-
-/// Like [`evaluate_or`], for operands that must all be permitted.
-fn evaluate_and(words: &mut Words<'_>) -> Option<bool> {
-    let mut permitted = evaluate_operand(words)?;
-    while words.next_if_eq(&"AND").is_some() {
-        permitted &= evaluate_operand(words)?;
-    }
-    Some(permitted)
-}
-
-/// Like [`evaluate_or`], for one licence or an expression in parentheses.
-fn evaluate_operand(words: &mut Words<'_>) -> Option<bool> {
-    let word = words.next()?;
-    if word == "(" {
-        let permitted = evaluate_or(words)?;
-        return words.next_if_eq(&")").map(|_| permitted);
-    }
-    // An exception only grants further rights.
-    if words.next_if_eq(&"WITH").is_some() {
-        words.next()?;
-    }
-    Some(LICENCES.contains(&word))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,40 +139,5 @@ mod tests {
         assert!(forbidden("quorate-wal", "quorate-peer", true, true).is_some());
         assert!(forbidden("quorate-raft", "tokio", false, false).is_some());
         assert!(forbidden("quorate-peer", "tokio", false, false).is_none());
-    }
-
-    #[test]
-    fn one_alternative_of_a_licence_must_be_permitted() {
-        for permitted in
-            ["MIT", "MIT OR Apache-2.0", "MIT/GPL-3.0", "(MIT OR GPL-2.0) AND Unicode-3.0"]
-        {
-            assert!(is_permitted(permitted), "{permitted}");
-        }
-        for bad in ["", "GPL-3.0", "MIT AND GPL-3.0"] {
-            assert!(!is_permitted(bad), "{bad}");
-        }
-    }
-
-    #[test]
-    fn parentheses_group_licences() {
-        for permitted in [
-            "(MIT OR Apache-2.0) AND Unicode-3.0",
-            "ISC AND (Apache-2.0 OR ISC) AND MIT AND (Apache-2.0 OR ISC OR MIT-0)",
-            "Apache-2.0 WITH LLVM-exception OR GPL-3.0",
-            "Apache-2.0 / MIT",
-            "MIT OR Apache-2.0 AND GPL-3.0",
-            "((GPL-3.0 OR MIT) AND ISC) OR GPL-2.0",
-        ] {
-            assert!(is_permitted(permitted), "{permitted}");
-        }
-        for bad in [
-            "(MIT OR Apache-2.0) AND GPL-3.0",
-            "GPL-3.0 AND (MIT OR Apache-2.0)",
-            "(MIT",
-            "MIT) AND GPL-3.0",
-            "MIT OR",
-        ] {
-            assert!(!is_permitted(bad), "{bad}");
-        }
     }
 }

@@ -3,7 +3,7 @@
 //! A rule is a function that returns the violations in a text. Its tests contain a deliberate violation. No rule
 //! changes the checkout. A unit test runs all rules too, so that `cargo test` fails for a checkout with violations.
 
-use crate::{codegen, coverage, root};
+use crate::{codegen, root};
 use anyhow::{Result, bail};
 use std::fmt;
 use std::fs;
@@ -17,7 +17,6 @@ mod flags;
 mod manifests;
 mod module_order;
 mod planted;
-mod shared_state;
 mod sources;
 
 /// A violation of a rule.
@@ -87,7 +86,6 @@ fn violations() -> Result<Vec<Violation>> {
     found.extend(sources::orphans(&files));
     found.extend(manifests::unused_tests(&files));
     found.extend(cycles::check(&files));
-    found.extend(shared_state::check(&files));
     found.extend(documents::check_architecture(&files));
     found.extend(documents::check_log_lines(&files));
     found.extend(documents::check_chart());
@@ -97,9 +95,6 @@ fn violations() -> Result<Vec<Violation>> {
     if let Err(error) = codegen::check() {
         let path = "crates/raftpb/src/generated".into();
         found.push(Violation { path, line: 0, rule: format!("{error:#}") });
-    }
-    if let Err(error) = coverage::check() {
-        found.push(Violation { path: coverage::LIST.into(), line: 0, rule: format!("{error:#}") });
     }
     Ok(found)
 }

@@ -1,20 +1,17 @@
-//! Checks .rs files: their first comment, their length, forbidden words, the purity of raft, and undeclared modules.
+//! Checks .rs files: their first comment, their length, ignored tests, the purity of raft, and undeclared modules.
 
 use super::{File, Violation};
 
 /// Files that can be longer than `LINES_SOFT_MAX`, with the permitted number of lines. The list must not grow.
 const LONG: [(&str, usize); 0] = [];
 
-/// The length above which a file needs an entry in `LONG`.
+/// The length above which a file needs an entry in `LONG`. Inline tests do not count.
 const LINES_SOFT_MAX: usize = 600;
 /// The maximum length, even with an entry.
 const LINES_MAX: usize = 1000;
 
 // Split into two parts, so that this file does not violate its own rules.
-const BANNED: [(&str, &str); 2] = [
-    (concat!("#[", "ignore"), "a test must run: repair or delete it"),
-    (concat!("thread::", "sleep"), "wait for an event or a deadline instead"),
-];
+const IGNORE: &str = concat!("#[", "ignore");
 
 /// Names that raft must not use. It receives ticks, seeds and the storage as arguments.
 const IMPURE: [&str; 11] = [
@@ -37,7 +34,7 @@ pub(super) fn check(file: &File) -> Vec<Violation> {
     }
     let mut found = missing_module_docs(file);
     found.extend(length(file, &LONG));
-    found.extend(banned(file));
+    found.extend(ignored_tests(file));
     if file.path.starts_with("crates/raft/src/") && !file.path.ends_with("tests.rs") {
         found.extend(impure(file));
     }
@@ -52,7 +49,7 @@ fn missing_module_docs(file: &File) -> Vec<Violation> {
 }
 
 fn length(file: &File, long: &[(&str, usize)]) -> Vec<Violation> {
-    let lines = file.text.lines().count();
+    let lines = lines_without_tests(&file.text);
     let allowed = long.iter().find(|(path, _)| *path == file.path).map(|(_, lines)| *lines);
     let rule = match allowed {
         _ if lines > LINES_MAX => {
@@ -70,16 +67,25 @@ fn length(file: &File, long: &[(&str, usize)]) -> Vec<Violation> {
     vec![file.at(lines, rule)]
 }
 
-fn banned(file: &File) -> Vec<Violation> {
-    let mut found = Vec::new();
-    for (number, line) in file.text.lines().enumerate() {
-        for (word, correction) in BANNED {
-            if code(line).contains(word) {
-                found.push(file.at(number + 1, format!("`{word}`: {correction}")));
-            }
+/// Counts the lines outside of inline test modules, in a file that rustfmt has formatted.
+fn lines_without_tests(text: &str) -> usize {
+    let mut lines = text.lines();
+    let mut count = 0;
+    while let Some(line) = lines.next() {
+        let is_for_tests = line == "#[cfg(test)]" || line.starts_with("#[cfg(all(test,");
+        let item = lines.clone().find(|line| !line.starts_with("#[")).unwrap_or_default();
+        if is_for_tests && has_word(item, "mod") && item.ends_with('{') {
+            lines.find(|line| *line == "}");
+        } else {
+            count += 1;
         }
     }
-    found
+    count
+}
+
+fn ignored_tests(file: &File) -> Vec<Violation> {
+    let lines = file.text.lines().enumerate().filter(|(_, line)| code(line).contains(IGNORE));
+    lines.map(|(number, _)| file.at(number + 1, "a test must run: repair or delete it")).collect()
 }
 
 /// Checks the code up to the tests, which are at the end of a file.
@@ -167,11 +173,17 @@ mod tests {
     }
 
     #[test]
-    fn banned_words_are_found_in_code_only() {
-        let (attribute, call) = (BANNED[0].0, BANNED[1].0);
-        let text =
-            format!("//! x\n    {attribute}]\n// {call}\nf(\"http://a\"); {call}(1); // y\n");
-        let found = banned(&file("a.rs", &text));
+    fn inline_tests_do_not_count_as_length() {
+        let tests = "#[cfg(test)]\nmod tests {\n    fn a() {\n    }\n}\n";
+        assert!(length(&file("a.rs", &("\n".repeat(600) + tests)), &[]).is_empty());
+        assert_eq!(lines_without_tests(&format!("{tests}fn b() {{\n}}\n")), 2);
+        assert_eq!(lines_without_tests("#[cfg(test)]\nmod tests;\nmod b {\n}\n"), 4);
+    }
+
+    #[test]
+    fn ignored_tests_are_found_in_code_only() {
+        let text = format!("//! x\n    {IGNORE}]\n// {IGNORE}]\nf(\"http://a\"); {IGNORE}] // y\n");
+        let found = ignored_tests(&file("a.rs", &text));
         assert_eq!(found.iter().map(|violation| violation.line).collect::<Vec<_>>(), [2, 4]);
     }
 

@@ -292,7 +292,8 @@ fn the_main_site_leads_and_the_other_site_needs_a_recovery_without_it() {
     let deadline = Instant::now() + 3 * TIMEOUT;
     while !main.iter().any(Node::is_leader) {
         assert!(Instant::now() < deadline, "the main site does not lead");
-        std::thread::park_timeout(Duration::from_millis(500));
+        #[expect(clippy::disallowed_methods, reason = "no event reports the new leader")]
+        std::thread::sleep(Duration::from_millis(500));
     }
     remote.stop();
     main[0].retry(WRITE);

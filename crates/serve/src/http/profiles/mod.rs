@@ -152,7 +152,8 @@ mod tests {
         assert!(Recording::begin().is_none(), "a rejected request does not end the recording");
     }
 
-    #[cfg(not(feature = "heap-profiles"))]
+    // `cargo xtask check` lints the tests only with this feature.
+    #[cfg(any(clippy, not(feature = "heap-profiles")))]
     #[tokio::test]
     async fn a_heap_profile_needs_the_feature_heap_profiles() {
         let (status, text) = error_of("heap").await;
