@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
     grafana_dashboard: "1"
 data:
   quorate.json: |
@@ -511,9 +511,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 data:
   initial-cluster: "quorate-0=https://quorate-0.quorate-peers.default.svc:2380,quorate-1=https://quorate-1.quorate-peers.default.svc:2380,quorate-2=https://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -526,9 +526,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -547,9 +547,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -570,9 +570,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -601,11 +601,11 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
   annotations:
-    checksum/pod: "ff478d34041d17f8624e7a70b6e06cc094f1f2e669ac651c7f359da3372dfba2"
+    checksum/pod: "24eedd734aee8b28e705e7f3ceeef4eee6505dc9691de706c3ae405b4cda1695"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -651,7 +651,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "localhost/quorate:v0.1.0"
+          image: "localhost/quorate:v0.2.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -774,14 +774,14 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: quorate-bind-claim-897322
+  name: quorate-bind-claim-2fd523
   namespace: default
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   template:
     metadata:
@@ -803,7 +803,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quoratectl
-          image: "localhost/quorate:v0.1.0"
+          image: "localhost/quorate:v0.2.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -858,9 +858,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   schedule: "0 */6 * * *"
   concurrencyPolicy: Forbid
@@ -888,7 +888,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: quoratectl
-              image: "localhost/quorate:v0.1.0"
+              image: "localhost/quorate:v0.2.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
@@ -946,9 +946,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   isCA: true
   commonName: quorate-ca
@@ -971,9 +971,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   secretName: quorate-tls
   usages: [digital signature, key encipherment, server auth, client auth]
@@ -1001,9 +1001,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   selfSigned: {}
 ---
@@ -1016,9 +1016,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   ca:
     secretName: quorate-ca
@@ -1033,9 +1033,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
     release: prometheus
 spec:
   groups:
@@ -1391,9 +1391,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
     release: prometheus
 spec:
   selector:

@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -32,9 +32,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 data:
   initial-cluster: "quorate-0=http://quorate-0.quorate-peers.default.svc:2380,quorate-1=http://quorate-1.quorate-peers.default.svc:2380,quorate-2=http://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -48,9 +48,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -71,9 +71,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -102,11 +102,11 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.1.0"
+    helm.sh/chart: "quorate-0.2.0"
   annotations:
-    checksum/pod: "879cc38d8a6da435f7466f1dd912fe256f41231cdfcfafd05944c5fff0884ae4"
+    checksum/pod: "65abb3be03f9c0bda6c937b6806f2af17ee4f443043bc71bb8753cbd65a02206"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -152,7 +152,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "localhost/quorate:v0.1.0"
+          image: "localhost/quorate:v0.2.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -13,9 +13,15 @@ use tokio::signal::unix::SignalKind;
 /// The text that is shown instead of a version of Go. Compat: the log and `--version` keep etcd's field for it.
 pub const GO_VERSION: &str = "none, this is Rust";
 
-/// Returns the text that is shown where etcd shows its git commit: the name and the version of Quorate.
+/// Returns the text that is shown where etcd shows its git commit: the release of Quorate, and its commit if known.
+///
+/// Only the build of the packages sets the variable, so a commit alone does not change any other build.
 pub fn git_sha() -> String {
-    format!("quorate {}", api::version::QUORATE_VERSION)
+    let release = api::version::QUORATE_VERSION;
+    match option_env!("QUORATE_COMMIT") {
+        None | Some("") => format!("quorate {release}"),
+        Some(commit) => format!("quorate {release} ({commit})"),
+    }
 }
 
 /// Converts Rust's name of an operating system to Go's.

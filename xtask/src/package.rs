@@ -64,9 +64,11 @@ impl Files {
     pub fn create(home: &Path, platform: Platform, program: &Path) -> Result<Self> {
         // New files have the same permissions on every machine.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-        let included_packages = included_packages(&platform.target())?;
-        let quorate = included_packages.first().context("the package quorate is missing")?;
-        let version = quorate["version"].as_str().context("the version is not a string")?;
+        let mut included_packages = included_packages(&platform.target())?;
+        // The release is not the version of the crate.
+        let version = platform.reported_version(program, "Git SHA: quorate ")?;
+        let quorate = included_packages.first_mut().context("the package quorate is missing")?;
+        quorate["version"] = version.as_str().into();
         let folder = home.join(format!("quorate-v{version}-linux-{}", platform.arch));
         create_tree(&folder, platform, program)?;
         let libc = platform::is_static(program)?.then(|| platform.libc_version()).transpose()?;
@@ -76,7 +78,7 @@ impl Files {
         fs::write(folder.join(LICENCES), libc_notice + &licences(&included_packages)?)?;
         shell::run(permissions_command(&folder)?)?;
         image::add_files(&folder, &root().join("packaging"))?;
-        Ok(Self { platform, version: version.to_owned(), time: commit_time()?, folder })
+        Ok(Self { platform, version, time: commit_time()?, folder })
     }
 
     /// Returns the name of the archive without its extension.
@@ -119,6 +121,10 @@ impl Files {
 pub const SBOM: &str = "share/doc/quorate/sbom.cdx.json";
 pub const LICENCES: &str = "share/doc/quorate/licences.txt";
 
+/// The paths of the pages that a user needs for an upgrade.
+pub const CHANGELOG: &str = "share/doc/quorate/CHANGELOG.md";
+pub const UPGRADING: &str = "share/doc/quorate/upgrading.md";
+
 fn commit_time() -> Result<String> {
     shell::read(shell::command("git", &["log", "-1", "--format=%ct"]))
 }
@@ -144,6 +150,8 @@ fn create_tree(tree: &Path, platform: Platform, program: &Path) -> Result<()> {
     for (from, to) in [
         ("LICENSE", "LICENSE"),
         ("packaging/README.md", "README.md"),
+        ("CHANGELOG.md", CHANGELOG),
+        ("docs/upgrading.md", UPGRADING),
         ("packaging/quorate.service", "lib/systemd/system/quorate.service"),
         ("packaging/monitoring/alerts.yaml", "share/quorate/monitoring/alerts.yaml"),
         ("packaging/monitoring/dashboard.json", "share/quorate/monitoring/dashboard.json"),
@@ -152,7 +160,6 @@ fn create_tree(tree: &Path, platform: Platform, program: &Path) -> Result<()> {
         fs::create_dir_all(to.parent().context("the path has no parent directory")?)?;
         fs::copy(root().join(from), to)?;
     }
-    fs::create_dir_all(tree.join("share/doc/quorate"))?;
     Ok(())
 }
 

@@ -57,12 +57,8 @@ fn write_checksums(out: &Path) -> Result<()> {
 /// Writes the archive that replaces etcd's under Quorate's version, and under the version that the server reports.
 /// Kubespray derives the folder from one version, and restarts the members if `etcd --version` reports another.
 fn etcd_archives(files: &Files, out: &Path) -> Result<[PathBuf; 2]> {
-    let mut command = files.platform.command(&files.folder.join("etcd"));
-    command.arg("--version");
-    let output = shell::read(command)?;
-    let reported = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
-    let reported = reported.context("`etcd --version` reports no version")?;
-    Ok([etcd_archive(files, out, &files.version)?, etcd_archive(files, out, reported)?])
+    let reported = files.platform.reported_version(&files.folder.join("etcd"), "etcd Version: ")?;
+    Ok([etcd_archive(files, out, &files.version)?, etcd_archive(files, out, &reported)?])
 }
 
 /// Writes the archive that replaces etcd's: the same files in a folder with etcd's name. The programs are separate

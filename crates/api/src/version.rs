@@ -6,5 +6,8 @@ pub const VERSION: &str = "3.7.5";
 pub const API_VERSION: &str = "3.7";
 /// The lowest cluster version that this server supports.
 pub const MIN_CLUSTER_VERSION: &str = "3.0.0";
-/// The version of Quorate. It is reported in addition to the etcd version.
-pub const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The release of Quorate. It is reported in addition to the etcd version.
+///
+/// Each release needs its own value, because members compare their whole states only if they have the same one. The
+/// crates keep the version 0.1, because Cargo would reject 0.2 for a program that requires `0.1`.
+pub const QUORATE_VERSION: &str = "0.2.0";

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate-benchmark",
-    version,
+    version = api::version::QUORATE_VERSION,
     about = "Puts load on a cluster of Quorate or etcd, and measures its speed"
 )]
 pub(crate) struct Cli {

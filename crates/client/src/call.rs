@@ -73,7 +73,7 @@ impl Caller {
             USER_AGENT,
             HeaderValue::from_str(&format!(
                 "quorate-client/{} {}",
-                env!("CARGO_PKG_VERSION"),
+                api::version::QUORATE_VERSION,
                 api::REPEATS_CALLS
             ))
             .expect("it is ASCII"),

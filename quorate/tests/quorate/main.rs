@@ -2,3 +2,4 @@
 
 mod embedded;
 mod program;
+mod release;

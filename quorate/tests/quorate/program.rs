@@ -23,6 +23,8 @@ fn version_and_help_are_commands_too() {
     assert_eq!(version.0, Some(0), "{}", version.2);
     let first = format!("etcd Version: {}\n", api::version::VERSION);
     assert!(version.1.starts_with(&first), "{}", version.1);
+    let second = format!("\nGit SHA: quorate {}", api::version::QUORATE_VERSION);
+    assert!(version.1.contains(&second), "{}", version.1);
     assert_eq!(quorate(&["version"]), version);
     assert_eq!(quorate(&["help"]).1, quorate(&["--help"]).1);
     assert_eq!(quorate(&["help", "export"]).1, quorate(&["export", "--help"]).1);

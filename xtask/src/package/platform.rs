@@ -65,6 +65,16 @@ impl Platform {
         emulator
     }
 
+    /// Returns the word after `label` in the output of `program --version`.
+    pub fn reported_version(self, program: &Path, label: &str) -> Result<String> {
+        let mut command = self.command(program);
+        command.arg("--version");
+        let output = shell::read(command)?;
+        let version = output.lines().find_map(|line| line.strip_prefix(label)?.split(' ').next());
+        let missing = || format!("`{} --version` has no line `{label}`", program.display());
+        version.map(str::to_owned).with_context(missing)
+    }
+
     /// Returns an error with the remedy if a part of the toolchain is missing.
     pub fn check_tools(self) -> Result<()> {
         let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
@@ -110,6 +120,9 @@ impl Platform {
         }
         // C code that contains its build time uses this time.
         cargo.env("SOURCE_DATE_EPOCH", time);
+        // `--version` shows the commit. Tags are excluded, because clones of one commit can have different ones.
+        let describe = ["describe", "--always", "--dirty", "--abbrev=12", "--exclude=*"];
+        cargo.env("QUORATE_COMMIT", shell::read(shell::command("git", &describe))?);
         shell::run(cargo)?;
         let program = target.join(self.target()).join("release/quorate");
         ensure!(is_static(&program)?, "{} needs shared libraries", program.display());

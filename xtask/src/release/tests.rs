@@ -2,7 +2,7 @@
 //! takes less time than a release build.
 
 use super::{etcd_archive, etcd_archives, wheel, write_checksums};
-use crate::package::{Files, Platform};
+use crate::package::{Files, Platform, SBOM};
 use crate::{root, shell};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
@@ -80,6 +80,9 @@ fn three_lines_lead_from_the_archive_to_the_first_put_in_five_seconds() {
     let home = tempfile::tempdir().expect("a temporary directory can be created");
     let files = files(home.path());
     let name = files.name().expect("the files have a name");
+    let sbom = fs::read(files.folder.join(SBOM)).expect("the archive lists its libraries");
+    let sbom: serde_json::Value = serde_json::from_slice(&sbom).expect("the list is JSON");
+    assert_eq!(sbom["metadata"]["component"]["version"], files.version);
     let downloads = home.path().join("user/target/package/release");
     fs::create_dir_all(&downloads).expect("the directory can be created");
     files.archive(&downloads, &name, &[]).expect("the archive can be created");
@@ -100,6 +103,8 @@ fn the_wheel_installs_all_programs_into_an_environment() {
         python3 -m venv --without-pip env
         python3 -m pip --disable-pip-version-check --python env/bin/python \\
             install --quiet --no-index --root-user-action=ignore WHEEL
+        test -s env/share/doc/quorate/CHANGELOG.md
+        test -s env/share/doc/quorate/upgrading.md
         env/bin/etcd >log 2>&1 &
         env/bin/etcdctl put greeting hello
         ln -s env/bin/quoratectl linked

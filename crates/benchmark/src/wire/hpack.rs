@@ -6,6 +6,7 @@
 
 use super::huffman;
 use std::collections::VecDeque;
+use std::sync::LazyLock;
 
 /// The status fields of one header block, which contains either the headers or the trailers of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,11 +106,13 @@ impl Encoder {
 
 /// Constant headers: the index of the name in the static table (31 is `content-type`, 58 is `user-agent`, 0 is none),
 /// the name if it has no index, and the value.
-const FIXED: [(u8, &str, &str); 3] = [
-    (31, "", "application/grpc"),
-    (58, "", concat!("quorate-benchmark/", env!("CARGO_PKG_VERSION"))),
-    (0, "te", "trailers"),
-];
+static FIXED: LazyLock<[(u8, &str, String); 3]> = LazyLock::new(|| {
+    [
+        (31, "", "application/grpc".to_owned()),
+        (58, "", format!("quorate-benchmark/{}", api::version::QUORATE_VERSION)),
+        (0, "te", "trailers".to_owned()),
+    ]
+});
 
 const STATIC_PATH: u8 = 4;
 const STATIC_AUTHORITY: u8 = 1;

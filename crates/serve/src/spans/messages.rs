@@ -166,7 +166,7 @@ pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportReq
     if !tracing.instance.is_empty() {
         attributes.push(text("service.instance.id", &tracing.instance));
     }
-    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let version = api::version::QUORATE_VERSION.to_owned();
     let spans = finished.iter().flat_map(|call| {
         let child = call.inner.as_ref().map(|inner| Span::child(call, inner));
         std::iter::once(Span::from(call)).chain(child)

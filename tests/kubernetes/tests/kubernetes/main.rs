@@ -108,17 +108,6 @@ fn faults_in_manifests_are_found() {
     }
 }
 
-/// The chart installs the image with the tag `appVersion`.
-#[test]
-fn the_chart_has_the_version_of_the_program() {
-    let chart = root().join("packaging/kubernetes/quorate/Chart.yaml");
-    let chart = std::fs::read_to_string(chart).expect("the chart exists");
-    let version = env!("CARGO_PKG_VERSION");
-    for line in [format!("version: {version}"), format!("appVersion: v{version}")] {
-        assert!(chart.lines().any(|present| present == line), "Chart.yaml has no line `{line}`");
-    }
-}
-
 /// A name in a public registry could belong to anyone.
 #[test]
 fn the_default_image_has_a_local_name() {
