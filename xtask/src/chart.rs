@@ -1,175 +1,236 @@
-//! `picture`: draws the main figures of docs/benchmarks.md as bars, for the README.
+//! `picture`: generates the table, the picture and the README's figures from the saved comparisons with etcd.
 //!
-//! The figures come from the first table below [`HEADING`], and `tidy` checks that the image is up to date. For every
-//! figure, less is better. etcd's bar has the same length in every row. The image is an SVG with colours for light and
-//! dark pages, without animations, fonts or other external content.
+//! `bench --beside etcd --publish` saves them. A page marks generated text with `<!-- figure NAME -->` and
+//! `<!-- end -->`. The name is `table`, `conditions`, or a row, which stands for its first comparison.
+
+mod picture;
 
 use crate::root;
 use anyhow::{Context as _, Result, ensure};
+use serde::Deserialize;
 use std::fmt::Write as _;
 use std::fs;
+use std::path::Path;
 
-const PAGE: &str = "docs/benchmarks.md";
-const CHART: &str = "docs/beside-etcd.svg";
-const HEADING: &str = "## At a glance";
+pub const RESULTS: &str = "docs/benchmarks.json";
+const PICTURE: &str = "docs/beside-etcd.svg";
+const PAGES: [&str; 2] = ["README.md", "docs/benchmarks.md"];
+const START: &str = "<!-- figure ";
+const END: &str = "<!-- end -->";
 
-/// Writes the image.
+/// Writes the picture and the pages.
 pub fn run() -> Result<()> {
-    fs::write(root().join(CHART), draw()?).with_context(|| format!("writing {CHART}"))
+    write(&root())
 }
 
-/// Fails if the image is outdated.
-pub fn check() -> Result<()> {
-    let chart = fs::read_to_string(root().join(CHART)).unwrap_or_default();
-    ensure!(chart == draw()?, "{CHART} is outdated: run `cargo xtask picture`");
+fn write(root: &Path) -> Result<()> {
+    for (path, text) in generate(root)? {
+        fs::write(root.join(path), text).with_context(|| format!("writing {path}"))?;
+    }
     Ok(())
 }
 
-fn draw() -> Result<String> {
-    let page = fs::read_to_string(root().join(PAGE)).with_context(|| format!("reading {PAGE}"))?;
-    svg(&read(&page)?)
+/// Fails if the picture or a page differs from the saved results.
+pub fn check(root: &Path) -> Result<()> {
+    for (path, text) in generate(root)? {
+        let present = fs::read_to_string(root.join(path)).unwrap_or_default();
+        ensure!(present == text, "{path} differs from the results: run `cargo xtask picture`");
+    }
+    Ok(())
 }
 
-/// The content of the table.
-#[derive(Debug, PartialEq)]
-struct Figures<'a> {
-    /// The names of the two servers: Quorate and etcd.
-    names: [&'a str; 2],
-    rows: Vec<Row<'a>>,
+/// Returns the path and the content of each file with figures.
+fn generate(root: &Path) -> Result<Vec<(&'static str, String)>> {
+    let saved = fs::read_to_string(root.join(RESULTS)).with_context(|| {
+        format!("reading {RESULTS}, which `cargo xtask bench --beside etcd --publish` writes")
+    })?;
+    let results: Results = serde_json::from_str(&saved).context(RESULTS)?;
+    let mut files = vec![(PICTURE, picture::draw(&results)?)];
+    for path in PAGES {
+        let page = fs::read_to_string(root.join(path)).context(path)?;
+        files.push((path, results.fill(&page).context(path)?));
+    }
+    Ok(files)
 }
 
-/// A row of the table: the measured property, its unit, and both figures as on the page.
-#[derive(Debug, PartialEq)]
-struct Row<'a> {
-    property: &'a str,
-    unit: &'a str,
-    figures: [&'a str; 2],
+#[derive(Deserialize)]
+struct Results {
+    commit: String,
+    date: String,
+    machine: String,
+    build: String,
+    compiler: String,
+    etcd: String,
+    seconds: u32,
+    steal_percent: f64,
+    comparisons: Vec<Comparison>,
 }
 
-fn read(page: &str) -> Result<Figures<'_>> {
-    let (_, below) = page
-        .split_once(HEADING)
-        .with_context(|| format!("{PAGE}: the heading {HEADING} is missing"))?;
-    let lines = below.lines().skip_while(|line| !line.starts_with('|'));
-    let mut rows = lines.take_while(|line| line.starts_with('|')).map(|line| {
-        let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        <[&str; 4]>::try_from(cells)
-            .ok()
-            .with_context(|| format!("{PAGE}: a row must have four cells: {line}"))
-    });
-    let [_, _, quorate, etcd] = rows.next().context("the table has no header")??;
-    let rows = rows.skip(1).map(|row| {
-        let [property, unit, quorate, etcd] = row?;
-        Ok(Row { property, unit, figures: [quorate, etcd] })
-    });
-    Ok(Figures { names: [quorate, etcd], rows: rows.collect::<Result<_>>()? })
-}
+impl Results {
+    fn sections(&self) -> impl Iterator<Item = &[Comparison]> {
+        self.comparisons.chunk_by(|a, b| a.section == b.section)
+    }
 
-/// Dimensions of the image in pixels.
-const WIDTH: f64 = 820.0;
-const BARS_LEFT: f64 = 360.0;
-/// The length of etcd's bars.
-const ETCD_WIDTH: f64 = 160.0;
-/// The maximum length of Quorate's bars, relative to etcd's.
-const RATIO_MAX: f64 = 2.1;
-const HEADER_HEIGHT: f64 = 48.0;
-const ROW_HEIGHT: f64 = 42.0;
-const FOOTER_HEIGHT: f64 = 8.0;
-const BAR_HEIGHT: f64 = 13.0;
+    /// Replaces the marked parts of a page.
+    fn fill(&self, page: &str) -> Result<String> {
+        ensure!(page.contains(START), "the page has no marked figure");
+        let mut parts = page.split(START);
+        let mut filled = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (marked, rest) = part.split_once(END).context("a figure has no end marker")?;
+            let (name, _) = marked.split_once(" -->").context("a marker is not closed")?;
+            write!(filled, "{START}{name} -->{}{END}{rest}", self.text(name)?)?;
+        }
+        Ok(filled)
+    }
 
-const STYLE: &str = "\
-    svg{font-family:sans-serif;font-size:14px}\
-    .page{fill:#ffffff}.text{fill:#1f2328}.quiet{fill:#59636e}\
-    .quorate{fill:#0969da}.etcd{fill:#afb8c1}.worse{fill:#cf222e}\
-    @media (prefers-color-scheme:dark){\
-    .page{fill:#0d1117}.text{fill:#f0f6fc}.quiet{fill:#9198a1}\
-    .quorate{fill:#4493f8}.etcd{fill:#656c76}.worse{fill:#f85149}}";
-
-fn svg(figures: &Figures<'_>) -> Result<String> {
-    let [quorate, etcd] = figures.names.map(escape);
-    let height = HEADER_HEIGHT + ROW_HEIGHT * figures.rows.len() as f64 + FOOTER_HEIGHT;
-    let mut svg = String::new();
-    writeln!(
-        svg,
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" \
-         width=\"{WIDTH}\" height=\"{height}\" role=\"img\">\n\
-         <title>{quorate} beside {etcd}: shorter is better</title>\n\
-         <style>{STYLE}</style>\n\
-         <rect class=\"page\" width=\"{WIDTH}\" height=\"{height}\"/>"
-    )?;
-    text(&mut svg, "quiet", 16.0, 26.0, "Shorter is better")?;
-    bar(&mut svg, "quorate", BARS_LEFT, 15.0, BAR_HEIGHT)?;
-    text(&mut svg, "text", BARS_LEFT + 20.0, 26.0, &quorate)?;
-    bar(&mut svg, "etcd", BARS_LEFT + 110.0, 15.0, BAR_HEIGHT)?;
-    text(&mut svg, "text", BARS_LEFT + 130.0, 26.0, &etcd)?;
-    for (number, row) in figures.rows.iter().enumerate() {
-        let y = HEADER_HEIGHT + ROW_HEIGHT * number as f64;
-        text(&mut svg, "text", 16.0, y + 20.0, &escape(row.property))?;
-        let ratio = parse_number(row.figures[0])? / parse_number(row.figures[1])?;
-        let class = if ratio <= 1.0 { "quorate" } else { "worse" };
-        // The minimum length makes short bars visible.
-        let width = (ratio.min(RATIO_MAX) * ETCD_WIDTH).max(2.0);
-        let bars = [(class, width, 1.0), ("etcd", ETCD_WIDTH, 2.0 + BAR_HEIGHT)];
-        for ((class, width, below), figure) in bars.into_iter().zip(row.figures) {
-            bar(&mut svg, class, BARS_LEFT, y + below, width)?;
-            // The page is limited to ASCII, but the image can contain the sign for microseconds.
-            let unit = if row.unit == "us" { "&#181;s".to_owned() } else { escape(row.unit) };
-            let value = format!("{} {unit}", escape(figure));
-            text(&mut svg, "quiet", BARS_LEFT + width + 6.0, y + below + BAR_HEIGHT - 2.0, &value)?;
+    fn text(&self, name: &str) -> Result<String> {
+        let Self { commit, etcd, machine, .. } = self;
+        match name {
+            "table" => self.table(),
+            "conditions" => Ok(format!("commit `{commit}` and {etcd} on {machine}")),
+            row => {
+                let comparison = self.comparisons.iter().find(|comparison| comparison.row == row);
+                let comparison = comparison.with_context(|| format!("{row} is not published"))?;
+                Ok(comparison.figures().join(" instead of "))
+            }
         }
     }
-    svg += "</svg>\n";
-    Ok(svg)
+
+    fn table(&self) -> Result<String> {
+        let Self { date, build, compiler, etcd, seconds, steal_percent, .. } = self;
+        let mut table = format!(
+            "\n\n| lower is better | Quorate | {etcd} | ratio | range of the pairs |\n|---|---:|---:|---:|---:|\n"
+        );
+        for section in self.sections() {
+            writeln!(table, "| **{}** | | | | |", section[0].section)?;
+            table.extend(section.iter().map(Comparison::table_line));
+        }
+        writeln!(
+            table,
+            "\nMeasured on {date}. Loads without a fixed size ran for {seconds} s, and the median steal time was \
+             {steal_percent:.1} %.\nBuilt with `{build}` and {compiler}.\n"
+        )?;
+        Ok(table)
+    }
 }
 
-fn parse_number(figure: &str) -> Result<f64> {
-    let plain = figure.replace(',', "");
-    plain.parse().with_context(|| format!("{PAGE}: {figure} is not a number"))
+/// A figure of both servers. Arrays have Quorate first.
+#[derive(Deserialize)]
+struct Comparison {
+    section: String,
+    row: String,
+    title: String,
+    unit: String,
+    medians: [f64; 2],
+    /// The ratio in each pair of runs.
+    ratios: Vec<f64>,
+    /// The failed requests of all runs.
+    failed: [u64; 2],
 }
 
-fn bar(svg: &mut String, class: &str, x: f64, y: f64, width: f64) -> Result<()> {
-    writeln!(
-        svg,
-        "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{width:.1}\" height=\"{BAR_HEIGHT}\"/>"
-    )?;
-    Ok(())
+impl Comparison {
+    fn ratio(&self) -> f64 {
+        self.medians[0] / self.medians[1]
+    }
+
+    fn figures(&self) -> [String; 2] {
+        self.medians.map(|median| format!("{} {}", number(median), self.unit))
+    }
+
+    fn table_line(&self) -> String {
+        let figures = self.figures();
+        let [quorate, etcd] = [0, 1].map(|server| match self.failed[server] {
+            0 => figures[server].clone(),
+            failed => format!("{} ({failed} failed)", figures[server]),
+        });
+        let bold = if self.ratio() > 1.0 { "**" } else { "" };
+        let ratio = number(self.ratio());
+        let lowest = number(self.ratios.iter().copied().fold(f64::INFINITY, f64::min));
+        let highest = number(self.ratios.iter().copied().fold(0.0, f64::max));
+        format!(
+            "| {} | {quorate} | {etcd} | {bold}{ratio}{bold} | {lowest} to {highest} |\n",
+            self.title
+        )
+    }
 }
 
-fn text(svg: &mut String, class: &str, x: f64, y: f64, text: &str) -> Result<()> {
-    writeln!(svg, "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y}\">{text}</text>")?;
-    Ok(())
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+fn number(value: f64) -> String {
+    match value {
+        ..0.01 => format!("{value:.4}"),
+        0.01..10.0 => format!("{value:.2}"),
+        10.0..100.0 => format!("{value:.1}"),
+        _ => {
+            let mut digits = format!("{value:.0}");
+            for position in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+                digits.insert(position, ',');
+            }
+            digits
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: &str = "# Page\n\n## At a glance\n\nWords.\n\n\
-        | less is better | unit | quorate | etcd |\n|---|---|---:|---:|\n\
-        | a & b | ms | 1.5 | 1,000 |\n| c | MiB | 5 | 2 |\n\n| another | table |\n";
+    const SAVED: &str = r#"{"commit": "abc", "date": "", "machine": "2 cores", "build": "", "compiler": "",
+        "etcd": "etcd 3", "seconds": 5, "steal_percent": 0, "comparisons": [
+        {"section": "s", "row": "a", "title": "a & b", "unit": "ms", "medians": [1.5, 1000], "ratios": [1], "failed": [0, 0]},
+        {"section": "s", "row": "c", "title": "c", "unit": "MiB", "medians": [5, 2], "ratios": [3, 2], "failed": [0, 7]}]}"#;
+
+    fn results() -> Results {
+        serde_json::from_str(SAVED).unwrap()
+    }
+
+    fn marked(name: &str, text: &str) -> String {
+        format!("Before {START}{name} -->{text}{END} after.\n")
+    }
 
     #[test]
-    fn the_first_table_below_the_heading_is_read() {
-        let figures = read(TABLE).unwrap();
-        assert_eq!(figures.names, ["quorate", "etcd"]);
-        assert_eq!(figures.rows.len(), 2);
+    fn only_marked_text_is_replaced() {
+        let page = marked("a", "old") + &marked("conditions", "");
+        let expected = marked("a", "1.50 ms instead of 1,000 ms")
+            + &marked("conditions", "commit `abc` and etcd 3 on 2 cores");
+        assert_eq!(results().fill(&page).unwrap(), expected);
+        for invalid in [String::new(), marked("unknown", ""), page.replacen(END, "", 1)] {
+            assert!(results().fill(&invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn an_edit_of_any_file_fails_the_check() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        fs::create_dir(root.join("docs")).unwrap();
+        fs::write(root.join(PAGES[0]), marked("a", "")).unwrap();
+        fs::write(root.join(PAGES[1]), marked("table", "")).unwrap();
+        fs::write(root.join(RESULTS), SAVED.replace("1.5", "x")).unwrap();
+        assert!(write(root).is_err());
+        fs::write(root.join(RESULTS), SAVED).unwrap();
+        for path in [PAGES[0], PAGES[1], PICTURE, RESULTS].map(|path| root.join(path)) {
+            write(root).unwrap();
+            check(root).unwrap();
+            fs::write(&path, fs::read_to_string(&path).unwrap().replace("1.5", "1.4")).unwrap();
+            assert!(check(root).is_err(), "{}", path.display());
+        }
+    }
+
+    #[test]
+    fn the_table_shows_worse_figures_and_failed_requests() {
+        let line = "| c | 5.00 MiB | 2.00 MiB (7 failed) | **2.50** | 2.00 to 3.00 |\n";
+        assert!(results().table().unwrap().contains(line));
         assert_eq!(
-            figures.rows[0],
-            Row { property: "a & b", unit: "ms", figures: ["1.5", "1,000"] }
+            [0.0015, 12.34, 999.0, 1_234_567.0].map(number),
+            ["0.0015", "12.3", "999", "1,234,567"]
         );
-        assert!(read("# Page\n").is_err() && read(&TABLE.replace("| ms ", "")).is_err());
     }
 
     #[test]
     fn figures_above_etcds_have_another_colour() {
-        let chart = svg(&read(TABLE).unwrap()).unwrap();
+        let chart = picture::draw(&results()).unwrap();
         assert_eq!(chart.matches("class=\"worse\"").count(), 1);
         assert!(chart.contains("width=\"336.0\"") && chart.contains("width=\"2.0\""));
         assert!(chart.contains("a &amp; b") && chart.contains("1,000 ms"));
-        assert!(svg(&read(&TABLE.replace("1.5", "x")).unwrap()).is_err());
     }
 }

@@ -11,7 +11,8 @@ pub struct Figure {
     /// The JSON pointer to the figure in the output of the load generator.
     pub pointer: &'static str,
     /// The divisor for the displayed unit.
-    pub unit: f64,
+    pub divisor: f64,
+    pub unit: &'static str,
     /// The target for the ratio of Quorate to etcd.
     pub target: Option<Target>,
 }
@@ -57,87 +58,27 @@ impl Figure {
     }
 }
 
-const MIB: f64 = 1_048_576.0;
+/// A displayed unit, with its size in the unit of the load generator.
+type Unit = (&'static str, f64);
 
-pub const fn figure(title: &'static str, pointer: &'static str, unit: f64) -> Figure {
-    Figure { title, pointer, unit, target: None }
+const MIB: Unit = ("MiB", 1_048_576.0);
+
+pub const fn figure(title: &'static str, pointer: &'static str, (unit, divisor): Unit) -> Figure {
+    Figure { title, pointer, divisor, unit, target: None }
 }
 
-pub const CPU: Figure = figure("server CPU, us per operation", "/cost/server_cpu_us", 1.0);
-pub const THROUGHPUT: Figure = figure("operations per second", "/reports/0/per_second", 1.0);
-pub const P50: Figure = figure("p50, ms", "/reports/0/latency_us/p50", 1e3);
-pub const P99: Figure = figure("p99, ms", "/reports/0/latency_us/p99", 1e3);
-pub const P999: Figure = figure("p99.9, ms", "/reports/0/latency_us/p999", 1e3);
-pub const CLIENT_CPU: Figure = figure("client CPU, us per operation", "/cost/client_cpu_us", 1.0);
-pub const CORES: Figure = figure("busy processors of the server", "/cost/server_cores", 1.0);
-pub const CLIENT_CORES: Figure = figure("busy processors of the client", "/cost/client_cores", 1.0);
-pub const SWITCHES: Figure = figure("context switches per operation", "/cost/server_switches", 1.0);
+pub const CPU: Figure = figure("server CPU, us per operation", "/cost/server_cpu_us", ("us", 1.0));
+pub const P50: Figure = figure("p50, ms", "/reports/0/latency_us/p50", ("ms", 1e3));
+pub const P99: Figure = figure("p99, ms", "/reports/0/latency_us/p99", ("ms", 1e3));
+pub const SWITCHES: Figure =
+    figure("context switches per operation", "/cost/server_switches", ("switches", 1.0));
 pub const BYTES_WRITTEN: Figure =
-    figure("bytes written per operation", "/cost/server_written", 1.0);
+    figure("bytes written per operation", "/cost/server_written", ("bytes", 1.0));
 pub const ANON_MAX: Figure = figure("highest anonymous memory, MiB", "/cost/server_anon/1", MIB);
 pub const ANON_AFTER: Figure = figure("anonymous memory, MiB", "/cost/server_anon/2", MIB);
-pub const PEAK: Figure = figure("highest memory usage, MiB", "/cost/server_peak", MIB);
-/// The operations of an open load that completed during the measurement, per second.
-pub const IN_TIME: Figure = figure("responses in time per second", "/in_time_per_second", 1.0);
-
-/// The figures of closed loads.
-pub const CLOSED_LOAD: &[Figure] = &[
-    CPU,
-    THROUGHPUT,
-    P50,
-    P99,
-    P999,
-    CORES,
-    CLIENT_CPU,
-    CLIENT_CORES,
-    SWITCHES,
-    BYTES_WRITTEN,
-    ANON_MAX,
-    PEAK,
-];
-
-/// The figures of open loads.
-pub const OPEN_LOAD: &[Figure] = &[
-    CPU,
-    THROUGHPUT,
-    IN_TIME,
-    P50,
-    P99,
-    P999,
-    CORES,
-    CLIENT_CPU,
-    CLIENT_CORES,
-    SWITCHES,
-    BYTES_WRITTEN,
-    ANON_MAX,
-    PEAK,
-];
-
-const EVENT_P50: Figure = figure("p50 from put to event, ms", "/reports/1/latency_us/p50", 1e3);
-const EVENT_P99: Figure = figure("p99 from put to event, ms", "/reports/1/latency_us/p99", 1e3);
-const EVENT_P999: Figure = figure("p99.9 from put to event, ms", "/reports/1/latency_us/p999", 1e3);
-
-/// The figures of loads that measure watch events. The first report of the load generator is about the puts.
-pub const EVENTS: &[Figure] = &[
-    figure("events per second", "/reports/1/per_second", 1.0),
-    EVENT_P50,
-    EVENT_P99,
-    EVENT_P999,
-    P99.with_title("p99 of puts, ms"),
-    CORES,
-    CLIENT_CORES,
-    BYTES_WRITTEN.with_title("bytes written per event"),
-    ANON_MAX,
-    PEAK,
-];
-
-/// The figures of a single start of a server.
-pub const START: &[Figure] = &[
-    CPU.with_title("server CPU until response, us"),
-    BYTES_WRITTEN.with_title("bytes written until response"),
-    ANON_AFTER.with_title("anonymous memory after it, MiB"),
-    PEAK,
-];
+pub const FIRST_RESPONSE: Figure = figure("first response, ms", "/seconds", ("ms", 1e-3));
+pub const WRITE_GAP: Figure =
+    figure("time without a write, ms", "/write_gap_seconds", ("ms", 1e-3));
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,12 @@ pub struct Programs {
     pub quorate: Program,
     pub etcd: Program,
     pub load_generator: PathBuf,
+    /// The hashes of the three programs, in the same order.
+    pub hashes: [String; 3],
 }
+
+/// The arguments of cargo. Separate builds would compile the common libraries twice, with different features.
+pub const BUILD: [&str; 6] = ["build", "--release", "-p", "quorate", "-p", "quorate-benchmark"];
 
 /// The versions of the real etcd in order of preference. `cargo xtask peers` installs them.
 const ETCD_VERSIONS: [&str; 2] = ["3.7.5", "3.5.1"];
@@ -22,12 +27,9 @@ const ETCD_VERSIONS: [&str; 2] = ["3.7.5", "3.5.1"];
 impl Programs {
     /// Builds Quorate and the load generator, and finds the real etcd.
     pub fn find(options: &Options) -> Result<Self> {
-        // Two builds, because a single one would enable the features of both packages in their common dependencies.
-        for package in ["quorate", "quorate-benchmark"] {
-            shell::run(shell::cargo(&["build", "--release", "--quiet", "-p", package]))?;
-        }
         let release = root().join("target/release");
-        let load_generator = release.join("quorate-benchmark");
+        let load_generator =
+            options.load_generator.clone().unwrap_or_else(|| release.join("quorate-benchmark"));
         let quorate = options.quorate.clone().unwrap_or_else(|| release.join("quorate"));
         let etcd = match &options.etcd {
             Some(path) => path.clone(),
@@ -37,7 +39,11 @@ impl Programs {
                 path.context("etcd is not installed: run cargo xtask peers")?
             }
         };
+        if options.quorate.is_none() || options.load_generator.is_none() {
+            shell::run(shell::cargo(&BUILD))?;
+        }
         Ok(Self {
+            hashes: [hash(&quorate)?, hash(&etcd)?, hash(&load_generator)?],
             quorate: Program::at(&std::path::absolute(quorate)?),
             etcd: Program::at(&std::path::absolute(etcd)?),
             load_generator,
@@ -47,10 +53,10 @@ impl Programs {
     /// Returns the programs and the available processors.
     pub fn heading(&self) -> Result<String> {
         let mut text = String::new();
-        for program in [&self.quorate, &self.etcd] {
+        for (program, hash) in [&self.quorate, &self.etcd].into_iter().zip(&self.hashes) {
             let bytes = fs::metadata(&program.path)?.len();
             let path = program.path.strip_prefix(root()).unwrap_or(&program.path);
-            let (name, hash) = (&program.name, hash(&program.path)?);
+            let name = &program.name;
             text += &format!("{name}: {} ({bytes} bytes, {hash})\n", path.display());
         }
         let status = fs::read_to_string("/proc/self/status")?;
@@ -62,7 +68,7 @@ impl Programs {
 }
 
 /// Identifies the build of a program.
-pub fn hash(path: &Path) -> Result<String> {
+fn hash(path: &Path) -> Result<String> {
     let mut hasher = DefaultHasher::new();
     fs::read(path).with_context(|| path.display().to_string())?.hash(&mut hasher);
     Ok(format!("{:016x}", hasher.finish()))

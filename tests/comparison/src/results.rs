@@ -1,9 +1,8 @@
 //! The results of a row, saved in a file.
 
 use crate::Options;
-use crate::programs::{Programs, hash};
+use crate::programs::Programs;
 use anyhow::{Context as _, Result};
-use process::Program;
 use runner::shell;
 use serde_json::{Value, json};
 use std::fs;
@@ -42,27 +41,33 @@ impl Rate {
 }
 
 /// The conditions of a measurement. Results with different conditions are not combined.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Key {
     /// The names and hashes of both servers.
     pub programs: [[String; 2]; 2],
     /// The hash of the load generator.
     load_generator: String,
+    /// The definition of the row.
+    load: String,
     pub seconds: u32,
 }
 
 impl Key {
-    pub fn new(programs: &Programs, options: &Options) -> Result<Self> {
-        let identify = |program: &Program| anyhow::Ok([program.name.clone(), hash(&program.path)?]);
-        Ok(Self {
-            programs: [identify(&programs.quorate)?, identify(&programs.etcd)?],
-            load_generator: hash(&programs.load_generator)?,
+    pub fn new(programs: &Programs, options: &Options, load: String) -> Self {
+        let [quorate, etcd, load_generator] = programs.hashes.clone();
+        Self {
+            programs: [
+                [programs.quorate.name.clone(), quorate],
+                [programs.etcd.name.clone(), etcd],
+            ],
+            load_generator,
+            load,
             seconds: options.seconds,
-        })
+        }
     }
 
     fn json(&self) -> Value {
-        json!({"programs": self.programs, "tool": self.load_generator, "seconds": self.seconds})
+        json!({"programs": self.programs, "tool": self.load_generator, "load": self.load, "seconds": self.seconds})
     }
 }
 
@@ -167,13 +172,14 @@ mod tests {
     fn results_with_other_conditions_are_not_continued() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("put.json");
-        let key = Key { programs: Default::default(), load_generator: "a".into(), seconds: 5 };
+        let key = Key { seconds: 5, ..Key::default() };
         let saved = json!({"key": key.json(), "pairs": [[1, 2]]});
         fs::write(&file, saved.to_string()).unwrap();
         let pairs =
             |key: Key, resume| Results::load(file.clone(), key, resume).unwrap().pairs.len();
         assert_eq!((pairs(key.clone(), true), pairs(key.clone(), false)), (1, 0));
         assert_eq!(pairs(Key { seconds: 6, ..key.clone() }, true), 0);
+        assert_eq!(pairs(Key { load: "put".into(), ..key.clone() }, true), 0);
         fs::write(&file, "{").unwrap();
         assert!(Results::load(file, key, true).is_err());
     }

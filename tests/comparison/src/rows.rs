@@ -3,9 +3,10 @@
 //! A load is a command line of the load generator, to which the runner adds the duration, rate, endpoints and process
 //! ids. A load with `--total` has no duration, so both servers end with the same amount of data.
 
+use crate::failover::Fault;
 use crate::figures::{
-    ANON_AFTER, ANON_MAX, BYTES_WRITTEN, CLOSED_LOAD, CORES, CPU, EVENTS, Figure, OPEN_LOAD, P50,
-    P99, PEAK, START, SWITCHES, THROUGHPUT, figure,
+    ANON_AFTER, ANON_MAX, BYTES_WRITTEN, CPU, FIRST_RESPONSE, Figure, P50, P99, SWITCHES,
+    WRITE_GAP, figure,
 };
 
 /// A row of the comparison: a load on a server.
@@ -23,10 +24,8 @@ pub struct Row {
     pub server_setup: ServerSetup,
     /// For an open load: the rate, as a share of the highest rate that etcd sustains.
     pub rate_share: Option<f64>,
-    /// The main figures, which have targets.
+    /// The printed figures. The file with the results has all others.
     pub figures: &'static [Figure],
-    /// Additional figures, which are omitted if `figures` contains them.
-    pub additional_figures: &'static [Figure],
 }
 
 /// The way in which a load runs on its server.
@@ -36,20 +35,18 @@ pub enum ServerSetup {
     Running,
     /// On a running server with TLS.
     Secure { has_users: bool },
-    /// On a running server, with a delay for every sync of one member: of the leader if `leads`, or of a follower.
-    SlowDisk { leads: bool },
+    /// On a running server, with a delay for every sync of one member. In a cluster, that member is a follower.
+    SlowDisk,
     /// The load generator starts the server. The data comes from an earlier server, which was stopped, or killed if
     /// `killed`.
     StartedByLoad { killed: bool },
+    /// On a cluster whose leader fails. The load is that of [`crate::failover`].
+    LostLeader(Fault),
 }
 
-impl Row {
-    /// Returns all figures of the row.
-    pub fn all_figures(&self) -> impl Iterator<Item = &Figure> {
-        let is_new =
-            |added: &&Figure| self.figures.iter().all(|main| main.pointer != added.pointer);
-        self.figures.iter().chain(self.additional_figures.iter().filter(is_new))
-    }
+/// Returns the rows with and without TLS.
+pub fn all() -> impl Iterator<Item = &'static Row> {
+    crate::production::ROWS.iter().chain(ROWS)
 }
 
 /// The seconds of load before the measurement.
@@ -86,11 +83,10 @@ pub const ROW: Row = Row {
     server_setup: ServerSetup::Running,
     rate_share: None,
     figures: &[],
-    additional_figures: CLOSED_LOAD,
 };
 
 /// The rows without TLS, by group.
-pub const ROWS: &[Row] = &[
+const ROWS: &[Row] = &[
     Row {
         group: "cpu",
         name: "put",
@@ -145,19 +141,11 @@ pub const ROWS: &[Row] = &[
         ..ROW
     },
     Row {
-        group: "cpu",
-        name: "k8s",
-        title: "the load of a Kubernetes API server with watches, lists and leases, \
-                500 clients on 100 connections",
-        load: "k8s --conns 100 --clients 500",
-        ..ROW
-    },
-    Row {
         group: "memory",
         name: "equal-puts",
         title: "100,000 puts of 256 bytes, 500 clients on 100 connections",
         load: "put --total 100000 --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
-        figures: &[ANON_MAX.at_most(1.0), PEAK],
+        figures: &[ANON_MAX.at_most(1.0)],
         ..ROW
     },
     Row {
@@ -166,7 +154,7 @@ pub const ROWS: &[Row] = &[
         title: "100,000 transactions that compare the revision, 500 clients on 100 connections",
         load: "k8s --total 100000 --lists 0 --leases 0 --no-watch --objects 10000 --val-size 256 \
                --conns 100 --clients 500",
-        figures: &[ANON_MAX.at_most(1.0), PEAK],
+        figures: &[ANON_MAX.at_most(1.0)],
         ..ROW
     },
     Row {
@@ -174,7 +162,7 @@ pub const ROWS: &[Row] = &[
         name: "equal-k8s",
         title: "40,000 requests of a Kubernetes API server, 500 clients on 100 connections",
         load: "k8s --total 40000 --conns 100 --clients 500",
-        figures: &[ANON_MAX.at_most(1.0), PEAK],
+        figures: &[ANON_MAX.at_most(1.0)],
         ..ROW
     },
     Row {
@@ -184,7 +172,6 @@ pub const ROWS: &[Row] = &[
         load: "put --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
         rate_share: Some(0.5),
         figures: &[P99.at_most(0.5)],
-        additional_figures: OPEN_LOAD,
         ..ROW
     },
     Row {
@@ -195,7 +182,6 @@ pub const ROWS: &[Row] = &[
         load: "range --consistency l --key-space-size 10000 --conns 100 --clients 500",
         rate_share: Some(0.5),
         figures: &[P99.at_most(0.5)],
-        additional_figures: OPEN_LOAD,
         ..ROW
     },
     Row {
@@ -207,21 +193,12 @@ pub const ROWS: &[Row] = &[
         ..ROW
     },
     Row {
-        group: "latency",
-        name: "put-thousand",
-        title: "1,000 puts of 256 bytes per second",
-        load: "put --rate 1000 --conns 10 --clients 50 --key-space-size 100000 --val-size 256",
-        figures: &[CPU, SWITCHES, P99],
-        additional_figures: OPEN_LOAD,
-        ..ROW
-    },
-    Row {
         group: "lists",
         name: "list",
         title: "lists of 10,000 keys of 1 KiB, 10 clients on 10 connections",
         load: "list --keys 10000 --val-size 1024 --conns 10 --clients 10",
         figures: &[
-            figure("MB per second", "/mb_per_second", 1.0).at_least(2.5),
+            figure("MB per second", "/mb_per_second", ("MB/s", 1.0)).at_least(2.5),
             ANON_MAX.at_most(0.4),
         ],
         ..ROW
@@ -241,7 +218,6 @@ pub const ROWS: &[Row] = &[
         title: "100 puts of 256 bytes per second to 1,000 watchers of one key, 10 streams",
         load: "watch-fanout --watchers 1000 --streams 10 --rate 100 --conns 10",
         figures: &[CPU.with_title("server CPU, us per event").at_most(0.33)],
-        additional_figures: EVENTS,
         ..ROW
     },
     Row {
@@ -251,7 +227,6 @@ pub const ROWS: &[Row] = &[
                 100 connections",
         load: "watch-fanout --watchers 1000 --streams 1000 --rate 100 --conns 100",
         figures: &[CPU.with_title("server CPU, us per event").at_most(0.33)],
-        additional_figures: EVENTS,
         ..ROW
     },
     Row {
@@ -259,7 +234,9 @@ pub const ROWS: &[Row] = &[
         name: "lease-storm",
         title: "100,000 leases with one key each that expire in one second",
         load: "lease-storm --leases 100000 --after 40s --conns 100 --clients 500",
-        figures: &[figure("latest expiry, ms", "/reports/0/latency_us/max", 1e3).at_most(0.1)],
+        figures: &[
+            figure("latest expiry, ms", "/reports/0/latency_us/max", ("ms", 1e3)).at_most(0.1)
+        ],
         ..ROW
     },
     Row {
@@ -267,13 +244,8 @@ pub const ROWS: &[Row] = &[
         name: "read-slow-disk",
         title: "100 linearizable reads per second while 10 clients write, every sync delayed by 120 ms",
         load: "read-under-write --rate 100 --conns 10 --clients 10",
-        server_setup: ServerSetup::SlowDisk { leads: true },
-        figures: &[
-            P99.at_most(0.02),
-            figure("lowest latency of a put, ms", "/reports/1/latency_us/min", 1e3),
-            figure("puts per second", "/reports/1/per_second", 1.0),
-            DELAYED_SYNCS,
-        ],
+        server_setup: ServerSetup::SlowDisk,
+        figures: &[P99.at_most(0.02)],
         ..ROW
     },
     Row {
@@ -282,20 +254,7 @@ pub const ROWS: &[Row] = &[
         title: "1,000 puts of 256 bytes per second while 1,000,000 revisions are compacted",
         prepare: &[REVISIONS],
         load: "compact-under-load --rate 1000 --conns 10",
-        figures: &[
-            P99.at_most(0.3),
-            figure("measured puts", "/reports/0/count", 1.0),
-            figure("duration of the compaction, ms", "/reports/1/latency_us/max", 1e3),
-        ],
-        ..ROW
-    },
-    Row {
-        group: "slow-disk",
-        name: "no-compaction",
-        title: "the same puts on the same 1,000,000 revisions, without a compaction",
-        prepare: &[REVISIONS],
-        load: "put --rate 1000 --conns 10 --clients 10 --key-space-size 10000 --val-size 256",
-        figures: &[P99],
+        figures: &[P99.at_most(0.3)],
         ..ROW
     },
     Row {
@@ -303,8 +262,7 @@ pub const ROWS: &[Row] = &[
         name: "idle",
         title: "a server without data and requests",
         load: "idle",
-        figures: &[ANON_AFTER.at_most(0.5), CORES],
-        additional_figures: &[PEAK],
+        figures: &[ANON_AFTER.at_most(0.5)],
         ..ROW
     },
     Row {
@@ -314,7 +272,6 @@ pub const ROWS: &[Row] = &[
         prepare: &[MILLION],
         load: "idle",
         figures: &[ANON_AFTER.at_most(0.4)],
-        additional_figures: &[PEAK],
         ..ROW
     },
     Row {
@@ -324,7 +281,6 @@ pub const ROWS: &[Row] = &[
         prepare: &[MILLION_PUTS],
         load: "idle",
         figures: &[ANON_AFTER.at_most(0.4)],
-        additional_figures: &[PEAK],
         ..ROW
     },
     Row {
@@ -333,8 +289,7 @@ pub const ROWS: &[Row] = &[
         title: "from the start without data to the first linearizable read",
         load: "restart",
         server_setup: ServerSetup::StartedByLoad { killed: false },
-        figures: &[figure("first response, ms", "/seconds", 1e-3).at_most(0.2)],
-        additional_figures: START,
+        figures: &[FIRST_RESPONSE.at_most(0.2)],
         ..ROW
     },
     Row {
@@ -345,8 +300,7 @@ pub const ROWS: &[Row] = &[
         prepare: &[MILLION],
         load: "restart --filled 1000000",
         server_setup: ServerSetup::StartedByLoad { killed: false },
-        figures: &[figure("first response, ms", "/seconds", 1e-3).at_most(0.2)],
-        additional_figures: START,
+        figures: &[FIRST_RESPONSE.at_most(0.2)],
         ..ROW
     },
     Row {
@@ -357,18 +311,15 @@ pub const ROWS: &[Row] = &[
         prepare: &[MILLION],
         load: "restart --filled 1000000",
         server_setup: ServerSetup::StartedByLoad { killed: true },
-        figures: &[figure("first response, ms", "/seconds", 1e-3).at_most(0.2)],
-        additional_figures: START,
+        figures: &[FIRST_RESPONSE.at_most(0.2)],
         ..ROW
     },
     Row {
         group: "resources",
         name: "written",
-        title: "put of 256 bytes at half of the highest rate that etcd sustains",
-        load: "put --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
-        rate_share: Some(0.5),
+        title: "3,000 puts of 256 bytes per second",
+        load: "put --rate 3000 --conns 100 --clients 500 --key-space-size 100000 --val-size 256",
         figures: &[BYTES_WRITTEN.at_most(1.0)],
-        additional_figures: OPEN_LOAD,
         ..ROW
     },
     Row {
@@ -377,41 +328,6 @@ pub const ROWS: &[Row] = &[
         title: "put of 256 bytes, one client",
         load: "put --conns 1 --clients 1 --key-space-size 100000 --val-size 256",
         figures: &[BYTES_WRITTEN.at_most(1.0)],
-        ..ROW
-    },
-    Row {
-        group: "scale",
-        name: "clients-4000",
-        title: "put of 256 bytes, 4,000 clients on 100 connections",
-        load: "put --conns 100 --clients 4000 --key-space-size 100000 --val-size 256",
-        figures: &[THROUGHPUT],
-        ..ROW
-    },
-    Row {
-        group: "scale",
-        name: "clients-16000",
-        title: "put of 256 bytes, 16,000 clients on 100 connections",
-        load: "put --conns 100 --clients 16000 --key-space-size 100000 --val-size 256",
-        figures: &[THROUGHPUT],
-        ..ROW
-    },
-    Row {
-        group: "scale",
-        name: "many-watchers",
-        title: "one put of 256 bytes per second to 100,000 watchers of one key, 1,000 streams",
-        load: "watch-fanout --watchers 100000 --streams 1000 --rate 1 --conns 100",
-        figures: &[CPU.with_title("server CPU, us per event")],
-        additional_figures: EVENTS,
-        ..ROW
-    },
-    Row {
-        group: "scale",
-        name: "many-leases",
-        title: "10,000 renewals per second of 1,000,000 leases",
-        load: "lease-keepalive --leases 1000000 --ttl 3600 --stream --rate 10000 \
-               --conns 100 --clients 1000",
-        figures: &[CPU, P99, ANON_MAX],
-        additional_figures: OPEN_LOAD,
         ..ROW
     },
     Row {
@@ -449,47 +365,33 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         group: "three-members",
-        name: "three-busy",
-        title: "3,000 puts of 256 bytes per second to three members",
-        load: "put --rate 3000 --conns 9 --clients 90 --key-space-size 100000 --val-size 256",
-        members: 3,
-        figures: &[CPU.with_title("CPU of all members, us per call"), SWITCHES, P99],
-        ..ROW
-    },
-    Row {
-        group: "three-members",
-        name: "three-idle",
-        title: "three members without requests",
-        load: "idle",
-        members: 3,
-        figures: &[CORES.with_title("busy processors of all members")],
-        additional_figures: &[PEAK],
-        ..ROW
-    },
-    Row {
-        group: "three-members",
         name: "three-slow-follower",
-        title: "the same, every sync of one follower delayed by 120 ms",
+        title: "500 puts per second, every sync of one follower delayed by 120 ms",
         load: "put --rate 500 --conns 9 --clients 9 --key-space-size 100000 --val-size 256",
         members: 3,
-        server_setup: ServerSetup::SlowDisk { leads: false },
-        figures: &[P99, DELAYED_SYNCS],
+        server_setup: ServerSetup::SlowDisk,
+        figures: &[P99.at_most(1.0)],
         ..ROW
     },
     Row {
-        group: "three-members",
-        name: "three-slow-leader",
-        title: "the same, every sync of the leader delayed by 120 ms",
-        load: "put --rate 500 --conns 9 --clients 9 --key-space-size 100000 --val-size 256",
+        group: "failover",
+        name: "leader-killed",
+        title: "the leader's process is killed",
         members: 3,
-        server_setup: ServerSetup::SlowDisk { leads: true },
-        figures: &[P99, DELAYED_SYNCS],
+        server_setup: ServerSetup::LostLeader(Fault::Killed),
+        figures: &[WRITE_GAP.at_most(1.0)],
+        ..ROW
+    },
+    Row {
+        group: "failover",
+        name: "leader-silent",
+        title: "the leader's machine goes silent",
+        members: 3,
+        server_setup: ServerSetup::LostLeader(Fault::Silent),
+        figures: &[WRITE_GAP.at_most(1.0)],
         ..ROW
     },
 ];
-
-/// The number of syncs, which shows that the disk was slow.
-const DELAYED_SYNCS: Figure = figure("delayed syncs", "/slow_disk/delayed", 1.0);
 
 #[cfg(test)]
 mod tests {
@@ -501,14 +403,14 @@ mod tests {
             assert!(ROWS[..number].iter().all(|other| other.name != row.name), "{}", row.name);
             // The command line accepts a group or a row as the same argument.
             assert!(ROWS.iter().all(|other| other.name != row.group), "{}", row.group);
-            assert!(row.all_figures().count() > 0, "{}", row.name);
+            assert!(!row.figures.is_empty(), "{}", row.name);
         }
     }
 
     #[test]
     fn no_figure_is_shown_twice() {
         for row in ROWS {
-            let mut pointers: Vec<_> = row.all_figures().map(|figure| figure.pointer).collect();
+            let mut pointers: Vec<_> = row.figures.iter().map(|figure| figure.pointer).collect();
             pointers.sort_unstable();
             assert!(pointers.windows(2).all(|pair| pair[0] != pair[1]), "{}", row.name);
         }

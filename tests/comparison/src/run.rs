@@ -1,11 +1,12 @@
 //! A single run: starts a server with new data, prepares it, and runs the load generator.
 
 use crate::cluster::{self, block_on, empty_folder, list_flag};
+use crate::failover;
 use crate::production::{ENABLE_USERS, Tls};
 use crate::programs::Programs;
 use crate::results;
 use crate::rows::{Row, ServerSetup, WARMUP_SECONDS};
-use crate::slow::{self, SyncCounts};
+use crate::slow;
 use crate::steal_time::CpuTicks;
 use anyhow::{Context as _, Result, ensure};
 use process::{Cluster, Program, Server};
@@ -31,22 +32,15 @@ pub fn once(
     let run = Run { row, programs, rate, tls };
     let first_ticks = CpuTicks::now()?;
     let result = match row.server_setup {
-        ServerSetup::Running | ServerSetup::Secure { .. } => {
-            run.run_on_cluster(members, &file, seconds, None)
+        ServerSetup::Running | ServerSetup::Secure { .. } | ServerSetup::SlowDisk => {
+            run.run_on_cluster(members, &file, seconds)
         }
-        ServerSetup::SlowDisk { leads } => run.run_on_cluster(members, &file, seconds, Some(leads)),
         ServerSetup::StartedByLoad { killed } => run.run_with_start(members, &file, killed),
+        ServerSetup::LostLeader(fault) => block_on(failover::measure(members, fault)),
     };
-    let syncs =
+    let mut figures =
         result.with_context(|| format!("{} {} on {}", row.group, row.name, program.name))?;
-    let mut figures: Value = serde_json::from_str(&fs::read_to_string(&file)?)?;
     figures["stolen"] = json!(CpuTicks::now()?.steal_share_since(first_ticks));
-    if let Some(syncs) = syncs {
-        figures["slow_disk"] = json!({"delayed": syncs.count(), "calls": syncs.0});
-        if row.members == 1 {
-            check_delay(&figures)?;
-        }
-    }
     fs::remove_dir_all(&folder).context("removing a run's data")?;
     Ok(figures)
 }
@@ -70,21 +64,15 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Runs the load on running members. If `slow_leads` is set, the syncs of the first member are delayed and their
-    /// counts are returned. The member is then the leader if `slow_leads` is true, and otherwise a follower.
-    fn run_on_cluster(
-        &self,
-        mut members: Vec<Server>,
-        file: &Path,
-        seconds: u32,
-        slow_leads: Option<bool>,
-    ) -> Result<Option<SyncCounts>> {
-        if slow_leads.is_some() {
+    /// Runs the load on running members.
+    fn run_on_cluster(&self, mut members: Vec<Server>, file: &Path, seconds: u32) -> Result<Value> {
+        let is_slow = self.row.server_setup == ServerSetup::SlowDisk;
+        if is_slow {
             slow::delay_syncs(&mut members[SLOW_MEMBER], slow::DELAY)?;
         }
         let mut cluster = Cluster::start_prepared(members);
-        if let Some(leads) = slow_leads.filter(|_| self.row.members > 1) {
-            block_on(cluster.transfer_leadership(SLOW_MEMBER + usize::from(!leads)))?;
+        if is_slow && self.row.members > 1 {
+            block_on(cluster.transfer_leadership(SLOW_MEMBER + 1))?;
         }
         self.prepare(&cluster)?;
         let mut additional = vec![format!("--json={}", file.display())];
@@ -95,16 +83,18 @@ impl Run<'_> {
         additional.extend(self.rate.map(|rate| format!("--rate={rate}")));
         self.load(&cluster, self.row.load, &additional)?;
         ensure!(cluster.members.iter_mut().all(Server::runs), "a member has exited");
-        slow_leads.map(|_| slow::kill(&mut cluster.members[SLOW_MEMBER])).transpose()
+        let figures = serde_json::from_slice(&fs::read(file)?)?;
+        if is_slow {
+            slow::kill(&mut cluster.members[SLOW_MEMBER])?;
+            if self.row.members == 1 {
+                check_delay(&figures)?;
+            }
+        }
+        Ok(figures)
     }
 
     /// Lets the load generator start the server, on the data of an earlier server.
-    fn run_with_start(
-        &self,
-        mut members: Vec<Server>,
-        file: &Path,
-        killed: bool,
-    ) -> Result<Option<SyncCounts>> {
+    fn run_with_start(&self, mut members: Vec<Server>, file: &Path, killed: bool) -> Result<Value> {
         if !self.row.prepare.is_empty() {
             let cluster = Cluster::start_prepared(members);
             self.prepare(&cluster)?;
@@ -118,7 +108,7 @@ impl Run<'_> {
         command.arg(format!("--endpoints={}", members[0].client_address()));
         command.arg("--").arg(server.get_program()).args(server.get_args());
         run_successfully(command)?;
-        Ok(None)
+        Ok(serde_json::from_slice(&fs::read(file)?)?)
     }
 
     fn prepare(&self, cluster: &Cluster) -> Result<()> {

@@ -53,19 +53,21 @@ pub fn delay_syncs(server: &mut Server, delay: Duration) -> Result<()> {
 
 /// The number of delayed syncs, by the name of the system call.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct SyncCounts(pub BTreeMap<String, u64>);
+struct SyncCounts(BTreeMap<String, u64>);
 
 impl SyncCounts {
-    pub fn count(&self) -> u64 {
+    fn count(&self) -> u64 {
         self.0.values().sum()
     }
 }
 
-/// Kills a server that runs under strace, and returns its syncs.
-pub fn kill(server: &mut Server) -> Result<SyncCounts> {
+/// Kills a server that runs under strace, and checks that its syncs were delayed.
+pub fn kill(server: &mut Server) -> Result<()> {
     let pid = server.pid().as_raw_pid();
     server.kill();
-    read(&server.folder().join(TRACE_FILE), pid)
+    let syncs = read(&server.folder().join(TRACE_FILE), pid)?;
+    ensure!(syncs.count() > 0, "{} has no delayed sync", server.name());
+    Ok(())
 }
 
 /// Reads the output of strace about a process that has exited.

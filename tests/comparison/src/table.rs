@@ -1,8 +1,7 @@
 //! Formats the figures of a row as a table.
 
 use crate::results::{self, Rate, Results, median};
-use crate::rows::{Row, ServerSetup};
-use crate::slow::DELAY;
+use crate::rows::Row;
 use anyhow::Result;
 use std::fmt::Write as _;
 
@@ -18,9 +17,6 @@ pub fn show(row: &Row, results: &Results) -> Result<(String, usize)> {
             ", {rate} per second: etcd sustains {sustained}, and {closed} if each client waits for responses"
         )?;
     }
-    if matches!(row.server_setup, ServerSetup::SlowDisk { .. }) {
-        write!(text, ", every sync of one disk delayed by {} ms", DELAY.as_millis())?;
-    }
     let steal = results.pairs.iter().flatten().filter_map(|run| run["stolen"].as_f64());
     let steal: Vec<f64> = steal.map(|share| share * 100.0).collect();
     if !steal.is_empty() {
@@ -29,10 +25,11 @@ pub fn show(row: &Row, results: &Results) -> Result<(String, usize)> {
     let [quorate, etcd] = results.names();
     writeln!(text, "\n{:<32} {quorate:>26} {etcd:>26} {:>12}", "median (lowest-highest)", "ratio")?;
     let mut misses = 0;
-    for figure in row.all_figures() {
+    for figure in row.figures {
         let figures = results.figures(figure.pointer)?;
-        let column =
-            |server: usize| spread(figures.iter().map(|pair| pair[server] / figure.unit).collect());
+        let column = |server: usize| {
+            spread(figures.iter().map(|pair| pair[server] / figure.divisor).collect())
+        };
         let ratios = ratios(&figures);
         let ratio = median(&ratios);
         let ratio_texts: Vec<String> = ratios.iter().copied().map(ratio_text).collect();

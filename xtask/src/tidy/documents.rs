@@ -1,6 +1,6 @@
 //! Checks text files, and documents that depend on the code: links must have a target, ARCHITECTURE.md must name every
 //! crate, docs/log-lines.md every warning and error in the server's log, and the
-//! README's image must show the figures of docs/benchmarks.md.
+//! published comparisons with etcd must match their saved results.
 
 use super::{File, Violation};
 use crate::chart;
@@ -102,8 +102,8 @@ fn logged_problems(code: TokenStream) -> Vec<(usize, String)> {
 }
 
 pub(super) fn check_chart() -> Option<Violation> {
-    let error = chart::check().err()?;
-    Some(Violation { path: "docs/benchmarks.md".into(), line: 0, rule: format!("{error:#}") })
+    let error = chart::check(&crate::root()).err()?;
+    Some(Violation { path: chart::RESULTS.into(), line: 0, rule: format!("{error:#}") })
 }
 
 /// Checks that each link within the repository has a target: a file or folder, the heading after a `#`, and for a text

@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn no_name_hides_a_row_of_the_other_comparisons() {
-        for row in crate::ROWS {
+        for row in crate::rows::all() {
             assert!(select(row.name).is_empty() && select(row.group).is_empty(), "{}", row.name);
         }
     }

@@ -6,8 +6,8 @@ use crate::cluster::{self, block_on, empty_folder};
 use crate::programs::Programs;
 use crate::run::run_successfully;
 use crate::slow::{self, pause_until};
-use anyhow::{Result, anyhow, ensure};
-use process::{Cluster, Options, Program, Server, free_address};
+use anyhow::{Result, anyhow};
+use process::{Cluster, Options, Program, free_address};
 use serde_json::Value;
 use std::fs;
 use std::net::SocketAddr;
@@ -55,7 +55,7 @@ pub fn once(cell: &Cell, program: &Program, programs: &Programs, seconds: u32) -
     load.join().map_err(|_| anyhow!("the load has panicked"))??;
 
     let is_elected = kills && block_on(cluster.leader())? == FOLLOWER - 1;
-    cluster.members.iter_mut().try_for_each(kill)?;
+    cluster.members.iter_mut().try_for_each(slow::kill)?;
     let mut figures: Value = serde_json::from_str(&fs::read_to_string(&file)?)?;
     figures[IS_ELECTED] = is_elected.into();
     fs::remove_dir_all(&folder)?;
@@ -81,9 +81,4 @@ fn start(cell: &Cell, program: &Program, folder: &Path) -> Result<(Cluster, Vec<
         slow::delay_syncs(member, cell.surroundings.sync)?;
     }
     Ok((Cluster::start_prepared(members), relays))
-}
-
-fn kill(member: &mut Server) -> Result<()> {
-    ensure!(slow::kill(member)?.count() > 0, "{} has no delayed sync", member.name());
-    Ok(())
 }

@@ -35,7 +35,8 @@ pub fn run(cells: &[Cell], options: &Options) -> Result<()> {
     let mut missed = 0;
     for cell in cells {
         let file = results_file(&cell.names().join("-"), options);
-        let mut results = Results::load(file, Key::new(&programs, options)?, options.resume)?;
+        let mut results =
+            Results::load(file, Key::new(&programs, options, format!("{cell:?}")), options.resume)?;
         add_pairs(cell, &mut results, options.pairs.unwrap_or(1), &programs)?;
         if options.pairs.is_none() && !summarize(cell, &results.pairs)?.1.is_empty() {
             add_pairs(cell, &mut results, SUSPECT_PAIRS, &programs)?;
