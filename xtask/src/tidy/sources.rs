@@ -125,7 +125,8 @@ pub(super) fn orphans(files: &[File]) -> Vec<Violation> {
         let Some(module) = module(inner) else { continue };
         let declaration = format!("mod {module};");
         let declared = files.iter().any(|other| {
-            other.path.split_once("/src/").is_some_and(|(owner, _)| owner == package)
+            other.path.strip_prefix(package).is_some_and(|rest| rest.starts_with("/src/"))
+                && other.text.contains(&declaration)
                 && other.text.lines().any(|line| has_word(code(line), &declaration))
         });
         if !declared {
