@@ -26,10 +26,10 @@ pub fn run(tests: bool) -> Result<()> {
     } else {
         println!("check: advisories: SKIPPED, because {ADVISORIES} is unreachable");
     }
-    step("public items", || api::run(false, None))?;
     step("rustfmt", || shell::run(shell::cargo(&["fmt", "--all", "--check"])))?;
     step("rules of the repository", tidy::run)?;
     step("JavaScript", console_scripts)?;
+    step("public items", || api::run(false, None))?;
     step("clippy with tests", rust::clippy_with_tests)?;
     step("clippy with default features", rust::clippy_with_default_features)?;
     step("rustdoc", rust::rustdoc)?;
