@@ -56,6 +56,18 @@ fn missing_facts_are_neither_well_nor_a_problem() {
 }
 
 #[test]
+fn different_releases_are_named_and_do_not_hold_up_an_upgrade() {
+    let mixed = cluster(|_, facts| facts.release = "2".into());
+    let report = mixed.report(&Thresholds::default());
+    let [finding] = &report.findings[..] else { panic!("{:?}", report.findings) };
+    assert_eq!((finding.check, finding.is_problem), ("releases", false));
+    assert!(finding.evidence.contains("m1 has Quorate 2"), "{finding:?}");
+    assert!(finding.evidence.contains("m2 has Quorate 1"), "{finding:?}");
+    assert_eq!(report.verdict, Verdict::Well);
+    assert!(mixed.can_stop("m2").unwrap().0);
+}
+
+#[test]
 fn a_compaction_is_offered_only_if_it_frees_space() {
     let command = |share| {
         first_command(move |_, facts| {

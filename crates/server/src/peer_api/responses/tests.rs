@@ -114,6 +114,22 @@ async fn invalid_requests_of_other_members_are_rejected_as_by_etcd() {
     server.stop().await;
 }
 
+/// Released members read the status 404 as "compare only the keys", and any other error as "try again".
+#[tokio::test]
+async fn a_member_of_another_release_receives_no_digest_and_raises_no_suspicion() {
+    let (_dir, server) = start().await;
+    let address = serve(&server).await;
+    let suspected = server.shared.comparison.suspected_from.subscribe();
+    for release in ["0.1.0", "99.0.0"] {
+        let request =
+            DigestRequest { release: release.into(), is_suspected: true, ..<_>::default() };
+        let response = send(&address, "POST /quorate/digest", "", &request.encode_to_vec()).await;
+        assert_eq!(response, (404, "this member runs another release".to_owned()));
+    }
+    assert!(!suspected.has_changed().expect("the member runs"));
+    server.stop().await;
+}
+
 #[tokio::test]
 async fn lease_requests_are_rejected_unless_the_member_is_the_primary_lessor() {
     let (_dir, server) = start().await;
