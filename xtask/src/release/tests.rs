@@ -193,7 +193,8 @@ fn packages_for_another_processor_name_it() {
 #[test]
 fn packages_follow_the_conventions_of_debian_and_of_image_tools() {
     let home = tempfile::tempdir().expect("a temporary directory can be created");
-    run("echo 'int main(void) { return 0; }' | cc -static -o static -x c -", home.path());
+    let source = r#"int main(void) { puts("Git SHA: quorate 1.2.3 (0123456789ab)"); }"#;
+    run(&format!("echo '{source}' | cc -static -include stdio.h -o static -x c -"), home.path());
     let platform = Platform::host().expect("there are packages for this processor");
     let files = Files::create(home.path(), platform, &home.path().join("static"))
         .expect("the files can be created");
@@ -208,7 +209,9 @@ fn packages_follow_the_conventions_of_debian_and_of_image_tools() {
         set -x
         tar tf *-image.tar | grep -x manifest.json
         dpkg-deb --field *.deb Maintainer | grep ' <.*@.*>$'
+        dpkg-deb --field *.deb Version | grep -x '1.2.3+[0-9]*'
         dpkg-deb --extract *.deb root
+        test -s root/usr/share/doc/quorate/upgrading.md
         zgrep '^ -- .*>  ..., .* +0000$' root/usr/share/doc/quorate/changelog.gz
         grep '^glibc .*LGPL' root/usr/share/doc/quorate/copyright";
     run(check, home.path());
