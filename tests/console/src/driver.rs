@@ -42,7 +42,11 @@ impl Driver {
         let session = format!("http://127.0.0.1:{port}/session");
         let mut driver = Driver { process, agent: config.into(), session, profile };
         let capabilities = json!({
-            "goog:chromeOptions": {"args": driver.arguments()},
+            "goog:chromeOptions": {
+                "args": driver.arguments(),
+                // Start with an empty page instead of that of a new tab.
+                "prefs": {"session.restore_on_startup": 4, "session.startup_urls": ["about:blank"]},
+            },
             "timeouts": {"script": TIMEOUT.as_millis(), "pageLoad": TIMEOUT.as_millis()},
         });
         let reply = driver.send("", &json!({"capabilities": {"alwaysMatch": capabilities}}));
@@ -57,6 +61,12 @@ impl Driver {
         let flags = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking \
                      --disable-component-update --disable-sync --force-device-scale-factor=1";
         let mut arguments: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
+        // The hidden pages of the address bar would take more processor time than most tests.
+        arguments.push(
+            "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,\
+             PreloadTopChromeWebUI,InitialWebUI,WebUIReloadButton,SpareRendererForSitePerProcess"
+                .to_owned(),
+        );
         arguments.push(format!("--user-data-dir={}", self.profile.path().display()));
         if rustix::process::geteuid().is_root() {
             // Chromium does not start as root with its sandbox.
