@@ -6,9 +6,11 @@
 use super::exhaustive;
 use anyhow::{Context, Result};
 use quote::ToTokens;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::rc::Rc;
 use syn::{Attribute, ImplItem, Item, UseTree, Visibility};
 
 /// A module with its items and its inner modules.
@@ -308,8 +310,15 @@ fn is_local(root: &Module, path: &[String], first: &str) -> bool {
 /// Returns the public items below `path` in another crate of the repository, each with the rest of its path. Crates from
 /// outside have none.
 fn items_of_other_crate(name: &str, path: &[String], depth: usize) -> Vec<(String, Item)> {
+    thread_local! {
+        /// Many declarations name the same crate, and parsing it takes up to a second.
+        static PARSED: RefCell<BTreeMap<String, Option<Rc<Module>>>> = RefCell::default();
+    }
     let file = crate::root().join("crates").join(name).join("src/lib.rs");
-    let Some(other) = read(&file, true).ok().filter(|_| depth < DEPTH_MAX) else {
+    let other = PARSED.with_borrow_mut(|parsed| {
+        parsed.entry(name.to_owned()).or_insert_with(|| read(&file, true).ok().map(Rc::new)).clone()
+    });
+    let Some(other) = other.filter(|_| depth < DEPTH_MAX) else {
         return Vec::new();
     };
     let mut items = BTreeMap::new();
@@ -458,8 +467,10 @@ fn implementations(
 #[cfg(test)]
 mod tests {
     use super::{PublicItems, public_items, without_irrelevant_names};
+    use std::cell::RefCell;
     use std::collections::BTreeMap;
     use std::fs;
+    use std::rc::Rc;
 
     #[test]
     fn names_of_arguments_and_aliases_are_irrelevant() {
