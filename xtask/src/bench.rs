@@ -2,6 +2,7 @@
 
 use crate::shell;
 use anyhow::{Result, ensure};
+use std::process::Command;
 
 /// The name of each benchmark, with its package.
 const BENCHES: [(&str, &str); 6] = [
@@ -16,9 +17,14 @@ const BENCHES: [(&str, &str); 6] = [
 /// Runs the benchmark that `args` names, or all of them, or the comparison with etcd.
 pub fn run(args: &[String]) -> Result<()> {
     if args.iter().any(|arg| arg.starts_with("--beside")) {
+        // Building its test builds the program with the libraries of `./test`. A release build would compile them
+        // again, and would abort at a panic without stopping its servers.
+        let mut build = shell::cargo(&["test", "--no-run", "--package=quorate-comparison"]);
+        build.args(["--test=options", runner::SAME_FEATURES]);
+        shell::run(build)?;
         let mut comparison =
-            shell::cargo(&["run", "--release", "--package=quorate-comparison", "--"]);
-        comparison.args(args).current_dir(".");
+            Command::new(runner::Workspace::read()?.target.join("debug/quorate-comparison"));
+        comparison.args(args);
         return shell::run(comparison);
     }
     ensure!(args.len() <= 1, "name one benchmark; options need --beside etcd");

@@ -1,7 +1,7 @@
 //! The command line: the sub-commands, flags and defaults of etcd's `benchmark` tool, and additional ones.
 //!
 //! These parts of etcd's tool are rejected like any unknown argument: the flag `--auto-sync-interval`,
-//! and the sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces.
+//! and the sub-command `mvcc`.
 //!
 //! The doc comments below are the text of `--help`.
 

@@ -33,7 +33,7 @@ const COUNTERS: usize = Counter::SlowRequests as usize + 1;
 /// excludes the sending of the event, so `Events` has a higher weight.
 ///
 /// These numbers of instructions exclude the time for copies in the kernel and for disk writes. So the weights of bytes
-/// are ratios of processor time (`docs/benchmarks.md`): a read of 20 KB takes as long as a put. A written byte weighs
+/// are ratios of processor time: a read of 20 KB takes as long as a put. A written byte weighs
 /// four times as much as a read one, because it is copied to the log, to the store and to two other members.
 const LOADS: [f64; COUNTERS] = [
     0.5,      // Reads
