@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use testkit::Rng;
 
 /// The number of mutations for each target, distributed over the files of its corpus.
-const MUTATIONS: usize = 4000;
+const MUTATIONS: u32 = 4000;
 
 #[test]
 fn targets_pass_with_corpora_and_mutations() {
+    let mutations = testkit::scale::count(MUTATIONS) as usize;
     let mut figures = Vec::new();
     for (name, target) in TARGETS {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
@@ -25,7 +26,7 @@ fn targets_pass_with_corpora_and_mutations() {
             println!("{}", file.display());
             target(&input);
             let mut random = Rng::new(input.len() as u64);
-            for _ in 0..MUTATIONS / files.len() {
+            for _ in 0..mutations / files.len() {
                 // Small buffers and batches exercise other code paths.
                 let _limits = limits::draw(random.next_u64());
                 target(&mutate(&input, &mut random));
@@ -33,7 +34,7 @@ fn targets_pass_with_corpora_and_mutations() {
         }
         figures.push(format!("{name} {}", files.len()));
     }
-    let text = format!("{} with {MUTATIONS} mutations each", figures.join(", "));
+    let text = format!("{} with {mutations} mutations each", figures.join(", "));
     testkit::figures::note("fuzz-corpora", text);
 }
 

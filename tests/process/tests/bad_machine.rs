@@ -96,9 +96,8 @@ async fn run_client(
     bad: usize,
     faults: impl AsyncFnOnce(&mut Cluster),
 ) -> Value {
-    let mut client = Command::new(
-        std::env::var_os("QUORATE_GO_CLIENT").expect("the long test builds the client"),
-    );
+    let programs = std::env::var_os("BIN").expect("the long test builds the client");
+    let mut client = Command::new(std::path::Path::new(&programs).join("steady"));
     client.args((0..3).map(|n| cluster.members[(bad + n) % 3].client_address().to_string()));
     let mut client = Helper(client.stdout(Stdio::piped()).spawn().expect("the client starts"));
     let (output, (sender, mut lines)) =
@@ -166,7 +165,7 @@ async fn mixed_clusters_stay_linearizable_through_lost_leaders() {
         let (name, programs) = (other.name.clone(), [subject(), subject(), other]);
         let (mut cluster, mut lost) =
             (Cluster::start_with_proxies(&programs, &Options::default()).await, 0);
-        while lost < 30 {
+        while lost < testkit::scale::size(3, 3, 30) {
             let lose_leaders = async |cluster: &mut Cluster| {
                 loop {
                     // The fast election would rarely choose etcd.

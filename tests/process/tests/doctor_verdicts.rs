@@ -264,11 +264,7 @@ async fn check(seed: u64) -> Result<String, String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_verdicts_hold() {
-    let seeds = std::env::var("QUORATE_SEEDS").unwrap_or("0..100".into());
-    let (first, end) = seeds.split_once("..").expect("QUORATE_SEEDS is like 0..100");
-
-    let draws =
-        (first.parse().unwrap()..end.parse().unwrap()).map(|seed| tokio::spawn(check(seed)));
+    let draws = testkit::seeds_up_to(10, 100).map(|seed| tokio::spawn(check(seed)));
     let results =
         futures_util::stream::iter(draws).buffer_unordered(CONCURRENT_DRAWS).map(|result| {
             let result = result.unwrap_or_else(|panic| Err(panic.to_string()));

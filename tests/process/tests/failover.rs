@@ -7,12 +7,11 @@ use quorate_process::{
 };
 use std::sync::Arc;
 use std::time::Duration;
-use testkit::{Rng, figures};
+use testkit::{Rng, figures, scale};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 const FAULT_TIME: Duration = Duration::from_secs(4);
-const ROUNDS: usize = 20;
 
 /// Returns the stolen and the total time of all processors.
 fn processor_times() -> (f64, f64) {
@@ -27,7 +26,8 @@ async fn measure(program: Program, is_leader: bool, fault: Option<MemberFault>) 
         Cluster::start_with_proxies(&vec![program.clone(); 3], &Options::default()).await;
     let ((load, mut clients), mut gaps) = (ConsistencyLoad::start(&cluster.channels()), Vec::new());
     clients.spawn(Arc::clone(&load).probe(cluster.channels()));
-    for _ in 0..ROUNDS {
+    let rounds: usize = scale::size(2, 3, 20);
+    for _ in 0..rounds {
         cluster.equal_hashes().await;
         load.wait_for_progress().await;
         let index = (cluster.leader().await + usize::from(!is_leader)) % 3;
@@ -49,9 +49,9 @@ async fn measure(program: Program, is_leader: bool, fault: Option<MemberFault>) 
     format!(
         "{} {} / {} / {}",
         program.name,
-        gaps[ROUNDS / 2],
-        gaps[ROUNDS * 9 / 10 - 1],
-        gaps[ROUNDS - 1]
+        gaps[rounds / 2],
+        gaps[rounds * 9 / 10 - 1],
+        gaps[rounds - 1]
     )
 }
 
@@ -94,7 +94,7 @@ async fn a_pause_below_the_timeout_causes_no_election() {
         (block_in_place(|| Cluster::start(&vec![subject(); 3], &Options::default())), Rng::new(1));
     let leader = &cluster.members[cluster.leader().await];
     let term = wait_for_status(leader).await.raft_term;
-    for pause in 0..50 {
+    for pause in 0..scale::size::<u32>(3, 10, 50) {
         leader.pause();
         sleep(Duration::from_millis(800)).await;
         leader.resume();

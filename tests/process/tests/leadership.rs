@@ -4,15 +4,13 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_process::{Cluster, MemberFault, Options, subject, wait_for_status};
 use std::time::Duration;
-use testkit::figures;
+use testkit::{figures, scale};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-const CHANGES: usize = 100;
 const CLIENTS_PER_MEMBER: usize = 4;
-const OBSERVATION: Duration = Duration::from_secs(10 * 60);
 
 /// Clients that repeat nothing. Each writes a key of its own, and checks by its version that every put is applied once.
 struct Clients {
@@ -67,7 +65,8 @@ enum Change {
 async fn change_leaders(change: Change) {
     let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &Options::default()));
     let mut calls = 0;
-    for _ in 0..CHANGES {
+    let changes: usize = scale::size(3, 10, 100);
+    for _ in 0..changes {
         cluster.equal_hashes().await;
         let leader = cluster.leader().await;
         let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -90,7 +89,7 @@ async fn change_leaders(change: Change) {
     }
     figures::note(
         &format!("leadership: {change:?}"),
-        format!("{CHANGES} changes, {calls} calls, none failed"),
+        format!("{changes} changes, {calls} calls, none failed"),
     );
 }
 
@@ -128,7 +127,7 @@ async fn observe(condition: Condition) {
         Condition::FullLoad => Clients::start(members, 25 * CLIENTS_PER_MEMBER, Duration::ZERO),
         _ => Clients::start(members, CLIENTS_PER_MEMBER, Duration::from_millis(50)),
     };
-    sleep(OBSERVATION).await;
+    sleep(Duration::from_secs(scale::size(10, 60, 600))).await;
     let calls = clients.end().await;
     assert_eq!(wait_for_status(&cluster.members[leader]).await.raft_term, term, "{condition:?}");
     figures::note(&format!("leadership: {condition:?}"), format!("{calls} calls in one term"));

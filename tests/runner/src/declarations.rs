@@ -23,6 +23,8 @@ pub struct Declaration {
     pub is_cluster: bool,
     /// The tests of the short tier. The default is none of a cluster package, and all of the others.
     short: Option<Vec<String>>,
+    /// The tests that only the full tier has, each with the group of `cargo xtask peers` that is too slow to build for CI.
+    full_only: BTreeMap<String, String>,
     /// The tests of each [`Load`]. The default is `waiting` in a cluster package, and `busy` in the others.
     waiting: Vec<String>,
     busy: Vec<String>,
@@ -97,8 +99,8 @@ impl Workspace {
         let selected = self.declarations.iter().filter(|(name, declared)| {
             (declared.has_tests || declared.has_doc_tests)
                 && selection.has_package(name)
-                && (declared.is_cluster || !selection.only_clusters)
-                && (selection.tier == Tier::Full || declared.has_short_tests())
+                && selection.clusters.is_none_or(|clusters| clusters == declared.is_cluster)
+                && declared.has_tier(selection.tier)
         });
         selected.map(|(name, _)| name.as_str()).collect()
     }
@@ -108,9 +110,12 @@ impl Workspace {
         for package in self.packages(selection) {
             let declared = &self.declarations[package];
             needs.server |= declared.server;
-            if selection.tier == Tier::Full {
+            if selection.tier != Tier::Short {
                 needs.tools.extend(declared.tools.iter().map(String::as_str));
                 needs.peers.extend(declared.peers.iter().map(String::as_str));
+            }
+            if selection.tier == Tier::Full {
+                needs.peers.extend(declared.full_only.values().map(String::as_str));
             }
         }
         needs
@@ -124,6 +129,7 @@ impl Declaration {
                 self.is_cluster = value == "cluster"
             }
             "short" => self.short = from_value(value)?,
+            "full-only" => self.full_only = from_value(value)?,
             "waiting" => self.waiting = from_value(value)?,
             "busy" => self.busy = from_value(value)?,
             "alone" => self.alone = from_value(value)?,
@@ -135,11 +141,27 @@ impl Declaration {
         Ok(())
     }
 
-    fn has_short_tests(&self) -> bool {
-        self.short.as_ref().map_or(!self.is_cluster, |patterns| !patterns.is_empty())
+    /// Returns true if the package can have tests in `tier`.
+    pub fn has_tier(&self, tier: Tier) -> bool {
+        match tier {
+            Tier::Short => {
+                self.short.as_ref().map_or(!self.is_cluster, |patterns| !patterns.is_empty())
+            }
+            Tier::Rest => self.is_cluster || self.short.is_some(),
+            Tier::Full => true,
+        }
     }
 
-    pub fn is_short(&self, test: &str) -> bool {
+    pub fn is_in_tier(&self, test: &str, tier: Tier) -> bool {
+        let is_full_only = self.full_only.keys().any(|pattern| matches(pattern, test));
+        match tier {
+            Tier::Short => self.is_short(test),
+            Tier::Rest => !self.is_short(test) && !is_full_only,
+            Tier::Full => true,
+        }
+    }
+
+    fn is_short(&self, test: &str) -> bool {
         self.short.as_ref().map_or(!self.is_cluster, |patterns| is_listed(patterns, test))
     }
 
@@ -155,7 +177,11 @@ impl Declaration {
 
     /// Returns the entries of all lists of tests.
     pub fn patterns(&self) -> impl Iterator<Item = &String> {
-        self.short.iter().chain([&self.waiting, &self.busy, &self.alone]).flatten()
+        self.short
+            .iter()
+            .chain([&self.waiting, &self.busy, &self.alone])
+            .flatten()
+            .chain(self.full_only.keys())
     }
 }
 
@@ -184,6 +210,7 @@ mod tests {
         for line in ["name", "-p quorate-*", "-p quorate-mvcc --workspace"] {
             assert_eq!(of(line), of("--all"), "{line}");
         }
+        assert_eq!(&of("--all").peers - &of("--rest").peers, ["client", "envtest"].into());
         assert_eq!(of(""), Needs { server: true, ..Needs::default() });
     }
 

@@ -3,16 +3,16 @@
 
 mod declarations;
 pub mod peers;
-pub mod programs;
+mod programs;
 mod report;
 mod run;
-pub mod schedule;
+mod schedule;
 mod selection;
 pub mod shell;
-mod time_limit;
+pub mod time_limit;
 
 pub use declarations::Workspace;
-pub use run::{SAME_FEATURES, prepare, run};
+pub use run::{SAME_FEATURES, run};
 use std::path::{Path, PathBuf};
 
 /// Returns the root of the checkout from which this program was built.

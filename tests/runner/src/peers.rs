@@ -80,19 +80,16 @@ fn install_s3() -> Result<()> {
     Ok(())
 }
 
-/// The groups of programs, each with its description. The manifest of a package lists those that its tests need.
-const GROUPS: &[(&str, &str, Install)] = &[
-    ("etcd", "four versions of etcd", install_etcd),
-    ("helm", "Helm", kubernetes::run),
-    ("control-plane", "Kubernetes", kubernetes::install_control_plane),
-    ("s3", "MinIO", install_s3),
-    ("libraries", "clients for Go, Java and Python", libraries::run),
-    ("client", "the crate etcd-client", client::run),
+/// The groups of programs. The manifest of a package lists those that its tests need.
+const GROUPS: &[(&str, Install)] = &[
+    ("etcd", install_etcd),
+    ("helm", kubernetes::run),
+    ("control-plane", kubernetes::install_control_plane),
+    ("s3", install_s3),
+    ("libraries", libraries::run),
+    ("envtest", kubernetes::install_envtest),
+    ("client", client::run),
 ];
-
-pub(crate) fn description(group: &str) -> &str {
-    GROUPS.iter().find(|(name, ..)| *name == group).map_or(group, |(_, description, _)| description)
-}
 
 /// Installs all missing programs.
 pub fn run() -> Result<()> {
@@ -157,13 +154,11 @@ fn build_go_modules(home: &Path, modules: &str, tags: &str) -> Result<bool> {
         return Ok(false);
     }
     let server = home.join(PROGRAMS[0]);
-    let mut go = Command::new("go");
-    go.args(["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]);
-    go.arg(&server).args(["-tags", tags, "-modfile", modules, "."]).env("CGO_ENABLED", "0");
-    go.current_dir(crate::root().join("tests/interop/go"));
-    if !go.status().context("running go")?.success() {
-        bail!("go could not build etcd with {modules}; see its message above");
-    }
+    go_build(
+        &crate::root().join("tests/interop/go"),
+        &["-tags", tags, "-modfile", modules, "."],
+        &server,
+    )?;
     for name in &PROGRAMS[1..] {
         let link = home.join(name);
         if link.exists() {
@@ -172,6 +167,17 @@ fn build_go_modules(home: &Path, modules: &str, tags: &str) -> Result<bool> {
         fs::hard_link(&server, &link).with_context(|| format!("linking {}", link.display()))?;
     }
     Ok(true)
+}
+
+/// Builds `program` in `folder`. All programs have the same options, so that they share their compiled packages.
+fn go_build(folder: &Path, args: &[&str], program: &Path) -> Result<()> {
+    let mut go = Command::new("go");
+    go.args(["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]);
+    // The compiler is faster if it collects its garbage less often.
+    go.arg(program).args(args).env("CGO_ENABLED", "0").env("GOGC", "400").current_dir(folder);
+    let status = go.status().context("running go")?;
+    ensure!(status.success(), "go could not build {}; see its message above", program.display());
+    Ok(())
 }
 
 fn has_go() -> bool {

@@ -20,11 +20,6 @@ pub struct Program {
 }
 
 impl Program {
-    /// Returns the folder name of its package, such as `wal`.
-    pub fn package(&self) -> &str {
-        self.folder.file_name().and_then(|name| name.to_str()).unwrap_or_default()
-    }
-
     /// Returns a command that runs in the folder of the package and with its variables, as in `cargo test`.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
@@ -62,16 +57,8 @@ impl Program {
     }
 }
 
-/// The executables of a build.
-pub struct Built {
-    /// The test programs.
-    pub tests: Vec<Program>,
-    /// The other programs, which tests start.
-    pub other_programs: Vec<PathBuf>,
-}
-
 /// Builds the test programs of `cargo test`. `select` adds its arguments.
-pub fn build(select: impl FnOnce(&mut Command)) -> Result<Built> {
+pub fn build(select: impl FnOnce(&mut Command)) -> Result<Vec<Program>> {
     let mut cargo = shell::cargo(&["test", "--no-run", "--message-format=json-render-diagnostics"]);
     select(cargo.stdout(Stdio::piped()));
     let output = cargo.spawn()?.wait_with_output()?;
@@ -80,11 +67,8 @@ pub fn build(select: impl FnOnce(&mut Command)) -> Result<Built> {
     let messages: Vec<Value> =
         text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let mut tests: Vec<Program> = messages.iter().filter_map(program).collect();
-    let other_programs = messages.iter().filter(|message| message["profile"]["test"] == false);
-    let other_programs =
-        other_programs.filter_map(|message| Some(message["executable"].as_str()?.into()));
     tests.sort_by(|a, b| a.path.cmp(&b.path));
-    Ok(Built { other_programs: other_programs.collect(), tests })
+    Ok(tests)
 }
 
 /// Returns the test program that a message of cargo reports.

@@ -1,4 +1,4 @@
-//! The report of a run: failures, durations, and the figures that tests have noted with `testkit::figures::note`.
+//! The report of a run: its verdict, durations, and the figures that tests have noted with `testkit::figures::note`.
 
 use crate::declarations::Load;
 use anyhow::{Result, ensure};
@@ -6,9 +6,6 @@ use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs};
-
-/// The number of tests that [`summarize`] lists.
-const SLOWEST: usize = 20;
 
 /// A test that has ended.
 #[derive(Debug)]
@@ -18,8 +15,16 @@ pub struct Finished {
     pub load: Load,
     pub duration: Duration,
     pub processor_time: Duration,
-    /// The output, if the test has failed.
-    pub failure: Option<String>,
+    pub outcome: Outcome,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Outcome {
+    Passed,
+    /// The test has left out some or all of its checks, for this reason.
+    Skipped(String),
+    /// The test has failed with this output.
+    Failed(String),
 }
 
 impl fmt::Display for Finished {
@@ -30,19 +35,46 @@ impl fmt::Display for Finished {
     }
 }
 
-/// Prints the slowest tests, and writes the times of all to `file`. Returns an error with the failed tests.
-pub fn summarize(mut tests: Vec<Finished>, file: &Path) -> Result<()> {
+/// Writes the times of all tests, slowest first, and their figures into files in `target`.
+pub fn write_files(tests: &mut [Finished], target: &Path) -> Result<()> {
     tests.sort_by_key(|test| Reverse(test.duration));
-    println!("the slowest tests, with elapsed and processor time; {} has all:", file.display());
-    tests.iter().take(SLOWEST).for_each(|test| println!("{test}"));
-    fs::write(file, String::from_iter(tests.iter().map(|test| test.to_string() + "\n")))?;
-    let failure = |test: &Finished| {
-        Some(format!("./test {}\n{}", test.label, failure_summary(test.failure.as_ref()?)))
-    };
-    let failures: Vec<String> = tests.iter().filter_map(failure).collect();
-    println!("{} passed; {} failed", tests.len() - failures.len(), failures.len());
-    ensure!(failures.is_empty(), "these tests failed:\n\n{}", failures.join("\n"));
+    let times = target.join("test-times.txt");
+    fs::write(&times, String::from_iter(tests.iter().map(|test| test.to_string() + "\n")))?;
+    let figures = target.join("test-figures.txt");
+    fs::write(&figures, read_figures(&target.join("figures"))?.join("\n") + "\n")?;
+    println!("times: {}\nfigures: {}", times.display(), figures.display());
     Ok(())
+}
+
+/// Returns the failed and the skipped tests, and a last line with the counts. It is an error if a test has failed.
+pub fn verdict(tests: &[Finished], duration: Duration) -> Result<String> {
+    let mut failed = Vec::new();
+    let mut skipped = Vec::new();
+    for Finished { label, outcome, .. } in tests {
+        match outcome {
+            Outcome::Passed => {}
+            Outcome::Skipped(reason) => {
+                skipped.push(format!("skipped: ./test {label}: {reason}\n"))
+            }
+            Outcome::Failed(output) => {
+                failed.push(format!("./test {label}\n{}\n", failure_summary(output)))
+            }
+        }
+    }
+    let counts = format!(
+        "{} passed, {} failed, {} skipped in {}",
+        tests.len() - failed.len() - skipped.len(),
+        failed.len(),
+        skipped.len(),
+        crate::shell::minutes_and_seconds(duration)
+    );
+    let skipped = skipped.concat();
+    ensure!(
+        failed.is_empty(),
+        "these tests failed:\n\n{}{skipped}FAILED: {counts}",
+        failed.concat()
+    );
+    Ok(format!("{skipped}ok: {counts}"))
 }
 
 /// Returns the lines of a test program's output that name the failed and unfinished tests, and the panics. The final
@@ -74,7 +106,7 @@ fn failure_summary(output: &str) -> String {
 
 /// Returns the figures in `folder`, one per line and sorted by file name. The folder is missing if no test has noted a
 /// figure.
-pub fn read_figures(folder: &Path) -> Result<Vec<String>> {
+fn read_figures(folder: &Path) -> Result<Vec<String>> {
     if !folder.exists() {
         return Ok(Vec::new());
     }

@@ -1,12 +1,13 @@
-//! The steps of a run: it installs programs, finishes all builds, runs the tests, and prints their figures.
+//! The steps of a run: it installs programs, finishes all builds, runs the tests, and prints the verdict.
 
-use crate::declarations::Workspace;
+use crate::declarations::{Load, Workspace};
 use crate::programs::{self, Program};
-use crate::schedule::Queue;
+use crate::report::{Finished, Outcome};
+use crate::schedule::{self, Queue};
 use crate::selection::{Selection, Tier, USAGE, matches};
 use crate::{peers, report, shell, time_limit};
 use anyhow::{Context, Result, ensure};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 use std::{env, fs, thread};
@@ -24,8 +25,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let (selection, workspace) = (Selection::parse(args)?, Workspace::read()?);
     let run = Run::new(&selection, &workspace)?;
     let programs = run.install_and_build()?;
-    let build_time = started.elapsed().as_secs();
-    println!("built: {build_time} s");
+    println!("built in {}", shell::minutes_and_seconds(started.elapsed()));
     if selection.no_run {
         return Ok(());
     }
@@ -33,23 +33,16 @@ pub fn run(args: &[String]) -> Result<()> {
     if figures.exists() {
         fs::remove_dir_all(&figures).context("removing the figures of the previous run")?;
     }
-    let mut queue = run.queue(&programs)?;
-    let omitted = (selection.tier == Tier::Short).then(|| queue.keep_short_tier());
-    let doc_tests = run.doc_tests();
-    let tests = queue.run(|command| {
-        prepare(command, run.server.as_deref());
-        match selection.tier {
-            // A short test that looks for another program is in the wrong tier.
-            Tier::Short => command.env("QUORATE_QUICK", "1").env("QUORATE_REQUIRE_PROGRAMS", "1"),
-            Tier::Full => command.env_remove("QUORATE_QUICK"),
-        };
-    });
-    report::read_figures(&figures)?.iter().for_each(|line| println!("{line}"));
-    println!("elapsed: {} s, of which {build_time} s for the build", started.elapsed().as_secs());
-    if let Some(tests) = omitted {
-        run.print_full_tier(tests);
+    let mut tests = run.queue(&programs)?.run(|command| run.set_variables(command));
+    tests.extend(run.doc_tests());
+    report::write_files(&mut tests, &workspace.target)?;
+    if selection.tier == Tier::Short {
+        println!(
+            "This was the short tier. `./test --all` installs etcd and other programs, and runs all tests."
+        );
     }
-    tests.and(doc_tests)
+    println!("{}", report::verdict(&tests, started.elapsed())?);
+    Ok(())
 }
 
 struct Run<'a> {
@@ -106,16 +99,13 @@ impl<'a> Run<'a> {
         }
         for (packages, features) in [(others, SAME_FEATURES), (xtask, "--features=tools")] {
             if !packages.is_empty() {
-                tests.append(
-                    &mut programs::build(|cargo| {
-                        cargo
-                            .args(package_options(&packages))
-                            .arg(features)
-                            .args(targets)
-                            .args(options);
-                    })?
-                    .tests,
-                );
+                tests.append(&mut programs::build(|cargo| {
+                    cargo
+                        .args(package_options(&packages))
+                        .arg(features)
+                        .args(targets)
+                        .args(options);
+                })?);
             }
         }
         if self.server.is_some() {
@@ -133,6 +123,7 @@ impl<'a> Run<'a> {
         if self.selection.has_whole_packages() {
             queue.check_declarations(&self.packages)?;
         }
+        queue.keep_tier(self.selection.tier);
         ensure!(
             programs.is_empty() || !queue.is_empty(),
             "no test matches `{}`",
@@ -144,14 +135,18 @@ impl<'a> Run<'a> {
         Ok(queue)
     }
 
-    /// Compiles and runs the examples in the documentation.
-    fn doc_tests(&self) -> Result<()> {
+    /// Compiles and runs the examples in the documentation, which count as one test.
+    fn doc_tests(&self) -> Option<Finished> {
         let mut packages = self.packages.clone();
-        packages.retain(|name| self.workspace.declarations[*name].has_doc_tests);
+        packages.retain(|name| {
+            let declared = &self.workspace.declarations[*name];
+            let has_run = self.selection.tier == Tier::Rest && declared.has_tier(Tier::Short);
+            declared.has_doc_tests && !has_run
+        });
         let is_selected =
             self.selection.has_whole_packages() || self.selection.targets == ["--doc"];
         if packages.is_empty() || !is_selected {
-            return Ok(());
+            return None;
         }
         let mut cargo =
             shell::cargo(&["test", "--doc", "--quiet", "--no-fail-fast", SAME_FEATURES]);
@@ -160,33 +155,28 @@ impl<'a> Run<'a> {
             .args(&self.selection.options)
             .arg("--")
             .args(&self.selection.filters);
-        prepare(&mut cargo, self.server.as_deref());
-        time_limit::run(&mut cargo).map(drop).context("an example in the documentation failed")
+        self.set_variables(&mut cargo);
+        let test = schedule::run_command("--doc".to_owned(), Load::Alone, cargo, false);
+        if let Outcome::Failed(output) = &test.outcome {
+            println!("{output}");
+        }
+        Some(test)
     }
 
-    fn print_full_tier(&self, omitted_tests: usize) {
-        let all = Selection::default();
-        let (mut packages, needs) = (self.workspace.packages(&all), self.workspace.needs(&all));
-        packages.retain(|name| !self.packages.contains(name));
-        println!("\nThis was the short tier. `./test --all` adds:");
-        println!("- ten times as many seeds and cases in the long randomized tests;");
-        println!("- {omitted_tests} more tests with processes in the same packages;");
-        println!("- the tests of {}.", packages.join(", "));
-        println!(
-            "It installs {}.",
-            Vec::from_iter(needs.peers.into_iter().map(peers::description).chain(needs.tools))
-                .join(", ")
-        );
+    fn set_variables(&self, test: &mut Command) {
+        test.envs(self.server.as_ref().map(|server| ("QUORATE_BIN", server)));
+        if self.selection.tier != Tier::Full {
+            test.env("QUORATE_SCALE", "0.1");
+        }
+        if self.selection.tier == Tier::Short {
+            // A short test that looks for another program is in the wrong tier.
+            test.env("QUORATE_REQUIRE_PROGRAMS", "1");
+        }
     }
 }
 
 fn package_options(packages: &[&str]) -> Vec<String> {
     packages.iter().map(|name| format!("--package={name}")).collect()
-}
-
-/// Sets the environment variables of a test that starts `server`.
-pub fn prepare(command: &mut Command, server: Option<&Path>) {
-    command.envs(server.map(|server| ("QUORATE_BIN", server)));
 }
 
 #[cfg(test)]
@@ -208,7 +198,7 @@ mod tests {
             )
         };
         let all = features("--all");
-        for line in ["", "-p quorate-go", "-p quorate-process"] {
+        for line in ["", "--rest", "-p quorate-go", "-p quorate-process"] {
             let differing = &features(line) - &all;
             assert!(
                 differing.is_empty(),

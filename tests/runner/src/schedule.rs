@@ -5,8 +5,8 @@
 
 use crate::declarations::{Load, Workspace};
 use crate::programs::Program;
-use crate::report::{self, Finished};
-use crate::selection::matches;
+use crate::report::{Finished, Outcome};
+use crate::selection::{Tier, matches};
 use crate::time_limit;
 use anyhow::{Result, ensure};
 use std::io::{Read as _, Seek as _};
@@ -81,22 +81,22 @@ impl<'a> Queue<'a> {
         Ok(())
     }
 
-    /// Removes the tests that only the full tier has, and returns their number.
-    pub(crate) fn keep_short_tier(&mut self) -> usize {
-        let (all, declarations) = (self.tests.len(), &self.workspace.declarations);
-        self.tests.retain(|test| declarations[&test.program.package_name].is_short(&test.name));
-        all - self.tests.len()
+    /// Removes the tests of other tiers.
+    pub(crate) fn keep_tier(&mut self, tier: Tier) {
+        let declarations = &self.workspace.declarations;
+        self.tests
+            .retain(|test| declarations[&test.program.package_name].is_in_tier(&test.name, tier));
     }
 
-    /// Runs the tests, and prints the failed and the slowest ones. `prepare` can change the commands.
-    pub fn run(&self, prepare: impl Fn(&mut Command) + Sync) -> Result<()> {
+    /// Runs the tests, and prints the output of failed ones. `prepare` can change the commands.
+    pub fn run(&self, prepare: impl Fn(&mut Command) + Sync) -> Vec<Finished> {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         println!("running {} tests on {processors} processors", self.tests.len());
         let loads = Vec::from_iter(self.tests.iter().map(|test| test.load));
         let (mut finished, mut last_progress) = (Vec::new(), Instant::now());
         let run = |index: usize| self.run_test(&self.tests[index], &prepare);
         run_within_capacity(&loads, processors, self.tests_at_once, run, |test| {
-            if let Some(output) = &test.failure {
+            if let Outcome::Failed(output) = &test.outcome {
                 println!("FAILED: {}\n{output}", test.label);
             } else if last_progress.elapsed() > PROGRESS_PERIOD {
                 println!("{} of {}: {}", finished.len() + 1, loads.len(), test.label);
@@ -104,7 +104,7 @@ impl<'a> Queue<'a> {
             }
             finished.push(test);
         });
-        report::summarize(finished, &self.workspace.target.join("test-times.txt"))
+        finished
     }
 
     fn run_test(&self, test: &Test<'_>, prepare: impl Fn(&mut Command)) -> Finished {
@@ -114,16 +114,41 @@ impl<'a> Queue<'a> {
             command.args(["--exact", &test.name]).args(self.shows_output.then_some("--no-capture"));
         }
         prepare(&mut command);
-        let (started, mut output) = (Instant::now(), Vec::new());
-        let result = match self.shows_output {
-            true => time_limit::run(&mut command),
-            false => run_captured(&mut command, &mut output),
-        };
-        let output = String::from_utf8_lossy(&output);
-        let failure = result.as_ref().err().map(|error| format!("{output}error: {error:#}\n"));
-        let processor_time = result.unwrap_or_default();
-        Finished { label, load: test.load, duration: started.elapsed(), processor_time, failure }
+        run_command(label, test.load, command, self.shows_output)
     }
+}
+
+/// Runs `command` as one test.
+pub fn run_command(
+    label: String,
+    load: Load,
+    mut command: Command,
+    shows_output: bool,
+) -> Finished {
+    let started = Instant::now();
+    let mut output = Vec::new();
+    let mut run = || {
+        // `testkit::installed` writes into this file why it skips the test.
+        let skip_file = tempfile::NamedTempFile::new()?;
+        command.env("QUORATE_SKIP_FILE", skip_file.path());
+        let processor_time = match shows_output {
+            true => time_limit::run(&mut command)?,
+            false => run_captured(&mut command, &mut output)?,
+        };
+        anyhow::Ok((processor_time, std::fs::read_to_string(skip_file)?))
+    };
+    let result = run();
+    let output = String::from_utf8_lossy(&output);
+    let processor_time = result.as_ref().map_or(Duration::ZERO, |(time, _)| *time);
+    let outcome = match result {
+        Err(error) => Outcome::Failed(format!("{output}error: {error:#}\n")),
+        Ok((_, reason)) if !reason.is_empty() => Outcome::Skipped(reason),
+        Ok(_) if output.contains(" 0 passed; 0 failed; 1 ignored;") => {
+            Outcome::Skipped("it is ignored".to_owned())
+        }
+        Ok(_) => Outcome::Passed,
+    };
+    Finished { label, load, duration: started.elapsed(), processor_time, outcome }
 }
 
 /// Like [`time_limit::run`]. The output goes to a file, because a process that the test leaves would keep a pipe open.
@@ -179,7 +204,7 @@ mod tests {
         let packages = [
             json!({"name": "plain", "metadata": null}),
             package("slow", json!({"short": []})),
-            package("mixed", json!({"group": "cluster"})),
+            package("mixed", json!({"group": "cluster", "full-only": {"f": "envtest"}})),
             package(
                 "servers",
                 json!({"group": "cluster", "alone": ["a"], "busy": ["b*"], "short": ["a", "c"]}),
@@ -189,11 +214,12 @@ mod tests {
             .unwrap()
     }
 
-    fn order(is_short: bool) -> String {
+    fn order(tier: Tier) -> String {
         let tests = [
             ("plain", "p"),
             ("slow", "s"),
             ("mixed", "m"),
+            ("mixed", "f"),
             ("servers", "a"),
             ("servers", "b1"),
             ("servers", "c"),
@@ -202,21 +228,47 @@ mod tests {
         let workspace = workspace(Path::new(""));
         let mut queue = Queue::new(&programs, &workspace, &[]).unwrap();
         queue.check_declarations(&["servers"]).unwrap();
-        if is_short {
-            assert_eq!(queue.keep_short_tier(), 3);
-        }
+        queue.keep_tier(tier);
         Vec::from_iter(queue.tests.iter().map(|test| format!("{} {:?}", test.name, test.load)))
             .join(", ")
     }
 
     #[test]
     fn every_test_is_in_one_group() {
-        assert_eq!(order(false), "b1 Busy, m Waiting, c Waiting, p Busy, s Busy, a Alone");
+        assert_eq!(
+            order(Tier::Full),
+            "b1 Busy, m Waiting, f Waiting, c Waiting, p Busy, s Busy, a Alone"
+        );
     }
 
     #[test]
     fn a_quick_run_starts_only_the_clusters_that_manifests_name() {
-        assert_eq!(order(true), "c Waiting, p Busy, a Alone");
+        assert_eq!(order(Tier::Short), "c Waiting, p Busy, a Alone");
+    }
+
+    #[test]
+    fn the_rest_repeats_no_short_test() {
+        assert_eq!(order(Tier::Rest), "b1 Busy, m Waiting, s Busy");
+    }
+
+    #[test]
+    fn a_skipped_test_has_not_passed_and_can_still_fail() {
+        let outcome = |script: &str| {
+            run_command(
+                String::new(),
+                Load::Busy,
+                crate::shell::command("sh", &["-c", script]),
+                false,
+            )
+            .outcome
+        };
+        let skip = "printf 'it needs Go' >$QUORATE_SKIP_FILE";
+        assert_eq!(outcome(skip), Outcome::Skipped("it needs Go".to_owned()));
+        assert!(matches!(outcome(&format!("{skip}; false")), Outcome::Failed(_)));
+        assert!(matches!(
+            outcome("echo 'ok. 0 passed; 0 failed; 1 ignored; 0'"),
+            Outcome::Skipped(_)
+        ));
     }
 
     #[test]
@@ -229,15 +281,19 @@ mod tests {
 
     #[test]
     fn a_failed_program_does_not_stop_the_others() {
-        let target = tempfile::tempdir().unwrap();
         let run = |names: [&str; 3]| {
             let programs = names.map(|name| Program::stub("plain", name));
-            Queue::new(&programs, &workspace(target.path()), &[])?.run(|_| {})
+            let tests = Queue::new(&programs, &workspace(Path::new("")), &[])?.run(|_| {});
+            crate::report::verdict(&tests, Duration::from_secs(61))
         };
         let error = run(["false", "env", "false"]).unwrap_err().to_string();
         assert_eq!(error.matches("./test -p plain false").count(), 2, "{error}");
         assert!(!error.contains("env"), "{error}");
-        run(["true", "env", "true"]).unwrap();
+        assert!(error.ends_with("\nFAILED: 1 passed, 2 failed, 0 skipped in 1 min 1 s"), "{error}");
+        assert_eq!(
+            run(["true", "env", "true"]).unwrap(),
+            "ok: 3 passed, 0 failed, 0 skipped in 1 min 1 s"
+        );
     }
 
     #[test]
@@ -248,8 +304,11 @@ mod tests {
             let (running, mut finished) = (Mutex::new(Vec::new()), Vec::new());
             let run = |index: usize| {
                 running.lock().unwrap().push(index);
-                // Too many tests get the time to start.
-                thread::park_timeout(Duration::from_millis(2));
+                #[allow(
+                    clippy::disallowed_methods,
+                    reason = "too many tests get the time to start"
+                )]
+                thread::sleep(Duration::from_millis(2));
                 let mut running = running.lock().unwrap();
                 let together = Vec::from_iter(running.iter().map(|&other| loads[other]));
                 running.retain(|&other| other != index);

@@ -4,8 +4,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 pub const USAGE: &str = "\
 ./test                    the short tier, which needs only Rust and a C compiler (also: --quick)
+./test --rest             the tests that the short tier leaves out, at their small sizes, as in CI
 ./test --all              all tests at their full sizes; installs etcd and other programs
 ./test --clusters         only the packages of --all that start servers
+./test --no-clusters      only the other packages
 ./test -p PACKAGE [NAME]  selected tests at their full sizes; accepts the arguments of `cargo test`";
 
 /// The options of `cargo test` that select targets, and have a value.
@@ -27,6 +29,8 @@ const WITH_VALUE: [&str; 9] = [
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
     Short,
+    /// The tests that are neither in the short tier, nor only in the full one.
+    Rest,
     #[default]
     Full,
 }
@@ -35,7 +39,8 @@ pub enum Tier {
 #[derive(Debug, Default, PartialEq)]
 pub struct Selection {
     pub tier: Tier,
-    pub only_clusters: bool,
+    /// Selects only the packages that start servers, or only the others.
+    pub clusters: Option<bool>,
     /// Names, or patterns with one `*`. An empty list selects all packages.
     pub packages: Vec<String>,
     pub excluded: Vec<String>,
@@ -72,7 +77,9 @@ impl Selection {
                 }
                 "--all" | "--no-fail-fast" | "--quiet" | "-q" => {}
                 "--workspace" => selection.packages.push("*".to_owned()),
-                "--clusters" => selection.only_clusters = true,
+                "--rest" => selection.tier = Tier::Rest,
+                "--clusters" => selection.clusters = Some(true),
+                "--no-clusters" => selection.clusters = Some(false),
                 "--no-run" => selection.no_run = true,
                 "-p" | "--package" => selection.packages.push(value()?),
                 "--exclude" => selection.excluded.push(value()?),

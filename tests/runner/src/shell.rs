@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use std::fmt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 /// The error for a program that has failed. This program exits with the same status.
 #[derive(Debug)]
@@ -78,6 +79,14 @@ pub fn show(command: &Command) -> String {
     let name = program.file_name().unwrap_or(program.as_os_str());
     let words = std::iter::once(name).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns a duration such as `2 min 5 s`.
+pub fn minutes_and_seconds(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds => format!("{} min {} s", seconds / 60, seconds % 60),
+    }
 }
 
 /// Returns the machine, the commit and the date, which are necessary to interpret figures.

@@ -24,7 +24,8 @@ pub fn run(command: &mut Command) -> Result<Duration> {
     run_within(command, if is_long_test() { Duration::MAX } else { LIMIT })
 }
 
-fn run_within(command: &mut Command, limit: Duration) -> Result<Duration> {
+/// Like [`run`], with another limit.
+pub fn run_within(command: &mut Command, limit: Duration) -> Result<Duration> {
     let name = command.get_program().display().to_string();
     let mut child = command.spawn().with_context(|| format!("starting {name}"))?;
     let pid = Pid::from_child(&child);
@@ -35,9 +36,8 @@ fn run_within(command: &mut Command, limit: Duration) -> Result<Duration> {
         sender.send((ProcessState::read(pid), child.wait()))
     });
     let exit = exited.recv_timeout(limit).inspect_err(|_| kill_with_descendants(pid)).ok();
-    let (state, status) = exit.with_context(|| {
-        format!("{name} hangs, and was ended after {limit:?}; QUORATE_LONG_TEST=1 lifts this limit")
-    })?;
+    let (state, status) =
+        exit.with_context(|| format!("{name} hangs, and was ended after {limit:?}"))?;
     let status = status?;
     ensure!(status.success(), "{name}: {status}");
     Ok(state.map(|state| state.processor_time).unwrap_or_default())

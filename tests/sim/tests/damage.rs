@@ -14,7 +14,7 @@ fn damage_loses_no_write_and_heals_without_a_command() {
         outcome.trace.iter().for_each(|line| println!("{line}"));
         return assert_eq!(outcome.violation, None);
     }
-    let seeds = testkit::seeds(SEEDS);
+    let seeds = testkit::seeds_up_to(SEEDS, 20_000);
     let summary = run_all(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

@@ -14,7 +14,7 @@ fn histories_are_never_merged_and_the_last_copy_stays() {
         outcome.trace.iter().for_each(|line| println!("{line}"));
         return assert_eq!(outcome.violation, None);
     }
-    let seeds = testkit::seeds(SEEDS);
+    let seeds = testkit::seeds_up_to(SEEDS, 20_000);
     let summary = run_all(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

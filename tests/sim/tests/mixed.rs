@@ -14,7 +14,7 @@ fn mishaps_and_damage_together_lose_only_the_writes_that_they_must() {
         outcome.trace.iter().for_each(|line| println!("{line}"));
         return assert_eq!(outcome.violation, None);
     }
-    let seeds = testkit::seeds(SEEDS);
+    let seeds = testkit::seeds_up_to(SEEDS, 20_000);
     let summary = run_all_mixed(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

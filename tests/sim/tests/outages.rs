@@ -2,7 +2,7 @@
 
 #[test]
 fn no_automatic_rule_prevents_a_recovery() {
-    let seeds = testkit::seeds(100);
+    let seeds = testkit::seeds_up_to(100, 20_000);
     let summary = quorate_sim::servers::run_all_with_outages(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

@@ -18,7 +18,7 @@ fn every_seed_keeps_every_invariant() {
         assert_eq!(outcome.violation, None);
         return;
     }
-    let range = testkit::seeds(SEEDS);
+    let range = testkit::seeds_up_to(SEEDS, 100_000);
     let started = Instant::now();
     let summary = run_all(range.clone());
     if let Some(failure) = summary.failure {

@@ -18,7 +18,7 @@ fn histories_are_linearizable_and_watches_complete() {
         assert_eq!(outcome.violation, None);
         return;
     }
-    let range = testkit::seeds(SEEDS);
+    let range = testkit::seeds_up_to(SEEDS, 100_000);
     let started = Instant::now();
     let summary = run_all(range.clone());
     if let Some(failure) = summary.failure {

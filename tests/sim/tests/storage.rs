@@ -4,7 +4,7 @@
 
 #[test]
 fn full_and_hanging_stores_cause_no_wrong_response() {
-    let seeds = testkit::seeds(100);
+    let seeds = testkit::seeds_up_to(100, 20_000);
     let summary = quorate_sim::servers::run_all_on_other_storage(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

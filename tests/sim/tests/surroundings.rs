@@ -5,7 +5,7 @@ use quorate_sim::servers::run_all_in_surroundings;
 #[test]
 fn writes_and_leases_meet_their_deadlines() {
     let seed = std::env::var("QUORATE_SEED").ok().map(|seed| seed.parse().expect("a number"));
-    let seeds = seed.map_or_else(|| testkit::seeds(100), |seed| seed..seed + 1);
+    let seeds = seed.map_or_else(|| testkit::seeds_up_to(100, 5000), |seed| seed..seed + 1);
     let summary = run_all_in_surroundings(seeds.clone());
     if let Some(failure) = summary.failure {
         panic!("{failure}");

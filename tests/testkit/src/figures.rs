@@ -1,8 +1,8 @@
 //! Records the figures of a test run, for example how many bit flips were tested.
 //!
 //! A result such as "all bit flips were detected" means little without the number of cases, but Cargo hides the output
-//! of passing tests. Tests therefore write their figures into a directory, and `cargo xtask test` prints all of them
-//! at the end.
+//! of passing tests. Tests therefore write their figures into a directory, and `./test` collects them in
+//! `target/test-figures.txt`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub fn note(name: &str, figures: impl std::fmt::Display) {
 }
 
 /// Returns `target/figures` in the target directory of the build under test, next to the directory of its profile.
-pub(crate) fn folder() -> PathBuf {
+fn folder() -> PathBuf {
     let program = std::env::current_exe().expect("the path of the test program is known");
     let profile = program.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
     let profile = profile.expect("the program is below target/<profile>");

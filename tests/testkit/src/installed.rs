@@ -3,7 +3,6 @@
 //! A test that lacks one is skipped, and `./test` lists it at the end. With `QUORATE_REQUIRE_PROGRAMS`, which
 //! `.ci/run` sets, the test fails instead.
 
-use crate::figures;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -38,7 +37,10 @@ pub fn report_skipped(requirement: &str) {
     let name = format!("skipped {}", thread.name().unwrap_or("a test"));
     // The test harness hides the output of `eprintln!` if the test passes.
     let _ = writeln!(std::io::stderr(), "{name}: it needs {requirement}");
-    figures::note(&name, format!("it needs {requirement}"));
+    if let Some(file) = std::env::var_os("QUORATE_SKIP_FILE") {
+        std::fs::write(file, format!("it needs {requirement}"))
+            .expect("the runner has created the file");
+    }
 }
 
 #[cfg(test)]
@@ -53,10 +55,11 @@ mod tests {
         }
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args([TEST, "--test-threads=2"]).env("IS_CHILD", "1");
+        let reason = std::env::temp_dir().join(format!("quorate-skipped-{}", std::process::id()));
+        child.env("QUORATE_SKIP_FILE", &reason);
         assert!(child.env_remove("QUORATE_REQUIRE_PROGRAMS").output().unwrap().status.success());
-        let figure = crate::figures::folder().join(format!("skipped {TEST}"));
-        assert!(std::fs::read_to_string(&figure).unwrap().contains("needs target/peers/absent"));
-        std::fs::remove_file(figure).unwrap();
+        assert!(std::fs::read_to_string(&reason).unwrap().contains("needs target/peers/absent"));
+        std::fs::remove_file(reason).unwrap();
         assert!(!child.env("QUORATE_REQUIRE_PROGRAMS", "1").output().unwrap().status.success());
     }
 }

@@ -6,13 +6,13 @@ pub mod http2;
 pub mod installed;
 mod logs;
 pub mod ports;
-pub mod quick;
 mod rng;
+pub mod scale;
 pub mod script;
 mod seeds;
 mod wait;
 
 pub use logs::Logs;
 pub use rng::Rng;
-pub use seeds::{seeds, seeds_from_environment};
+pub use seeds::{seeds, seeds_from_environment, seeds_up_to};
 pub use wait::{Outcome, TIMEOUT, eventually, until};

@@ -2,14 +2,19 @@
 
 use std::ops::Range;
 
-/// Returns the seeds that the user has selected, or else the first `count` ones, or a [part](crate::quick) of these.
+/// Returns the seeds that the user has selected, or else the first ones: `full` times the [scale](crate::scale).
 ///
 /// # Panics
 /// Like [`seeds_from_environment`].
 #[must_use]
-pub fn seeds(count: u64) -> Range<u64> {
-    let count = u32::try_from(count).map_or(count, |count| crate::quick::count(count).into());
-    seeds_from_environment().unwrap_or(0..count)
+pub fn seeds(full: u64) -> Range<u64> {
+    seeds_up_to(full, full * 100)
+}
+
+/// Like [`seeds`], with another number for the long size.
+#[must_use]
+pub fn seeds_up_to(full: u64, long: u64) -> Range<u64> {
+    seeds_from_environment().unwrap_or_else(|| 0..crate::scale::size(full.div_ceil(10), full, long))
 }
 
 /// Returns the seed in `QUORATE_SEED`, or the range in `QUORATE_SEEDS`, such as `0..100`.

@@ -57,7 +57,8 @@ pub fn until<O: Outcome>(event: &str, mut attempt: impl FnMut() -> O) -> O::Valu
                 assert!(started.elapsed() < TIMEOUT, "waited in vain until {event}{error}")
             }
         }
-        std::thread::park_timeout(POLL_PERIOD);
+        #[allow(clippy::disallowed_methods, reason = "the condition can only be polled")]
+        std::thread::sleep(POLL_PERIOD);
     }
 }
 

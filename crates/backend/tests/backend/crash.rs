@@ -27,7 +27,7 @@ fn run_until_power_failure(fs: &MemFs, seed: u64) -> Option<StoreWithModel> {
 fn a_crash_leaves_the_state_of_a_commit() {
     let (mut crashes, mut rewritten, mut lost_a_part) = (0, 0, 0);
     let mut seed = 0;
-    while crashes < testkit::quick::count(CRASHES) {
+    while crashes < testkit::scale::count(CRASHES) {
         seed += 1;
         let _limits = limits::draw(seed);
         let whole = MemFs::new();

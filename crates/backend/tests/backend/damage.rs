@@ -68,7 +68,7 @@ fn every_flipped_bit_is_reported_or_harmless() {
     let mut counts = BTreeMap::new();
     for (position, path) in paths.iter().enumerate() {
         let bytes = image.read(path).unwrap();
-        for bit in (0..bytes.len() * 8).step_by(testkit::quick::step()) {
+        for bit in (0..bytes.len() * 8).step_by(testkit::scale::step()) {
             let damaged = image.duplicate();
             let file = damaged.open(path, OpenMode::Write).unwrap();
             let at = bit / 8;
@@ -89,7 +89,7 @@ fn every_truncation_is_reported_or_harmless() {
     let (image, model, paths) = build();
     let mut counts = BTreeMap::new();
     for (position, path) in paths.iter().enumerate() {
-        for len in (0..image.read(path).unwrap().len() as u64).step_by(testkit::quick::step()) {
+        for len in (0..image.read(path).unwrap().len() as u64).step_by(testkit::scale::step()) {
             let damaged = image.duplicate();
             damaged.open(path, OpenMode::Write).unwrap().set_len(len).unwrap();
             let what = format!("{} cut at {len}", path.display());

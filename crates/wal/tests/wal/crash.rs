@@ -166,7 +166,7 @@ fn acknowledged_entries_survive_power_failures() {
     let operations = reference.operations();
     let (mut crashes, mut torn) = (0, 0);
     for at in 0..operations {
-        for seed in 0..u64::from(testkit::quick::count(150)) {
+        for seed in 0..u64::from(testkit::scale::count(150)) {
             let _limits = limits::draw(seed ^ at << 8);
             let fs = Arc::new(MemFs::new());
             let (states, acknowledged, created) = run_until_power_failure(&fs, at);

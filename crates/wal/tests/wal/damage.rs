@@ -217,7 +217,7 @@ fn every_flipped_bit_is_reported_or_harmless() {
         let bytes = intact.image.read(path).unwrap();
         // The end of the last record. Only zeros follow.
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 8 * 8 + 8;
-        for bit in (0..bytes.len() * 8).step_by(testkit::quick::step()) {
+        for bit in (0..bytes.len() * 8).step_by(testkit::scale::step()) {
             let at = bit / 8;
             let damaged = intact.image.duplicate();
             let file = damaged.open(path, OpenMode::Write).unwrap();

@@ -43,7 +43,8 @@ fn a_killed_node_catches_up() {
 fn visible_values_survive_when_all_nodes_are_killed() {
     let mut cluster = Cluster::start(3);
     let mut visible = BTreeMap::new();
-    for round in 0..5 {
+    let rounds: u64 = testkit::scale::size(2, 5, 5);
+    for round in 0..rounds {
         for i in 0..200 {
             let (key, value) = (format!("/{round}-{i}"), format!("{}", round * 1000 + i));
             cluster.put_accepted(i % 3 + 1, &key, &value);
@@ -66,7 +67,7 @@ fn visible_values_survive_when_all_nodes_are_killed() {
     assert!(visible.len() > 100, "only {} values were shown", visible.len());
     testkit::figures::note(
         "raftexample-kills",
-        format!("5 x 3 nodes killed, {} values shown, 0 lost", visible.len()),
+        format!("{rounds} x 3 nodes killed, {} values shown, 0 lost", visible.len()),
     );
 }
 

@@ -83,13 +83,9 @@ fn a_large_value_does_not_block_the_page() {
     assert_eq!(is_exact, true);
 }
 
-/// The keys below one prefix. `QUORATE_CONSOLE_KEYS=1000000` uses more.
 #[test]
 fn many_keys_below_one_prefix_can_be_browsed_and_searched() {
-    let count: usize = std::env::var("QUORATE_CONSOLE_KEYS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(20_000);
+    let count: usize = testkit::scale::size(20_000, 20_000, 1_000_000);
     let console = Console::start();
     console.put("/z", "last");
     let keys: Vec<usize> = (0..count).collect();

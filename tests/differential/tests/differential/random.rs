@@ -1,8 +1,7 @@
 //! Compares the server under test with the real etcd by random programs.
 //!
-//! `QUORATE_DIFF_OPS` sets the number of steps (100,000; half of them with users, or all if `QUORATE_DIFF_USERS` is
-//! set), and `QUORATE_DIFF_SEED` the first seed (1). `QUORATE_DIFF_REPLAY` is the path of a file with a program from an
-//! earlier report, which is run instead.
+//! Half of the programs have users, or all if `QUORATE_DIFF_USERS` is set. `QUORATE_DIFF_SEED` is the first seed (1).
+//! `QUORATE_DIFF_REPLAY` is the path of a file with a program from an earlier report, which is run instead.
 
 use api::version::VERSION;
 use process::{Options, Program, Server, subject};
@@ -174,7 +173,8 @@ fn random_programs_have_equal_responses() {
         assert!(result.is_none(), "{}", result.unwrap());
         return;
     }
-    let (seed, ops) = (number("QUORATE_DIFF_SEED", 1), number("QUORATE_DIFF_OPS", 100_000));
+    let seed = number("QUORATE_DIFF_SEED", 1);
+    let ops: u64 = testkit::scale::size(8000, 100_000, 2_000_000);
     let started = Instant::now();
     let mut tally = Tally::default();
     std::thread::scope(|scope| {

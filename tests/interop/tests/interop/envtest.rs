@@ -13,7 +13,7 @@ const ETCD_STARTS: usize = 1;
 
 #[test]
 fn envtest_starts_and_stops_quorate_a_hundred_times() {
-    let Some(program) = testkit::installed::peer("libraries/envtest") else { return };
+    let Some(program) = testkit::installed::peer("envtest") else { return };
     let Some(etcd) = Program::etcd("3.7.5") else { return };
     let (mut quorate_times, mut etcd_times) = (Vec::new(), Vec::new());
     for _ in 0..TURNS {

@@ -18,9 +18,10 @@ const MEMORY_MAX_KIB: u64 = 64 << 10;
 
 #[test]
 fn a_database_of_a_million_keys_needs_little_memory() {
+    let count: u64 = testkit::scale::size(IMAGE_KEYS / 10, IMAGE_KEYS, IMAGE_KEYS);
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("image.db");
-    let (bytes, peak_kib) = write_keys(&path, IMAGE_KEYS);
+    let (bytes, peak_kib) = write_keys(&path, count);
     assert_eq!(bytes, std::fs::metadata(&path).unwrap().len());
     assert!(peak_kib < MEMORY_MAX_KIB, "{peak_kib} KiB");
 
@@ -28,7 +29,7 @@ fn a_database_of_a_million_keys_needs_little_memory() {
     let checked = reader.check().unwrap();
     assert_eq!((checked.buckets, checked.pages + 2), (10, bytes / 4096));
     let computed = hash::status(&reader).unwrap();
-    assert_eq!(computed.items, IMAGE_KEYS + 3);
+    assert_eq!(computed.items, count + 3);
 
     append_sha256(&path);
     for release in releases() {
@@ -37,7 +38,7 @@ fn a_database_of_a_million_keys_needs_little_memory() {
         assert_eq!(response["revision"].as_i64(), Some(computed.revision), "{response}");
         assert_eq!(response["totalSize"].as_u64(), Some(bytes), "{response}");
         // Compat: releases before 3.6 report all items, later ones only the existing keys.
-        let keys = if release.has_storage_version() { IMAGE_KEYS } else { computed.items };
+        let keys = if release.has_storage_version() { count } else { computed.items };
         assert_eq!(response["totalKey"].as_u64(), Some(keys), "{response}");
 
         // Restoring verifies the SHA-256 of the whole file.
@@ -45,10 +46,10 @@ fn a_database_of_a_million_keys_needs_little_memory() {
         let data_dir = format!("--data-dir={}", data.display());
         release.utl(&["snapshot", "restore", path.to_str().unwrap(), &data_dir]);
         let restored = Database::read(&data.join("member/snap/db")).unwrap();
-        assert_eq!(restored.bucket("key").len() as u64, IMAGE_KEYS);
+        assert_eq!(restored.bucket("key").len() as u64, count);
         testkit::figures::note(
             &format!("interop-image-{}", release.version),
-            format!("{IMAGE_KEYS} keys, {bytes} bytes, peak memory {peak_kib} KiB: accepted"),
+            format!("{count} keys, {bytes} bytes, peak memory {peak_kib} KiB: accepted"),
         );
     }
 }
@@ -123,9 +124,10 @@ const RANDOM_IMAGES: u64 = 60;
 
 #[test]
 fn random_images_are_accepted_by_etcd() {
+    let images: u64 = testkit::scale::size(20, RANDOM_IMAGES, RANDOM_IMAGES);
     let temp = tempfile::tempdir().unwrap();
     let (mut bytes, mut items, mut overflowing) = (0, 0, 0);
-    for seed in 1..=RANDOM_IMAGES {
+    for seed in 1..=images {
         let mut random = Random(seed);
         let path = temp.path().join(format!("{seed}.db"));
         let page_bytes = 1024 << random.below(7);
@@ -156,7 +158,7 @@ fn random_images_are_accepted_by_etcd() {
     testkit::figures::note(
         "interop-images",
         format!(
-            "{RANDOM_IMAGES} random images, {bytes} bytes, {items} items, {overflowing} larger \
+            "{images} random images, {bytes} bytes, {items} items, {overflowing} larger \
              than a page: accepted by {}",
             versions.join(" and ")
         ),

@@ -1,10 +1,6 @@
 //! Quorate imports the data directories of all etcd releases, with and without snapshots, after a clean stop and after
 //! a kill. An exported directory can be imported again. Until an import is complete, and for some time after it, etcd
 //! can still continue on the original directory.
-//!
-//! `cargo xtask long moves` uses larger directories. `QUORATE_MOVE_ENTRIES=50,12000` sets the numbers of log entries,
-//! and `QUORATE_MOVE_WRITES` the number of writes by Quorate. `QUORATE_MOVE_MIB` sets the size of the directory whose
-//! import is killed, and `QUORATE_MOVE_KILLS` the number of kills.
 
 use crate::content::{Content, fill, past, put, put_many};
 use api::etcdserverpb as pb;
@@ -12,10 +8,8 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use history::Event;
 use process::{Options, Program, Rng, Server, subject};
-use std::fmt::Debug;
-use std::str::FromStr;
 use std::time::Instant;
-use testkit::figures;
+use testkit::{figures, scale};
 use tokio::time::sleep;
 
 const RELEASES: [&str; 4] = ["3.4.23", "3.5.1", "3.6.17", "3.7.5"];
@@ -23,26 +17,21 @@ const RELEASES: [&str; 4] = ["3.4.23", "3.5.1", "3.6.17", "3.7.5"];
 /// The number of killed imports after which etcd is started on the directory.
 const KILLS_BEFORE_ETCD: usize = 10;
 
-/// Returns the parsed value of an environment variable.
-fn setting<T: FromStr<Err: Debug>>(variable: &str) -> Option<T> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|error| panic!("{variable}={text}: {error:?}")))
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_of_all_releases_are_imported_and_exported() {
-    let text: Option<String> = setting("QUORATE_MOVE_ENTRIES");
-    let sizes = text.as_ref().map(|text| text.split(',').map(|size| size.parse().unwrap()));
-    let sizes: Vec<usize> = sizes.map_or_else(|| vec![0, 150], Iterator::collect);
+    let sizes: Vec<usize> = match scale::is_long() {
+        true => vec![50, scale::size(150, 150, 12_000), scale::size(150, 150, 200_000)],
+        false => vec![0, 150],
+    };
     // The logs are short by default, so save snapshots more often.
     let options = Options::default().flag("--wal-dir=log-apart");
-    let options = if text.is_some() { options } else { options.flag("--snapshot-count=20") };
-    let writes = setting("QUORATE_MOVE_WRITES").unwrap_or(30);
+    let options = if scale::is_long() { options } else { options.flag("--snapshot-count=20") };
+    let writes = scale::size(30, 30, 100_000);
     let mut moved = Vec::new();
     for etcd in RELEASES.into_iter().filter_map(Program::etcd) {
         for (killed, entries) in sizes.iter().flat_map(|size| [(false, *size), (true, *size)]) {
             // By default, run only half of the combinations.
-            if text.is_none() && killed != (entries == 0) {
+            if !scale::is_long() && killed != (entries == 0) {
                 continue;
             }
             let case = format!("{}, {entries} entries, killed: {killed}", etcd.name);
@@ -109,8 +98,8 @@ fn rename_back(member: &Server) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_import_loses_no_data() {
     let Some(etcd) = Program::etcd("3.7.5") else { return };
-    let mib: usize = setting("QUORATE_MOVE_MIB").unwrap_or(24);
-    let kills: usize = setting("QUORATE_MOVE_KILLS").unwrap_or(5);
+    let mib: usize = scale::size(24, 24, 2048);
+    let kills: usize = scale::size(5, 5, 100);
     let options = Options { store_mib: mib, ..Options::without_sync() };
     let options = options.flag("--quota-backend-bytes=17179869184");
     let mut member = Server::start(&etcd, options);

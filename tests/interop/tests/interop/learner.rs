@@ -1,8 +1,7 @@
 //! A Quorate server is a learner in a cluster of etcd under random load. It receives a snapshot when it joins, is
 //! killed, and lags until it needs another snapshot. In the end, every bucket must have the same bytes as in etcd.
 //!
-//! `QUORATE_LEARNER_ENTRIES` sets the length of the log (default: 5,000), and `QUORATE_LEARNER_SEED` the first seed of
-//! the random programs (default: 1).
+//! `QUORATE_LEARNER_SEED` sets the first seed of the random programs (default: 1).
 
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{StatusRequest, StatusResponse};
@@ -13,8 +12,8 @@ use quorate_interop::store::Database;
 use quorate_interop::{Cluster, VERSIONS, versions};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use testkit::figures;
 use testkit::until;
+use testkit::{figures, scale};
 use tonic::transport::Channel;
 
 /// The number of steps in a program.
@@ -166,8 +165,8 @@ fn a_learner_has_the_data_of_etcd_members() {
     if !versions().contains(&version) {
         return;
     }
-    let (entries, seed) =
-        (number("QUORATE_LEARNER_ENTRIES", 5000), number("QUORATE_LEARNER_SEED", 1));
+    let entries: u64 = scale::size(2500, 5000, 100_000);
+    let seed = number("QUORATE_LEARNER_SEED", 1);
     let flags = ["--snapshot-count=200", "--snapshot-catchup-entries=100", "--unsafe-no-fsync"];
     let cluster = Cluster::start(version, SIZE, &flags);
     let runtime = runtime();

@@ -3,7 +3,8 @@
 //! members, kills etcd members and restarts the Quorate member. In the end, every acknowledged key must exist, no etcd
 //! member may have panicked, both must restart with their data, and the logs of all members must agree.
 //!
-//! `QUORATE_LOAD_SECONDS` sets the duration, and `QUORATE_SEED` the seed of the schedule.
+//! `QUORATE_SEED` sets the seed of the schedule.
+#![allow(clippy::disallowed_methods, reason = "faults and the pauses between them last for a time")]
 
 use quorate_interop::{
     Cluster, Fault, Gateway, Proxy, RequestKind, Rule, StorelessMember, read_log, versions,
@@ -11,13 +12,12 @@ use quorate_interop::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::park_timeout;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 use testkit::Rng;
 use testkit::until;
 
 const WRITERS: u64 = 4;
-const DEFAULT_SECONDS: u64 = 20;
 const DEFAULT_SEED: u64 = 7;
 
 /// The time limit of a put.
@@ -53,7 +53,7 @@ fn no_acknowledged_write_is_lost_during_faults() {
 }
 
 fn run(version: &'static str) {
-    let seconds = setting("QUORATE_LOAD_SECONDS", DEFAULT_SECONDS);
+    let seconds = testkit::scale::size(20, 20, 600);
     let seed = setting("QUORATE_SEED", DEFAULT_SEED);
     println!("{version}: {seconds} s, QUORATE_SEED={seed}");
     let flags: &[&str] = match version {
@@ -126,7 +126,7 @@ fn write(writer: u64, clients: &[Gateway], written: &Written) {
             // The put is not repeated, because it may have been applied.
             written.unknown.fetch_add(1, Ordering::Relaxed);
             client_index = (client_index + 1) % clients.len();
-            park_timeout(Duration::from_millis(20));
+            sleep(Duration::from_millis(20));
         }
         n += WRITERS;
     }
@@ -153,7 +153,7 @@ fn inject_faults(
         *counts.faults.entry(name).or_default() += 1;
         let proxies = [cluster.proxy(0), cluster.proxy(1), proxy];
         proxies.into_iter().zip(&rules).for_each(|(proxy, rules)| proxy.set_rules(rules));
-        park_timeout(remaining.min(Duration::from_millis(200 + random.below(1800))));
+        sleep(remaining.min(Duration::from_millis(200 + random.below(1800))));
         if step % KILL_EVERY == 0 {
             let i = random.below(2);
             cluster.member(i).kill();
@@ -166,7 +166,7 @@ fn inject_faults(
             counts.restarts += 1;
         }
         [cluster.proxy(0), cluster.proxy(1), proxy].into_iter().for_each(Proxy::clear_faults);
-        park_timeout(Duration::from_millis(200 + random.below(800)));
+        sleep(Duration::from_millis(200 + random.below(800)));
         cluster.assert_no_panic();
         assert!(
             member.as_ref().is_some_and(StorelessMember::runs),

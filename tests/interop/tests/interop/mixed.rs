@@ -3,8 +3,7 @@
 //! write may be lost, and all members must have the same data.
 //!
 //! The load consists of [`ConsistencyLoad`], a lease that is kept alive, and random programs of puts, transactions,
-//! deletions, leases and compactions. The members' hashes are compared after each program. `QUORATE_MIXED_SECONDS` sets
-//! the duration for each of the two clusters (0: one round).
+//! deletions, leases and compactions. The members' hashes are compared after each program.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
@@ -335,8 +334,9 @@ async fn run_mixed(etcd_members: usize) {
     let Some(etcd) = Program::current_etcd() else {
         return;
     };
-    let time = std::env::var("QUORATE_MIXED_SECONDS").map_or(0, |text| text.parse().unwrap());
-    let (started, time) = (Instant::now(), Duration::from_secs(time));
+    // At least one round runs.
+    let time = Duration::from_secs(testkit::scale::size(0, 0, 600));
+    let started = Instant::now();
     let is_quorate: [bool; SIZE] = std::array::from_fn(|index| index >= etcd_members);
     let programs = is_quorate.map(|quorate| if quorate { subject() } else { etcd.clone() });
     let options = Options::default()

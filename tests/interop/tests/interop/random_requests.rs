@@ -3,8 +3,6 @@
 //! The requests are about keys, nested transactions, leases, users and roles, with many mistakes. They
 //! are sent one at a time, each to one of the two Quorate members. The etcd member receives none,
 //! because members of etcd 3.5 and 3.6 can diverge from each other after some of these requests.
-//!
-//! `QUORATE_RANDOM_SEEDS=50` runs the programs of 50 seeds instead of two, and `5..8` those of three.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
@@ -14,7 +12,6 @@ use differential::{CURRENT, Load, Request, Step};
 use process::users::{log_in, with_token};
 use process::{Cluster, Options, Program, Rng, TIMEOUT, subject};
 use quorate_interop::store::Database;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 use testkit::figures;
 use tokio::time::sleep;
@@ -26,15 +23,6 @@ const QUORATE_MEMBERS: [usize; 2] = [0, 2];
 
 /// Buckets whose content depends only on the requests.
 const BUCKETS: [&str; 5] = ["auth", "authRoles", "authUsers", "key", "lease"];
-
-fn seeds() -> Range<u64> {
-    let text = std::env::var("QUORATE_RANDOM_SEEDS").unwrap_or_else(|_| "2".to_owned());
-    let number = |text: &str| text.parse().expect("QUORATE_RANDOM_SEEDS is a number or a range");
-    match text.split_once("..") {
-        Some((first, end)) => number(first)..number(end),
-        None => 0..number(&text),
-    }
-}
 
 /// Returns the steps that replace `step`, so that the data of older members can be compared.
 ///
@@ -80,7 +68,8 @@ async fn run(version: &str) {
     };
     let programs = [subject(), etcd, subject()];
     let options = Options::without_sync().with_rare_elections().flag("--bcrypt-cost=4");
-    let (mut requests, mut rejected, seeds) = (0, 0, seeds());
+    let seeds = testkit::seeds_up_to(2, 50);
+    let (mut requests, mut rejected) = (0, 0);
     for seed in seeds.clone() {
         // Compat: 3.5.1 sorts more than 12 permissions differently. Roles of a new cluster have fewer.
         let cluster = tokio::task::block_in_place(|| Cluster::start(&programs, &options));

@@ -8,7 +8,6 @@ use tokio::task::JoinSet;
 
 const NODES: usize = 100;
 const PODS: usize = 2000;
-const PAIRS: usize = 3;
 
 /// With the default of 20 requests a second, the controllers would determine all times.
 const CONTROLLER_FLAGS: [&str; 2] = ["--kube-api-qps=500", "--kube-api-burst=500"];
@@ -67,14 +66,14 @@ async fn measure(program: &Program) -> Vec<(&'static str, f64)> {
 #[tokio::test]
 async fn costs_next_to_etcd() {
     let mut pairs = Vec::new();
-    for _ in 0..PAIRS {
+    for _ in 0..testkit::scale::size::<usize>(1, 1, 3) {
         pairs.push([measure(&subject()).await, measure(&Program::newest_etcd()).await]);
     }
     let rows = pairs[0][0].iter().enumerate().map(|(row, (name, _))| {
         let [ours, etcd] = [0, 1].map(|side| {
             let mut values = Vec::from_iter(pairs.iter().map(|pair| pair[side][row].1));
             values.sort_by(f64::total_cmp);
-            values[PAIRS / 2]
+            values[values.len() / 2]
         });
         format!("| {name} | {ours:.1} / {etcd:.1} | {:.2} |", ours / etcd)
     });

@@ -1,7 +1,7 @@
 //! A large store of Kubernetes does its daily work. `cargo xtask long large-cluster` runs it for each size and program.
 //!
 //! `measure` runs one setup, and saves its figures in the folder `STATE`. `QUORATE_LARGE_STORE` is the setup, such as
-//! `3x10` for three members with 10 GB each. `compare` prints all saved figures, and checks them.
+//! `3x10` for three members with 10 GB each at the long size. `compare` prints all saved figures, and checks them.
 
 mod load;
 mod meter;
@@ -22,10 +22,12 @@ fn variable(name: &str) -> String {
 async fn measure() {
     let setup = variable("QUORATE_LARGE_STORE");
     let (members, gigabytes) = setup.split_once('x').expect("a setup is <members>x<GB>");
+    let gigabytes: f64 = gigabytes.parse().expect("the size is a number");
+    let percent: u32 = testkit::scale::size(5, 5, 100);
     let mut report = Report {
         program: subject().name,
         members: members.parse().expect("the members are a number"),
-        gigabytes: gigabytes.parse().expect("the size is a number"),
+        gigabytes: gigabytes * f64::from(percent) / 100.0,
         phases: Vec::new(),
     };
     report.phases = phases::run(&subject(), report.members, report.gigabytes).await;

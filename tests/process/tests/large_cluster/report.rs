@@ -11,6 +11,9 @@ const GROWTH_MAX: f64 = 1.5;
 /// A task's own time is a difference of two measurements, and uncertain by about this much.
 const OWN_CPU_SECONDS_MIN: f64 = 1.0;
 
+/// In a smaller store, most tasks are too short for a comparison with etcd.
+const COMPARED_GIGABYTES_MIN: f64 = 5.0;
+
 /// One run of a program.
 #[derive(Serialize, Deserialize)]
 pub struct Report {
@@ -78,14 +81,22 @@ pub fn misses(reports: &[Report]) -> Vec<String> {
     };
     assert!(etcd.gigabytes.total_cmp(&large.gigabytes).is_eq(), "etcd has run with another size");
     let mut misses = Vec::new();
+    for report in reports.iter().filter(|report| report.program == "quorate") {
+        let unfinished = report.phases.iter().filter(|phase| !phase.is_finished);
+        misses
+            .extend(unfinished.map(|phase| {
+                format!("{}: it does not end at {} GB", phase.name, report.gigabytes)
+            }));
+    }
+    let compares_speed = large.gigabytes >= COMPARED_GIGABYTES_MIN;
     for phase in &large.phases {
-        let (theirs, smaller) = (etcd.phase(&phase.name), small.phase(&phase.name));
+        let theirs = etcd.phase(&phase.name).filter(|_| compares_speed);
+        let smaller = small.phase(&phase.name);
         let cpu_max = |smaller: &Phase| {
             small.own_cpu_seconds(smaller).max(OWN_CPU_SECONDS_MIN) * GROWTH_MAX * large.gigabytes
                 / small.gigabytes
         };
         let checks = [
-            (!phase.is_finished, "it does not end"),
             (phase.failed_updates > 0, "updates fail"),
             (phase.elections > 0, "there is an election"),
             (phase.anonymous_mib > ANONYMOUS_MIB_MAX, "a member needs too much memory"),

@@ -14,9 +14,14 @@ pub const THIN_LINK_BYTES_PER_SECOND: u64 = 512 << 10;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
-/// Returns a path in the folder of the long test, which has the Go programs.
+/// Returns a path in the folder of the long test.
 pub fn state(name: &str) -> PathBuf {
     PathBuf::from(std::env::var_os("STATE").expect("the long test sets it")).join(name)
+}
+
+/// Returns the path of a Go program that the long test has built.
+pub fn go_program(name: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os("BIN").expect("the long test sets it")).join(name)
 }
 
 pub struct Machine {
@@ -66,7 +71,8 @@ impl Machine {
         // Further threads would only compete with other clusters.
         let options =
             options.env("GOMAXPROCS", "1").env("SLOWDISK_PROGRAM", &program.path.to_string_lossy());
-        let mut server = Server::prepare(&Program { path: state("slowdisk"), ..program }, options);
+        let mut server =
+            Server::prepare(&Program { path: go_program("slowdisk"), ..program }, options);
         let (relay, endpoint) = (free_address(), format!("{scheme}://{}", free_address()));
         server.set_advertised_peer_url(format!("{scheme}://{relay}"));
         server.add_flag(&format!(

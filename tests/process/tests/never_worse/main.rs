@@ -54,7 +54,7 @@ impl Search {
         let twins =
             [("ours", subject()), ("etcd", Program::newest_etcd())].map(|(name, program)| {
                 let mut hasher = DefaultHasher::new();
-                for path in [&program.path, &machine::state("day")] {
+                for path in [&program.path, &machine::go_program("day")] {
                     std::fs::read(path).expect("the program exists").hash(&mut hasher);
                 }
                 (program, machine::state(&format!("{name}-{:08x}", hasher.finish() >> 32)))
@@ -175,8 +175,10 @@ async fn no_day_is_worse_than_with_etcd() {
     let _limit = quorate_process::raise_open_files();
     let members =
         MEMBERS_PER_PROCESSOR * std::thread::available_parallelism().map_or(1, usize::from);
-    let (search, list) = (Search::new(members), std::env::var("QUORATE_SEEDS"));
-    let seeds = Vec::from_iter(list.as_deref().unwrap_or("0..50").split(',').flat_map(scenarios));
+    let search = Search::new(members);
+    let count: u64 = testkit::scale::size(2, 12, 50);
+    let list = std::env::var("QUORATE_SEEDS").unwrap_or(format!("0..{count}"));
+    let seeds = Vec::from_iter(list.split(',').flat_map(scenarios));
     println!("logs: {:?}", search.twins.each_ref().map(|(_, folder)| folder));
     let judge = async |(seed, scenario): (String, Scenario)| {
         let verdict = search.judge(&scenario, &seed).await;

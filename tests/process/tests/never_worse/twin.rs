@@ -1,6 +1,6 @@
 //! Runs a scenario with one of the two programs.
 
-use crate::machine::{Machine, THIN_LINK_BYTES_PER_SECOND, state};
+use crate::machine::{Machine, THIN_LINK_BYTES_PER_SECOND, go_program};
 use crate::network::{Direction, Link, Network, State};
 use crate::operator::Operator;
 use crate::scenario::{Fault, Kind, Neighbour, Role, Scenario};
@@ -66,7 +66,7 @@ pub async fn run(scenario: Scenario, program: &Program, folder: &Path) -> Report
     timeout(2 * TIMEOUT, twin.prepare()).await.expect("a cluster without faults starts");
 
     let mut clients = Command::new("nice");
-    clients.arg(state("day")).env("GOMAXPROCS", "1").env("GOGC", "400");
+    clients.arg(go_program("day")).env("GOMAXPROCS", "1").env("GOGC", "400");
     let mut clients = clients
         .arg(twin.client_settings(&authority))
         .stdout(Stdio::piped())

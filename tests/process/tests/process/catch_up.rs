@@ -1,7 +1,5 @@
 //! A follower is stopped until the leader's log no longer contains the entries that it needs. It must then receive a
 //! snapshot, although the transfer is interrupted twice, and the cluster must continue to serve clients.
-//!
-//! `QUORATE_CATCH_UP_MIB` sets the size of the store (default: 64).
 
 use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
@@ -10,7 +8,7 @@ use quorate_process::{
     Cluster, Latencies, Options, Server, TIMEOUT, fill_at_random, subject, wait_for_status,
 };
 use std::time::Duration;
-use testkit::figures;
+use testkit::{figures, scale};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
@@ -42,8 +40,7 @@ const ETCD_LOG_DELAY: Duration = Duration::from_secs(31);
 const MEASUREMENT_TIME: Duration = Duration::from_secs(3);
 
 fn store_mib() -> usize {
-    let text = std::env::var("QUORATE_CATCH_UP_MIB");
-    text.map_or(64, |text| text.parse().expect("QUORATE_CATCH_UP_MIB is a number of MiB"))
+    scale::size(64, 64, 2048)
 }
 
 /// The time limit for each step, which depends on the size of the store. Puts to etcd can take minutes.

@@ -118,8 +118,7 @@ async fn locks_and_elections_have_one_holder() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_event_is_lost_or_repeated_while_members_are_killed() {
-    let kills: usize =
-        std::env::var("QUORATE_CLIENT_KILLS").map_or(3, |text| text.parse().unwrap());
+    let kills: usize = testkit::scale::size(3, 3, 300);
     let program = subject();
     let programs = [program.clone(), program.clone(), program];
     let mut cluster = Cluster::start(&programs, &Options::default());

@@ -2,14 +2,11 @@
 //! lost, every read must be linearizable, watchers must receive every event once, and all members must have the same
 //! keys in the end. After the faults, no request may fail.
 //!
-//! `QUORATE_FAULT_KILLS` sets how often one member is killed (default: 4), `QUORATE_FAULT_KILLS_ALL` how often all are
-//! killed (2), and `QUORATE_FAULT_SECONDS` the duration of the network faults (10).
-//!
 //! [`ConsistencyLoad`] checks the reads and writes of the clients.
 
 use quorate_process::{Cluster, ConsistencyLoad, MemberFault, Options, Rng, Watchers, subject};
 use std::time::{Duration, Instant};
-use testkit::figures;
+use testkit::{figures, scale};
 use tokio::time::sleep;
 
 /// The write interruptions caused by one kind of fault, in milliseconds.
@@ -35,12 +32,9 @@ impl std::fmt::Display for WriteGaps {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_and_no_read_is_stale() {
-    let number = |name: &str, default: u64| {
-        std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap())
-    };
-    let kills = number("QUORATE_FAULT_KILLS", 4);
-    let kills_all = number("QUORATE_FAULT_KILLS_ALL", 2);
-    let seconds = number("QUORATE_FAULT_SECONDS", 10);
+    let kills: u64 = scale::size(4, 4, 200);
+    let kills_all: u64 = scale::size(2, 2, 50);
+    let seconds = scale::size(10, 10, 1200);
     let program = subject();
     let programs = [program.clone(), program.clone(), program.clone()];
     // With syncs, because acknowledged writes must survive the kills.
@@ -48,7 +42,8 @@ async fn no_acknowledged_write_is_lost_and_no_read_is_stale() {
     let channels = cluster.channels();
     let (load, clients) = ConsistencyLoad::start(&channels);
     let watchers = Watchers::start(&load, &channels);
-    let mut rng = Rng::new(number("QUORATE_FAULT_SEED", 1));
+    let seed = std::env::var("QUORATE_FAULT_SEED").map_or(1, |text| text.parse().unwrap());
+    let mut rng = Rng::new(seed);
     load.wait_for_progress().await;
 
     let [mut follower_kills, mut leader_kills, mut kills_of_all] = <[WriteGaps; 3]>::default();

@@ -1,8 +1,5 @@
 //! Kills a server repeatedly under load, like `kill -9`. No acknowledged write may be lost, no linearizable read may be
 //! stale, and a watcher that resumes after each restart must receive every event once.
-//!
-//! `QUORATE_KILLS` sets the number of rounds (default: 30), and `QUORATE_KILL_KEYS` the number of additional keys of
-//! 256 bytes (0).
 
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_client::WatchClient;
@@ -11,7 +8,7 @@ use api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchReque
 use bytes::Bytes;
 use quorate_process::{Options, Rng, Server, TIMEOUT, fill, subject};
 use std::time::{Duration, Instant};
-use testkit::figures;
+use testkit::{figures, scale};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
@@ -96,10 +93,8 @@ async fn first_read(server: &Server) {
 
 #[test]
 fn no_acknowledged_write_is_lost_after_kills() {
-    let number = |name: &str, default: usize| {
-        std::env::var(name).map_or(default, |text| text.parse::<usize>().unwrap())
-    };
-    let (rounds, keys) = (number("QUORATE_KILLS", 30), number("QUORATE_KILL_KEYS", 0));
+    let rounds: usize = scale::size(30, 30, 300);
+    let keys: usize = scale::size(0, 0, 1_000_000);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let program = subject();
     // With syncs, because acknowledged writes must survive the kills.

@@ -1,8 +1,6 @@
 //! Clients that together request more data than the server may keep in memory: many large lists, and watchers that do
 //! not read their events. Each list must be complete or rejected, the server must serve other clients, and its memory
 //! must be bounded.
-//!
-//! `QUORATE_LISTS` sets the number of concurrent lists (default: 30).
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
@@ -14,7 +12,7 @@ use quorate_process::raw_client::{Call, RawClient};
 use quorate_process::{LatencyProbe, Options, Program, Server, TIMEOUT, fill, subject};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
-use testkit::figures;
+use testkit::{figures, scale};
 
 /// The number of keys, and the size of each value.
 const KEYS: usize = 100_000;
@@ -75,7 +73,7 @@ async fn list_concurrently(server: &Server, lists: usize) -> Vec<Listed> {
 
 #[test]
 fn concurrent_large_lists_are_complete_or_rejected() {
-    let lists = std::env::var("QUORATE_LISTS").map_or(30, |text| text.parse().unwrap());
+    let lists = scale::size(12, 30, 100);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = Server::start(&subject(), Options::without_sync());
     runtime.block_on(async {

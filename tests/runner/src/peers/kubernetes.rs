@@ -65,6 +65,19 @@ pub(super) fn run() -> Result<()> {
     Ok(())
 }
 
+/// Builds `envtest`, which starts and stops servers like the tests of Kubernetes controllers.
+pub(super) fn install_envtest() -> Result<()> {
+    if !super::has_go() {
+        println!("envtest is skipped: it requires {}", super::GO);
+        return Ok(());
+    }
+    super::go_build(
+        &crate::root().join("tests/interop/envtest"),
+        &["."],
+        &crate::root().join("target/peers/envtest"),
+    )
+}
+
 /// Installs missing programs in `home` with `micromamba`. Returns false if this machine cannot do it.
 pub(super) fn install_from_conda_forge(
     home: &Path,
@@ -117,9 +130,5 @@ fn folder_of_modules() -> PathBuf {
 }
 
 fn build(home: &Path, (name, package): Tool) -> Result<()> {
-    let mut go = Command::new("go");
-    go.args(["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]);
-    go.arg(home.join(name)).arg(package).env("CGO_ENABLED", "0").current_dir(folder_of_modules());
-    ensure!(go.status().context("running go")?.success(), "go could not build {name}");
-    Ok(())
+    super::go_build(&folder_of_modules(), &[package], &home.join(name))
 }

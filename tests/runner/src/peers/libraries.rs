@@ -1,6 +1,5 @@
 //! Installs the libraries and programs for tests that other projects write: clients for Java and Python, which the
-//! manual shows in `docs/testing-programs.md`, and `envtest`, which starts and stops servers like the tests of Kubernetes
-//! controllers. Also installs the checker of the console's accessibility.
+//! manual shows in `docs/testing-programs.md`. Also installs the checker of the console's accessibility.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -17,9 +16,6 @@ const AXE_VERSION: &str = "4.14.1";
 pub(super) fn run() -> Result<()> {
     let home = crate::root().join("target/peers/libraries");
     fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
-    if super::has_go() {
-        install_envtest(&home)?;
-    }
     install_python(&home)?;
     if Command::new("mvn").arg("--version").output().is_ok_and(|output| output.status.success()) {
         install_java(&home)?;
@@ -43,15 +39,6 @@ fn install_axe(home: &Path) -> Result<()> {
     npm.args(["install", "--silent", "--no-save", "--no-package-lock", "--ignore-scripts"]);
     npm.arg("--prefix").arg(home).arg(format!("axe-core@{AXE_VERSION}"));
     ensure!(npm.status().context("running npm")?.success(), "npm could not install axe-core");
-    Ok(())
-}
-
-fn install_envtest(home: &Path) -> Result<()> {
-    let mut go = Command::new("go");
-    go.args(["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o"]);
-    go.arg(home.join("envtest")).arg(".").env("CGO_ENABLED", "0");
-    go.current_dir(crate::root().join("tests/interop/envtest"));
-    ensure!(go.status().context("running go")?.success(), "go could not build envtest");
     Ok(())
 }
 

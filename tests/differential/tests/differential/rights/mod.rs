@@ -1,8 +1,7 @@
 //! Compares permission checks with the real etcd: all methods and callers in this file, open streams in `streams`, and
 //! bugs that etcd has fixed in `fixed_bugs`.
 //!
-//! `QUORATE_RIGHTS_SEED` is the seed for the choice of requests (1). `QUORATE_RIGHTS_REQUESTS` is the maximum number of
-//! requests for each method, or `all`.
+//! `QUORATE_RIGHTS_SEED` is the seed for the choice of requests (1). Above the full size, all requests are sent.
 
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
@@ -10,16 +9,13 @@ use process::{Options, Program, Server, subject};
 use quorate_differential::permissions::{Matrix, Selection, compare, methods_without_row};
 use std::path::Path;
 use std::time::Instant;
-use testkit::figures;
+use testkit::{figures, scale};
 use tonic::transport::Channel;
 
 mod fixed_bugs;
 mod scenario;
 mod secure;
 mod streams;
-
-/// Default maximum number of requests for each method.
-const REQUESTS_MAX: usize = 40;
 
 #[test]
 fn every_method_has_a_row() {
@@ -41,14 +37,9 @@ fn compare_permissions(
     let Some(reference) = Program::current_etcd() else {
         return;
     };
-    let variable = |name: &str| std::env::var(name).ok();
-    let seed = variable("QUORATE_RIGHTS_SEED")
+    let seed = std::env::var("QUORATE_RIGHTS_SEED")
         .map_or(1, |seed| seed.parse().expect("QUORATE_RIGHTS_SEED is a number"));
-    let requests_max = match variable("QUORATE_RIGHTS_REQUESTS").as_deref() {
-        Some("all") => usize::MAX,
-        Some(number) => number.parse().expect("QUORATE_RIGHTS_REQUESTS is a number or `all`"),
-        None => REQUESTS_MAX,
-    };
+    let requests_max = if scale::is_long() { usize::MAX } else { scale::size(4, 40, 40) };
     let started = Instant::now();
     let options = || options.clone().flag("--bcrypt-cost=4");
     let servers = [reference, subject()].map(|program| Server::start(&program, options()));

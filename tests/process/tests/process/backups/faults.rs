@@ -1,6 +1,6 @@
 //! After faults of the members and the target, each restore equals a model, or fails with its cause.
 //!
-//! `QUORATE_BACKUP_FAULTS` sets the number of faults. Four states are restored for each.
+//! Four states are restored for each fault.
 
 use super::bucket::{Bucket, CREDENTIALS};
 use super::{Backup, get, metric, wait_until_saved};
@@ -241,8 +241,9 @@ fn restart(members: &mut [Server]) {
 
 /// Injects faults, beginning with `FAULTS[first]`.
 async fn run(name: &str, backup: &Backup, first: usize, controls: Controls<'_>) -> Cluster {
-    let faults = std::env::var("QUORATE_BACKUP_FAULTS")
-        .map_or(FAULTS.len() / 2, |count| count.parse().expect("it is a number"));
+    // Two tests share the kinds of faults.
+    let half = FAULTS.len() as u64 / 2;
+    let faults: usize = testkit::scale::size(half, half, 50);
     let options =
         Options { with_failpoints: true, ..backup.options() }.flag(&backup.create_key("backup"));
     let cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));

@@ -216,7 +216,9 @@ fn run(seed: u64) {
 
 #[test]
 fn a_careless_operator_loses_neither_data_nor_settings() {
-    let (seeds, failed) = (Mutex::new(testkit::seeds(2)), Mutex::new(Vec::new()));
+    let seeds = testkit::seeds_from_environment().unwrap_or(0..testkit::scale::size(2, 2, 50));
+    let seeds = Mutex::new(seeds);
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENT_SEQUENCES {
             scope.spawn(|| {
