@@ -29,6 +29,15 @@ pub fn run(target: &str, seconds: u64) -> Result<()> {
     shell::run(program)
 }
 
+/// Returns the names in `TARGETS`. They are read from the source, because that crate depends on the whole server.
+pub fn targets() -> Result<Vec<String>> {
+    let source = fs::read_to_string(root().join("tests/fuzz/src/lib.rs"))?;
+    let table =
+        source.split_once("pub const TARGETS").and_then(|(_, rest)| rest.split_once("\n];"));
+    let (table, _) = table.context("tests/fuzz/src/lib.rs has no table TARGETS")?;
+    Ok(table.split('"').skip(1).step_by(2).map(str::to_owned).collect())
+}
+
 /// The maximum number of files in a committed corpus: enough to reach every part of a parser, and few enough for a test
 /// to process all of them.
 const CORPUS_MAX: usize = 48;

@@ -86,7 +86,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Draw the image of the README from the figures in docs/benchmarks.md
+    /// Generate the table, the picture and the README's figures from docs/benchmarks.json
     Picture,
     /// Compare the public items of the crates with the lists of released ones
     Api {
