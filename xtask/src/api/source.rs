@@ -467,10 +467,8 @@ fn implementations(
 #[cfg(test)]
 mod tests {
     use super::{PublicItems, public_items, without_irrelevant_names};
-    use std::cell::RefCell;
     use std::collections::BTreeMap;
     use std::fs;
-    use std::rc::Rc;
 
     #[test]
     fn names_of_arguments_and_aliases_are_irrelevant() {
