@@ -24,7 +24,7 @@ pub fn run(tests: bool) -> Result<()> {
     if are_advisories_reachable()? {
         step("advisories", || deny(&["check", "advisories"]))?;
     } else {
-        println!("check: advisories: SKIPPED, because {ADVISORIES} is unreachable");
+        println!("skipped: advisories: {ADVISORIES} is unreachable");
     }
     step("rustfmt", || shell::run(shell::cargo(&["fmt", "--all", "--check"])))?;
     step("rules of the repository", tidy::run)?;

@@ -45,6 +45,7 @@ fn documented_programs() -> Result<Vec<String>> {
     let names = |kind: &'static str| {
         let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
         let targets = targets.filter(move |target| target["kind"][0] == kind);
+        let targets = targets.filter(|target| target["required-features"].is_null());
         targets.filter_map(|target| target["name"].as_str())
     };
     let has_own_page = |name: &&str| names("lib").all(|library| library != name.replace('-', "_"));

@@ -181,7 +181,7 @@ fn saved_pass(step: &Step, folder: &Path) -> Option<Outcome> {
     for number in 0..step.commands.len() {
         duration += saved_duration(folder, number)?;
         let log = read_lines(&folder.join(format!("{number}.log"))).ok()?;
-        skipped_tests.extend(log.into_iter().filter(|line| line.starts_with("skipped: ./test ")));
+        skipped_tests.extend(log.into_iter().filter(|line| line.starts_with("skipped: ")));
     }
     Some(Outcome::Passed { duration, skipped_tests })
 }
