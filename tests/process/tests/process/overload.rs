@@ -98,9 +98,10 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
         tokens.push(users::log_in(server, name, "secret").await.unwrap());
     }
     let put = PutRequest { key: "/key".into(), value: vec![0; 20_000].into(), ..<_>::default() };
-    // On a slow disk, the write window holds about 1,600 of these puts. Each user needs enough callers to fill half of it.
+    // On a slow disk, the write window holds about 1,600 of these puts. Each user needs more callers, so that some
+    // always wait. Without fair shares, the first user would get 31 %.
     let greedy =
-        [(&tokens[0], 1, 1100), (&tokens[1], 100, 24)].map(|(token, connections, callers)| {
+        [(&tokens[0], 1, 1800), (&tokens[1], 100, 40)].map(|(token, connections, callers)| {
             let mut greedy = Greedy::default();
             for channel in (0..connections).flat_map(|_| vec![server.channel(); callers]) {
                 let (token, put) = (token.clone(), put.clone());
@@ -113,7 +114,8 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
             greedy
         });
     let mut counts = Vec::new();
-    for total in [2500, 7500] {
+    // The count starts after the first put of each caller, which also opens the connections.
+    for total in [6000, 14_000] {
         eventually("the puts", async || greedy.iter().map(Greedy::successes).sum::<u64>() >= total)
             .await;
         counts.push(greedy.each_ref().map(Greedy::successes));
