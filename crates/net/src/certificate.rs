@@ -51,6 +51,8 @@ pub(crate) struct Certificate {
     pub(crate) ip_addresses: Vec<IpAddr>,
     /// Whether the certificate has name constraints, which restrict the names in the certificates that it issues.
     pub(crate) has_constraints: bool,
+    /// Whether a name constraint is for other names than DNS names and IP addresses. `webpki` rejects all such names.
+    pub(crate) has_unsupported_constraints: bool,
     /// Whether the certificate has a critical extension that is not supported here.
     pub(crate) unhandled_critical: bool,
 }
@@ -110,6 +112,7 @@ impl Certificate {
             dns_names: Vec::new(),
             ip_addresses: Vec::new(),
             has_constraints: false,
+            has_unsupported_constraints: false,
             unhandled_critical: false,
         };
         // `extensions_map` fails if an extension occurs twice, which would be ambiguous.
@@ -151,8 +154,13 @@ impl Certificate {
                 }
                 true
             }
-            ParsedExtension::NameConstraints(_) => {
+            ParsedExtension::NameConstraints(value) => {
                 self.has_constraints = true;
+                let mut subtrees =
+                    value.permitted_subtrees.iter().chain(&value.excluded_subtrees).flatten();
+                self.has_unsupported_constraints = subtrees.any(|subtree| {
+                    !matches!(subtree.base, GeneralName::DNSName(_) | GeneralName::IPAddress(_))
+                });
                 true
             }
             ParsedExtension::AuthorityKeyIdentifier(_)

@@ -7,11 +7,13 @@
 //!   `--auto-tls`. This file accepts such a leaf only if it is a root itself, or a root has signed it directly.
 //!
 //! Unlike Go, this file rejects such a leaf if an intermediate CA has signed it, or if the root that has signed it has
-//! name constraints.
+//! name constraints. `unsupported.rs` names the cause of such rejections.
+
+mod unsupported;
 
 use crate::Error;
 use crate::certificate::{Certificate, Purpose, read_certificates};
-use crate::go_errors::certificate_text;
+use crate::go_errors::{certificate_text, other_error};
 use crate::rsa::check_public;
 use rustls::CertificateError;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -90,7 +92,7 @@ impl<'c> ChainBuilder<'c> {
     }
 
     /// Searches for a chain from `leaf` to a root. [`valid`] must have accepted `leaf`. If there is no chain, returns
-    /// the error of the last root that was tried.
+    /// the last error that is more specific than an unknown issuer.
     pub(crate) fn run(&self, leaf: &Certificate) -> Result<(), CertificateError> {
         if !leaf.permits(self.purpose) {
             return Err(CertificateError::InvalidPurpose);
@@ -107,6 +109,7 @@ impl<'c> ChainBuilder<'c> {
         for root in self.roots.iter().filter(has_issued) {
             match self.verify_up_to(root, leaf) {
                 Ok(()) => return Ok(()),
+                Err(CertificateError::UnknownIssuer) => {}
                 Err(error) => reason = error,
             }
         }
@@ -124,11 +127,17 @@ impl<'c> ChainBuilder<'c> {
         if !root.permits(self.purpose) {
             return Err(CertificateError::InvalidPurpose);
         }
-        if leaf.is_v3 && !leaf.is_authority() {
+        let result = if leaf.is_v3 && !leaf.is_authority() {
             self.verify_by_webpki(root, leaf)
         } else {
             self.verify_signature(root, leaf)
-        }
+        };
+        result.map_err(|error| match error {
+            CertificateError::UnknownIssuer => {
+                self.unsupported(root, leaf).map_or(error, other_error)
+            }
+            _ => error,
+        })
     }
 
     fn verify_by_webpki(
@@ -171,18 +180,22 @@ impl<'c> ChainBuilder<'c> {
         root: &Certificate,
         leaf: &Certificate,
     ) -> Result<(), CertificateError> {
-        let possible = self.algorithms.all.iter().filter(|algorithm| {
-            algorithm.signature_alg_id().as_ref() == leaf.signature_algorithm
-                && algorithm.public_key_alg_id().as_ref() == root.key_algorithm
-        });
-        let mut results = possible
-            .map(|algorithm| algorithm.verify_signature(&root.key, &leaf.signed, &leaf.signature));
         // This function does not check name constraints, so a root with constraints is not accepted as the issuer.
-        if !root.has_constraints && results.any(|result| result.is_ok()) {
+        if !root.has_constraints && self.has_signed(root, leaf) {
             Ok(())
         } else {
             Err(CertificateError::UnknownIssuer)
         }
+    }
+
+    fn has_signed(&self, issuer: &Certificate, subject: &Certificate) -> bool {
+        self.algorithms.all.iter().any(|algorithm| {
+            algorithm.signature_alg_id().as_ref() == subject.signature_algorithm
+                && algorithm.public_key_alg_id().as_ref() == issuer.key_algorithm
+                && algorithm
+                    .verify_signature(&issuer.key, &subject.signed, &subject.signature)
+                    .is_ok()
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, OtherError};
 use std::io;
+use std::sync::Arc;
 
 /// Replaces the text of a TLS error by Go's text. Other errors remain unchanged.
 pub(crate) fn to_go_error(error: io::Error) -> io::Error {
@@ -77,6 +78,11 @@ pub(crate) fn certificate_text(error: &CertificateError) -> String {
         CertificateError::Other(OtherError(reason)) => unverified(&reason.to_string()),
         other => format!("tls: {other}"),
     }
+}
+
+/// Returns an error for a cause that rustls has no variant for.
+pub(crate) fn other_error(reason: String) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(reason))))
 }
 
 /// Formats a list like Go's `%q`.
@@ -173,7 +179,6 @@ mod tests {
 
     #[test]
     fn invalid_certificates_have_gos_texts() {
-        let other = OtherError(std::sync::Arc::new(io::Error::other("too short")));
         let host = "a.test".try_into().expect("a host name");
         let unnamed =
             CertificateError::NotValidForNameContext { expected: host, presented: Vec::new() };
@@ -183,7 +188,7 @@ mod tests {
             (CertificateError::UnhandledCriticalExtension, "x509: unhandled critical extension"),
             (CertificateError::BadEncoding, "x509: malformed certificate"),
             (CertificateError::BadSignature, "tls: invalid signature by the certificate's key"),
-            (CertificateError::Other(other), "x509: too short"),
+            (other_error("too short".to_owned()), "x509: too short"),
             (CertificateError::Revoked, "tls: Revoked"),
             (unnamed, "certificate is not valid for any names, but wanted to match a.test"),
             (expired, "time 9223372036854775807 s since 1970 is after 1970-01-01T00:00:00Z"),

@@ -7,6 +7,7 @@
 use crate::TlsOptions;
 use crate::certificate::{Certificate, Purpose};
 use crate::chain::{ChainBuilder, Roots, valid};
+use crate::go_errors::other_error;
 use crate::names::is_valid_for;
 use crate::rsa::check_public;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -15,11 +16,9 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, PeerMisbehaved,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
     SignatureScheme,
 };
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Verifies the certificate of the other side.
@@ -77,9 +76,7 @@ impl Verifier {
         let leaf = Certificate::parse(leaf)?;
         // Check the validity period and the critical extensions, and then the size of an RSA key.
         valid(&leaf, now)?;
-        check_public(&leaf.key_algorithm, &leaf.key).map_err(|reason| {
-            CertificateError::Other(OtherError(Arc::new(io::Error::other(reason))))
-        })?;
+        check_public(&leaf.key_algorithm, &leaf.key).map_err(other_error)?;
         if let Some(host) = host
             && !is_valid_for(&leaf, &host.to_str())
         {

@@ -84,6 +84,65 @@ fn version_1_and_ca_leaf_certificates_are_accepted_as_in_go() {
     assert_eq!(verify(&below, &old, root.der(), Purpose::Client), unknown);
 }
 
+#[track_caller]
+fn expect_cause(leaf: &[u8], intermediates: &[&Authority], root: &Authority, cause: &str) {
+    let presented: Vec<_> = intermediates.iter().map(|ca| ca.der().to_vec()).collect();
+    let text =
+        certificate_text(&verify(leaf, &presented, root.der(), Purpose::Client).expect_err(cause));
+    assert!(text.contains(cause), "{text}");
+}
+
+#[test]
+fn unsupported_certificates_below_an_intermediate_ca_are_rejected_with_their_cause() {
+    let root = Authority::new("root");
+    let middle = root.intermediate(authority_params("middle"));
+    let version_1 = as_version_1(&der(&middle.sign("leaf", &[]).cert), middle.issuer().key());
+    let marked = middle.intermediate(authority_params("leaf")).der().to_vec();
+    let mut with_policy = authority_params("policy");
+    let policies = element(0x30, &element(0x30, &[6, 2, 42, 3]));
+    with_policy.custom_extensions =
+        vec![rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 32], policies)];
+    with_policy.custom_extensions[0].set_criticality(true);
+    let policy = root.intermediate(with_policy);
+    for (leaf, issuer, cause) in [
+        (version_1, &middle, r#""leaf" has X.509 version 1 and is signed by an intermediate CA"#),
+        (marked, &middle, r#""leaf" is marked as a CA and is signed by an intermediate CA"#),
+        (der(&policy.sign("leaf", &[]).cert), &policy, r#""policy" has a critical extension"#),
+    ] {
+        expect_cause(&leaf, &[issuer], &root, cause);
+        expect_cause(&leaf, &[issuer], &Authority::new("root"), "unknown authority");
+        expect_cause(&leaf, &[&root], &root, "unknown authority");
+        // The remedy of the manual: trust the intermediate CA.
+        assert_eq!(verify(&leaf, &[issuer.der().to_vec()], issuer.der(), Purpose::Client), Ok(()));
+    }
+}
+
+#[test]
+fn unsupported_name_constraints_are_reported() {
+    let mut constrained = authority_params("root");
+    constrained.name_constraints = Some(rcgen::NameConstraints {
+        permitted_subtrees: vec![rcgen::GeneralSubtree::Rfc822Name("example.test".to_owned())],
+        excluded_subtrees: Vec::new(),
+    });
+    let root = Authority::with_params(constrained, &PKCS_ECDSA_P256_SHA256);
+    let mut leaf = params("leaf", &[]);
+    leaf.subject_alt_names = vec![rcgen::SanType::Rfc822Name("a@example.test".try_into().unwrap())];
+    let leaf = der(&root.sign_with(leaf, &PKCS_ECDSA_P256_SHA256).cert);
+    expect_cause(&leaf, &[], &root, r#""root" has name constraints for other names"#);
+    let version_1 = as_version_1(&leaf, root.issuer().key());
+    expect_cause(&version_1, &[], &root, "is signed by a CA with name constraints");
+}
+
+#[test]
+fn a_long_chain_is_reported() {
+    let mut chain = vec![Authority::new("root")];
+    for number in 0..7 {
+        chain.push(chain[number].intermediate(authority_params(&number.to_string())));
+    }
+    let leaf = der(&chain[7].sign("leaf", &[]).cert);
+    expect_cause(&leaf, &Vec::from_iter(&chain), &chain[0], "more than 6 intermediate CAs");
+}
+
 #[test]
 fn wrong_signatures_and_too_many_candidate_issuers_are_rejected() {
     let root = Authority::new("root");
