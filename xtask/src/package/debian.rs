@@ -150,3 +150,6 @@ fn required_libc(program: &Path) -> Result<String> {
         None => bail!("{} does not name a version of the C library", program.display()),
     }
 }
+
+#[cfg(test)]
+mod tests;
