@@ -6,6 +6,8 @@ bitnami:
     app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: store
     app.kubernetes.io/component: etcd
+  keepAuth: true
+  # Without signed tokens, remove this value and ETCD_AUTH_TOKEN.
   tokenSecret: store-etcd-jwt-token
 auth:
   enabled: true
@@ -14,6 +16,8 @@ auth:
 extraEnv:
   - name: ETCD_AUTH_TOKEN
     value: jwt,priv-key=/opt/bitnami/etcd/certs/token/jwt-token.pem,sign-method=RS256,ttl=10m
+monitoring:
+  port: client
 podSecurityContext:
   runAsUser: 1001
   runAsGroup: 1001

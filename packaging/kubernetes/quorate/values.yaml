@@ -58,6 +58,8 @@ bitnami:
   selector: {}
   # Its secret with the key for signed tokens.
   tokenSecret: ""
+  # The members do not enable authentication, even after `finished`. Only the jobs then use the password of `auth`.
+  keepAuth: false
   # Set it when all members run Quorate. Until then, no member can be added or removed.
   finished: false
   # A release of etcd, such as "3.5". It stops all members, and converts their volumes for that release.
@@ -108,6 +110,8 @@ monitoring:
   # A ConfigMap with the dashboard, for the sidecar of Grafana's chart.
   dashboard: false
   interval: 30s
+  # The port for the ServiceMonitor: metrics (2381) or client (2379). With TLS, it is always metrics.
+  port: metrics
   # Labels by which Prometheus selects the ServiceMonitor and the alerts.
   labels: {}
 

@@ -33,6 +33,8 @@
     {{- end }}
     {{- include "quorate.bitnami.pod" (list $ $pod) }}
     {{- include "quorate.bitnami.settings" (list $ $pod) }}
+    {{- include "quorate.bitnami.monitoring" (list $ $pod) }}
+    {{- include "quorate.bitnami.networkPolicy" (list $ $pod) }}
     {{- if eq . 0 }}{{ include "quorate.bitnami.otherObjects" $ }}{{ end }}
   {{- end }}
 {{- end }}
@@ -74,6 +76,12 @@
     {{- $tokenSecret = dig "secret" "secretName" "" $volume }}
   {{- else if or (hasPrefix "/bitnami" $path) (and (hasPrefix "/opt/bitnami/etcd/conf" $path) (not (hasKey $volume "emptyDir"))) }}
     the mount at {{ $path }} is not supported
+  {{- else if ne $path "/tmp" }}
+    {{- range $root.Values.extraEnv }}
+      {{- if regexMatch (printf "(^|[=,])%s($|[/,])" (regexQuoteMeta $path)) (toString .value) }}
+        {{ .name }} needs the mount at {{ $path }}, which is not supported
+      {{- end }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- if ne $claim (print "data-" $name) }}
@@ -116,9 +124,51 @@
     add {{ toJson $variable }} to extraEnv
   {{- end }}
 {{- end }}
+{{- range $root.Values.extraEnv }}
+  {{- $lacksKey := and (contains "/certs/token/" (toString .value)) (not $root.Values.bitnami.tokenSecret) }}
+  {{- $differs := not (deepEqual . (get $variables .name | default .)) }}
+  {{- if and (eq .name "ETCD_AUTH_TOKEN") (or $lacksKey $differs) }}
+    remove {{ toJson . }} from extraEnv: {{ $lacksKey | ternary "bitnami.tokenSecret is empty" "the pods use other tokens" }}
+  {{- end }}
+{{- end }}
 {{- $hasPassword := or (hasKey $variables "ETCD_ROOT_PASSWORD") (hasKey $variables "ETCD_ROOT_PASSWORD_FILE") }}
 {{- if ne $hasPassword $root.Values.auth.enabled }}
   set auth.enabled to {{ $hasPassword }}
+{{- end }}
+{{- end }}
+
+{{/* Arguments: a list of the root and a pod of etcd. */}}
+{{- define "quorate.bitnami.monitoring" }}
+{{- $values := (first .).Values }}
+{{- $annotations := $values.podAnnotations | default dict }}
+{{- $isScraped := eq (dig "metadata" "annotations" "prometheus.io/scrape" "" (last .)) "true" }}
+{{- if and $isScraped (not $values.monitoring.serviceMonitor) (not (hasKey $annotations "prometheus.io/scrape")) }}
+  Prometheus would lose the pods: add {"prometheus.io/scrape":"true","prometheus.io/port":"2379"} to podAnnotations, or set monitoring.serviceMonitor
+{{- end }}
+{{- if not (has (get $annotations "prometheus.io/port" | toString) (list "" "2379" "2381")) }}
+  set prometheus.io/port in podAnnotations to "2379" or "2381"
+{{- end }}
+{{- end }}
+
+{{/* Arguments: a list of the root and a pod of etcd. */}}
+{{- define "quorate.bitnami.networkPolicy" }}
+{{- $root := first . }}
+{{- $labels := (last .).metadata.labels }}
+{{- $name := include "quorate.name" $root }}
+{{- with (include "quorate.lookup" (list $root "networking.k8s.io/v1" "NetworkPolicy" $name) | fromJson).spec }}
+  {{- $selectors := list . }}
+  {{- range concat (.ingress | default list) (.egress | default list) }}
+    {{- $selectors = concat $selectors (.from | default .to | default list) }}
+  {{- end }}
+  {{- range $selectors }}
+    {{- $required := dig "podSelector" "matchLabels" dict . }}
+    {{- $selectsPod := deepEqual (merge dict $required $labels) $labels }}
+    {{- range $key, $_ := $required }}
+      {{- if and $selectsPod (not (hasKey $root.Values.bitnami.selector $key)) }}
+        the NetworkPolicy {{ $name }} selects the members by the label {{ $key }}, which the new pods lack: use the labels of bitnami.selector there
+      {{- end }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

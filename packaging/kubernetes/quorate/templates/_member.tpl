@@ -132,7 +132,8 @@ spec:
         - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
         - --peer-client-cert-auth
         {{- end }}
-        {{- if .Values.auth.enabled }}
+        {{- /* Bitnami's pods can have a password while authentication is disabled. */}}
+        {{- if and .Values.auth.enabled (not (include "quorate.isTakeover" .)) (not (.Values.bitnami).keepAuth) }}
         # An image that does not know this flag fails to start. It would ignore a variable, and serve all clients.
         - --root-password-file=/etc/quorate/auth/password
         {{- end }}

@@ -4,7 +4,7 @@
 {{- with regexFindAll "\\S.*" (include "quorate.bitnami.obstacles" .) -1 | uniq }}
 {{- fail (printf "cannot take over %s; see docs/bitnami.md:\n- %s" $name (join "\n- " .)) }}
 {{- end }}
-{{- else if or $bitnami.exportTo $bitnami.finished $bitnami.tokenSecret }}
+{{- else if or $bitnami.exportTo $bitnami.finished $bitnami.tokenSecret $bitnami.keepAuth }}
 {{- fail "bitnami.selector is empty: see docs/bitnami.md" }}
 {{- end }}
 {{- if $bitnami.exportTo }}

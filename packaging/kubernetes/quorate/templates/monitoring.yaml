@@ -12,7 +12,7 @@ spec:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
       app.kubernetes.io/component: peers
   endpoints:
-    - port: metrics
+    - port: {{ if .Values.tls.enabled }}metrics{{ else }}{{ .Values.monitoring.port | default "metrics" }}{{ end }}
       interval: {{ .Values.monitoring.interval }}
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_name]

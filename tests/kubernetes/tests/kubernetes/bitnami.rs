@@ -84,6 +84,78 @@ fn a_takeover_keeps_the_names_and_cannot_create_a_cluster() {
 }
 
 #[test]
+fn a_takeover_does_not_enable_authentication() {
+    let Some(old) = Prepared::new() else { return };
+    let replaced = old.cluster.replace(r#""name":"etcd""#, r#""name":"quorate""#);
+    for (cluster, values, enables) in [
+        (&old.cluster, "bitnami.keepAuth=false", false),
+        (&replaced, "bitnami.finished=true", false),
+        (&replaced, "bitnami.finished=true,bitnami.keepAuth=null", true),
+    ] {
+        let new = old.take_over(cluster, values).unwrap();
+        let set = object(&new, "StatefulSet", NAME).to_string();
+        assert_eq!(set.contains("--root-password-file"), enables, "{values}");
+    }
+}
+
+#[test]
+fn a_release_without_signed_tokens_needs_no_key() {
+    let Some(old) = Prepared::new() else { return };
+    let cluster = old.cluster.replace("ETCD_AUTH_TOKEN", "OTHER").replace("certs/token", "other");
+    let errors = old.take_over(&cluster, "bitnami.tokenSecret=").unwrap_err();
+    assert!(errors.contains(r#"remove {"name":"ETCD_AUTH_TOKEN""#), "{errors}");
+    let new = old.take_over(&cluster, "bitnami.tokenSecret=,extraEnv=null").unwrap();
+    assert!(!object(&new, "StatefulSet", NAME).to_string().contains("jwt"));
+}
+
+#[test]
+fn a_takeover_keeps_the_monitoring() {
+    let Some(old) = Prepared::new() else { return };
+    let cluster =
+        old.cluster.replace(r#""disarmed""#, r#""disarmed","prometheus.io/scrape":"true""#);
+    let errors = old.take_over(&cluster, "").unwrap_err();
+    assert!(errors.contains("Prometheus would lose the pods"), "{errors}");
+    old.take_over(&cluster, r"podAnnotations.prometheus\.io/scrape=yes").unwrap();
+    let new = old.take_over(&cluster, "monitoring.serviceMonitor=true").unwrap();
+    assert_eq!(object(&new, "ServiceMonitor", NAME)["spec"]["endpoints"][0]["port"], "client");
+}
+
+#[test]
+fn a_network_policy_must_select_the_new_pods() {
+    let Some(old) = Prepared::new() else { return };
+    let mut cluster: Value = serde_json::from_str(&old.cluster).unwrap();
+    cluster["global"]["Pod"]["store-etcd-0"]["metadata"]["labels"]["chart"] = json!("etcd");
+    let [all, only_old, clients] = ["app.kubernetes.io/name", "chart", "client"]
+        .map(|label| json!({"podSelector": {"matchLabels": {label: "etcd"}}}));
+    for (spec, is_obstacle) in [
+        (json!({"ingress": [{"from": [all, clients]}], "egress": [{}]}), false),
+        (json!({"ingress": [{"from": [only_old]}]}), true),
+        (json!({"egress": [{"to": [only_old]}]}), true),
+        (only_old, true),
+    ] {
+        cluster["global"]["NetworkPolicy"][NAME]["spec"] = spec;
+        match old.take_over(&cluster.to_string(), "") {
+            Ok(_) => assert!(!is_obstacle),
+            Err(errors) => assert!(is_obstacle && errors.contains("the label chart,"), "{errors}"),
+        }
+    }
+}
+
+#[test]
+fn the_way_back_of_the_manual_keeps_the_password() {
+    let Some(tools) = tools() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "a,b").unwrap();
+    let manual = fs::read_to_string(root().join("docs/bitnami.md")).unwrap();
+    let flags = manual.split_once("--no-hooks \\\n").unwrap().1.lines().next().unwrap();
+    let flags = flags.replace("root-password", file.path().to_str().unwrap());
+    let mut command = vec!["template", "store", "../../tests/kubernetes/bitnami/charts/etcd"];
+    command.extend(flags.split_whitespace());
+    let old = objects(&tools, &String::from_utf8_lossy(&helm(&tools, &command).stdout));
+    assert_eq!(object(&old, "Secret", NAME)["data"]["etcd-root-password"], "YSxi");
+}
+
+#[test]
 fn unsupported_layouts_are_rejected() {
     let Some(old) = Prepared::new() else { return };
     for (from, to, expected) in [
@@ -104,6 +176,8 @@ fn unsupported_layouts_are_rejected() {
         ("ETCD_LOG_LEVEL", "ETCD_CFG_DATA_DIR", "use etcd's own variable"),
         ("ETCD_LOG_LEVEL", "ETCD_QUOTA_BACKEND_BYTES", "to extraEnv"),
         ("ETCD_ROOT_PASSWORD", "OTHER", "set auth.enabled to false"),
+        ("jwt,priv-key", "simple,", r#"remove {"name":"ETCD_AUTH_TOKEN""#),
+        (r#"certs/token/""#, r#"certs""#, "ETCD_AUTH_TOKEN needs the mount"),
         ("ClusterIP", "LoadBalancer", "only a cluster IP"),
     ] {
         let errors = old.take_over(&old.cluster.replace(from, to), "").expect_err(expected);
@@ -126,6 +200,7 @@ fn values_that_do_not_fit_the_release_are_rejected() {
         ("bitnami.exportTo=3.5", "still runs etcd"),
         ("auth.passwordKey=password", "there is no password"),
         ("podSecurityContext.runAsUser=65532", "runAsUser to 1001"),
+        (r"podAnnotations.prometheus\.io/port=9090", "set prometheus.io/port"),
         ("persistence.whenDeleted=Delete", "must have their defaults"),
     ] {
         let errors = old.take_over(&old.cluster, values).expect_err(values);
@@ -148,6 +223,8 @@ fn an_export_stops_the_members_and_keeps_the_services() {
 #[test]
 fn other_releases_need_no_values_of_the_takeover() {
     let Some(tools) = tools() else { return };
-    let without = [&crate::ALL[..], &["bitnami=null", "auth.passwordKey=null"]].concat();
+    let without =
+        [&crate::ALL[..], &["bitnami=null", "auth.passwordKey=null", "monitoring.port=null"]]
+            .concat();
     assert_eq!(render(&tools, &without, &[]), render(&tools, &crate::ALL, &[]));
 }

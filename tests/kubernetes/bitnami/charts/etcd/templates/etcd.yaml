@@ -8,7 +8,7 @@
 apiVersion: v1
 kind: Secret
 metadata: {name: {{ $name }}, labels: {{ $labels }}}
-data: {etcd-root-password: {{ b64enc "secret" }}}
+data: {etcd-root-password: {{ ((.Values.auth).rbac).rootPassword | default (randAlpha 10) | b64enc }}}
 ---
 apiVersion: v1
 kind: Secret
