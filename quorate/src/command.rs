@@ -2,7 +2,7 @@
 //! command line is empty or starts with a flag.
 
 use crate::files::run_and_capture_output;
-use crate::{export, files, print, restore, version};
+use crate::{check, export, files, print, restore, version};
 use ctl::{Command, Program};
 use proxy::PROXY;
 use serve::config;
@@ -29,14 +29,18 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if command == "help" {
         return Some(print(&help_for(args.next())));
     }
+    // Show only warnings, in a format for users, if the command prints its own messages.
+    let warnings =
+        Settings { level: Severity::Warn, format: Format::Console, ..Settings::default() };
+    if command == "check" {
+        log::configure(&warnings).expect("standard error is open");
+        return Some(check::run(args));
+    }
     let (program, settings) = if belongs_to(PROXY) {
         // The proxy runs until it is stopped, and its log is its only output. So show info lines on a terminal too.
         (PROXY, Settings { is_verbose: true, ..Settings::default() })
     } else if belongs_to(OFFLINE) {
-        // Show only warnings, in a format for users, because the command prints its own messages.
-        let settings =
-            Settings { level: Severity::Warn, format: Format::Console, ..Settings::default() };
-        (OFFLINE, settings)
+        (OFFLINE, warnings)
     } else {
         return None;
     };
@@ -49,6 +53,9 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
 fn help_for(command: Option<OsString>) -> String {
     let command = command.unwrap_or_default();
     let command = command.to_string_lossy();
+    if command == "check" {
+        return check::HELP.to_owned();
+    }
     let help = |program| run_and_capture_output(program, "quorate", &[&command, "--help"]).ok();
     let program =
         [OFFLINE, PROXY].into_iter().find(|program| names(*program).any(|name| name == command));
@@ -62,7 +69,7 @@ fn names(program: Program) -> impl Iterator<Item = &'static str> {
 
 /// Returns a suggestion for a mistyped command, or `None` if no command has a similar name.
 pub fn hint(word: &str) -> Option<String> {
-    let names = names(OFFLINE).chain(names(PROXY)).chain(["help", "version"]);
+    let names = names(OFFLINE).chain(names(PROXY)).chain(["check", "help", "version"]);
     config::nearest(word, names).map(|name| format!("did you mean quorate {name}?"))
 }
 

@@ -2,6 +2,7 @@
 //! start and the stop like etcd, and `system.rs` has the system calls. `command.rs` runs the sub-commands, which do not
 //! start a server.
 
+mod check;
 mod command;
 mod container;
 mod export;

@@ -69,7 +69,7 @@ pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.has(Flag::MaxSnapshots) {
         tracing::warn!("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
     }
-    if raw.has(Flag::V2Deprecation) {
+    if raw.has(Flag::V2Deprecation) && raw.get(Flag::V2Deprecation) != "write-only-drop-data" {
         tracing::warn!(
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value \
              is enforced, ignoring user input."

@@ -28,6 +28,9 @@ impl StateMachine {
         deferred: Option<&mut Vec<DeferredRange>>,
     ) -> Result<Reply, Failure> {
         let auth_info = permission::auth_info_of(request);
+        if auth_info.revision > self.auth.revision() {
+            self.accept_empty_ranges(auth_info.revision);
+        }
         permission::check_admin(&self.auth, auth_info, request)?;
         if self.alarms.is_active(AlarmType::Corrupt) && quota::is_rejected_if_corrupt(request) {
             return Err(Error::Corrupt.into());
@@ -150,9 +153,11 @@ impl StateMachine {
         } else if let Some(delete) = &request.auth_role_delete {
             auth.role_delete(store, delete)?;
         } else if let Some(grant) = &request.auth_role_grant_permission {
-            auth.role_grant_permission(store, grant)?;
+            auth.role_grant_permission(store, grant)
+                .inspect_err(|error| self.keep_if_older_etcd_accepts(request, *error))?;
         } else if let Some(revoke) = &request.auth_role_revoke_permission {
-            auth.role_revoke_permission(store, revoke)?;
+            auth.role_revoke_permission(store, revoke)
+                .inspect_err(|error| self.keep_if_older_etcd_accepts(request, *error))?;
         } else {
             return Ok(false);
         }

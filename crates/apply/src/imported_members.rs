@@ -1,9 +1,11 @@
-//! Corrects the members in imported databases of etcd 3.5 and earlier. Their members buckets can contain members that
-//! were removed long ago, or members of the cluster from which a backup was restored.
+//! Decides who the members of an imported database are, for a data directory and for a received snapshot.
 //!
-//! Those releases ignore the buckets, and take the members from the latest `.snap` file and from the log. Compat: this
-//! module does the same, but replays only the entries that etcd had already applied to the database: those up to its
-//! consistent index. The member applies later entries as usual.
+//! The buckets of a database prove nothing. etcd 3.5.1 to 3.5.19 save no promotion in them (etcd#19557), a restore of
+//! etcd 3.4 leaves the members of the earlier cluster, and upgrades keep both. The proof is the `ConfState` of the raft
+//! snapshot, with the later changes up to the database's last entry. The member applies further entries as usual.
+//!
+//! Compat: names and URLs come from the place where the release of the database reads them. Up to etcd 3.5, that is the
+//! v2 store in the snapshot, and the log.
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
 
@@ -12,24 +14,60 @@ use crate::membership::apply_attributes;
 use crate::v2_requests::apply_v2_request;
 use crate::{ImageError, entry};
 use backend::{Bucket, Opened, Store};
-use member::{Cluster, Version};
+use member::{Cluster, ETCD_3_5_MAX_LEARNERS, Rejected, ValidChange, Version};
 use prost::Message as _;
-use raftpb::{ConfChange, Entry, EntryType};
+use raftpb::{ConfChange, Entry, EntryType, Snapshot};
 
-/// Key of the storage version in the bucket `meta`. Only databases of etcd 3.6 and later have this key, and their
-/// members need no correction.
+/// Key of the storage version in the bucket `meta`. Only databases of etcd 3.6 and later have this key.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// The fixed limit of learners in etcd 3.4 and 3.5. Some builds, such as OpenShift's, permit more.
-const ETCD_3_5_MAX_LEARNERS: usize = 1;
+/// Replaces the members of an imported database by those of `snapshot` and of the `entries` after it. The snapshot is
+/// empty if the log starts with its first entry. Then seals and syncs the store.
+///
+/// # Errors
+/// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
+pub fn decide_members(
+    opened: &mut Opened,
+    snapshot: &Snapshot,
+    entries: &[Entry],
+) -> Result<(), ImageError> {
+    let store = &mut opened.store;
+    let index = store.consistent_index();
+    let reads_buckets = store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some();
+    if reads_buckets && entries.last().map_or(snapshot.index(), Entry::index) < index {
+        // The missing entries may have changed the members.
+        return seal(opened);
+    }
+    let stored = match Cluster::load(store.buckets()) {
+        Err(_) if !reads_buckets => Cluster::default(),
+        stored => stored?,
+    };
+    let mut cluster = match member::parse_v2_store(snapshot.data()) {
+        Err(_) if snapshot.data().is_empty() && snapshot.index() == 0 => Cluster::default(),
+        Err(_) if snapshot.data().is_empty() || reads_buckets => stored.clone(),
+        dumped => dumped?,
+    };
+    let roles = snapshot.metadata.as_ref().and_then(|metadata| metadata.conf_state.as_ref());
+    if let Some(roles) = roles.filter(|roles| !roles.voters.is_empty()) {
+        cluster = cluster.with_roles(roles, &stored);
+    }
+    cluster.replace_in(store)?;
+    for entry in entries.iter().take_while(|entry| entry.index() <= index) {
+        if entry.r#type() != EntryType::EntryConfChange {
+            apply_attributes_or_version(&mut cluster, store, entry)?;
+        } else if let Some(change) = accepted_change(&cluster, entry, &stored, reads_buckets)? {
+            cluster.apply(store, change);
+        }
+    }
+    if reads_buckets {
+        stored.with_roles(&cluster.conf_state(), &cluster).replace_in(store)?;
+    }
+    store.commit(index, store.term());
+    seal(opened)
+}
 
-/// Replaces the members of an imported database, unless it is of etcd 3.6 or later. Then seals and syncs the store.
-///
-/// `v2_store` is the JSON of etcd's v2 store from the `.snap` file at which the log starts, if there is such a file.
-/// It provides the initial members. `entries` are the log entries after that snapshot, which change these members.
-///
-/// The log also contains the learners that etcd rejected because of its limit, which can differ from this member's
-/// `--max-learners`. So a learner is added beyond the limit of etcd 3.5 only if the database contains its id.
+/// Replaces the members of an imported database by those in `v2_store`, the data of the snapshot at which the log starts,
+/// and in the `entries` after it. Then seals and syncs the store.
 ///
 /// # Errors
 /// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
@@ -38,47 +76,42 @@ pub fn import_members(
     v2_store: Option<&[u8]>,
     entries: &[Entry],
 ) -> Result<(), ImageError> {
-    let store = &mut opened.store;
-    if store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some() {
-        return seal(opened);
-    }
-    let stored_ids: Vec<u64> = [Bucket::Members, Bucket::MembersRemoved]
-        .into_iter()
-        .flat_map(|bucket| store.buckets().bucket(bucket).keys())
-        .filter_map(|key| u64::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok())
-        .collect();
-    let mut cluster = v2_store.map(member::parse_v2_store).transpose()?.unwrap_or_default();
-    cluster.replace_in(store)?;
-    let (index, term) = (store.consistent_index(), store.term());
-    for entry in entries.iter().take_while(|entry| entry.index() <= index) {
-        apply_cluster_effects(&mut cluster, store, entry, &stored_ids)?;
-    }
-    store.commit(index, term);
-    seal(opened)
+    let data = v2_store.map(bytes::Bytes::copy_from_slice);
+    decide_members(opened, &Snapshot { data, metadata: None }, entries)
 }
 
-/// Applies only the effect of an entry on the members and the cluster version. `stored_ids` are the current and the
-/// removed members in etcd's database.
-fn apply_cluster_effects(
+/// Returns the change in an entry, unless etcd has rejected it.
+///
+/// etcd has judged an addition by its own limit of learners and its own list of URLs. It has accepted those whose ids are
+/// `stored`, and if it `reads_buckets`, no others.
+fn accepted_change(
+    cluster: &Cluster,
+    entry: &Entry,
+    stored: &Cluster,
+    reads_buckets: bool,
+) -> Result<Option<ValidChange>, member::Error> {
+    let change = ConfChange::decode(entry.data())
+        .map_err(|error| member::Error::BadContext { reason: error.to_string() })?;
+    let is_stored =
+        stored.member(change.node_id()).is_some() || stored.is_removed(change.node_id());
+    let is_new = cluster.member(change.node_id()).is_none();
+    match cluster.validate(&change, ETCD_3_5_MAX_LEARNERS) {
+        Ok(ValidChange::Add(_)) if reads_buckets && !is_stored => Ok(None),
+        Err(member::Error::Rejected(Rejected::TooManyLearners | Rejected::PeerUrlExists))
+            if is_stored && is_new =>
+        {
+            Cluster::default().validate(&change, usize::MAX).map(Some)
+        }
+        Err(member::Error::Rejected(_)) => Ok(None),
+        valid => valid.map(Some),
+    }
+}
+
+fn apply_attributes_or_version(
     cluster: &mut Cluster,
     store: &mut Store,
     entry: &Entry,
-    stored_ids: &[u64],
 ) -> Result<(), member::Error> {
-    if entry.r#type() == EntryType::EntryConfChange {
-        let change = ConfChange::decode(entry.data())
-            .map_err(|error| member::Error::BadContext { reason: error.to_string() })?;
-        let was_accepted = stored_ids.contains(&change.node_id());
-        let max_learners = if was_accepted { usize::MAX } else { ETCD_3_5_MAX_LEARNERS };
-        return match cluster.validate(&change, max_learners) {
-            Ok(valid) => {
-                cluster.apply(store, valid);
-                Ok(())
-            }
-            Err(member::Error::Rejected(_)) => Ok(()),
-            Err(error) => Err(error),
-        };
-    }
     // Attributes and the cluster version are set by v3 requests, or in older releases of etcd by v2 requests.
     let Ok(request) = entry::decode(&entry.data.clone().unwrap_or_default()) else {
         // This does nothing if the data is not a v2 request either.
@@ -196,7 +229,29 @@ mod tests {
     }
 
     #[test]
-    fn databases_with_a_storage_version_are_unchanged() {
+    fn raft_decides_the_roles_whatever_the_buckets_and_the_v2_store_list() {
+        let promoted = Member { is_learner: true, ..member(2) };
+        let stale = Cluster::with_members(vec![member(1), promoted, member(3), member(99)]);
+        let roles =
+            raftpb::ConfState { voters: vec![1, 2, 4, 5], learners: vec![3], ..<_>::default() };
+        let metadata =
+            raftpb::SnapshotMetadata { conf_state: Some(roles), index: Some(10), term: Some(1) };
+        let snapshot =
+            Snapshot { data: Some(v2_store_json(&stale).into()), metadata: Some(metadata) };
+        for is_upgraded in [false, true] {
+            let mut opened = database(11);
+            stale.replace_in(&mut opened.store).unwrap();
+            if is_upgraded {
+                opened.store.set(Bucket::Meta, STORAGE_VERSION, b"3.6.0");
+            }
+            decide_members(&mut opened, &snapshot, &[removal(11, 5)]).unwrap();
+            let roles = Cluster::load(opened.store.buckets()).unwrap().conf_state();
+            assert_eq!((roles.voters, roles.learners), (vec![1, 2, 4], vec![3]), "{is_upgraded}");
+        }
+    }
+
+    #[test]
+    fn a_database_with_a_storage_version_keeps_its_members_if_the_log_ends_earlier() {
         let mut opened = database(11);
         opened.store.set(Bucket::Meta, STORAGE_VERSION, b"3.6.0");
         import_members(&mut opened, None, &[]).unwrap();
@@ -237,6 +292,15 @@ mod tests {
             cluster.members().map(|member| &*member.name).collect::<Vec<_>>(),
             ["one", "two"]
         );
+    }
+
+    #[test]
+    fn a_member_with_an_incomplete_list_keeps_applying() {
+        let cluster_member_attr_set =
+            Some(ClusterMemberAttrSetRequest { member_id: 5, member_attributes: None });
+        let mut machine = crate::testing::machine();
+        machine.apply_request(&InternalRaftRequest { cluster_member_attr_set, ..<_>::default() });
+        assert_eq!(machine.cluster().members().len(), 0);
     }
 
     #[test]

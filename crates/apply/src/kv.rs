@@ -27,7 +27,7 @@ pub(crate) enum Failure {
     /// The request contains no known operation.
     #[error("unknown operation")]
     Unknown,
-    /// The request sets the attributes of an unknown member, contains an invalid version, or sets a cluster version
+    /// The request contains an invalid version, or sets a cluster version
     /// that is too new for this server. The entry is committed, so the member cannot skip it.
     #[error(transparent)]
     Cluster(#[from] member::Error),

@@ -13,7 +13,7 @@
 //!   lock. A member's quota, and whether one of its clients waits for a reply, only affect the replies.
 //! - An entry at or below the consistent index changes nothing.
 //! - A rejected request changes nothing. The exception is a write that exceeds the local quota: it is applied, although
-//!   the client receives `NoSpace`.
+//!   the client receives `NoSpace`. `empty_ranges.rs` keeps a request that an older etcd may have accepted.
 //!
 //! Source: etcd server/etcdserver/apply and server/etcdserver/txn.
 
@@ -21,6 +21,7 @@ mod alarm;
 mod convert;
 mod deferred;
 mod dispatch;
+mod empty_ranges;
 mod entry;
 mod image;
 mod imported_members;
@@ -48,6 +49,8 @@ pub use entry::{EntryError, check_entry, check_new_name, encode_request, is_quic
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 #[doc(hidden)]
 pub use image::{import_item, stream};
+#[doc(hidden)]
+pub use imported_members::decide_members;
 pub use imported_members::import_members;
 pub use machine::{
     AppliedRequest, ApplyError, ConfChangeResult, LeaseEvent, RestoreError, RestoredMachine,
@@ -62,3 +65,5 @@ pub use reply::Reply;
 pub use txn::{is_read_only, range_bytes, read, response_bytes};
 #[doc(hidden)]
 pub use txn::{range_bytes_up_to, read_or_defer, response_bytes_up_to};
+#[doc(hidden)]
+pub use v2_requests::is_v2_request;

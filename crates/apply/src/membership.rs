@@ -93,7 +93,17 @@ impl StateMachine {
         &mut self,
         request: &ClusterMemberAttrSetRequest,
     ) -> Result<(), member::Error> {
-        apply_attributes(Arc::make_mut(&mut self.cluster), &mut self.store, request)
+        match apply_attributes(Arc::make_mut(&mut self.cluster), &mut self.store, request) {
+            // etcd exits here. A majority can have the same wrong list, and must keep serving until it is corrected.
+            Err(member::Error::UnknownMember(id)) => {
+                tracing::error!(
+                    member_id = member::format_id(id),
+                    "the cluster has a member that this one does not list"
+                );
+                Ok(())
+            }
+            applied => applied,
+        }
     }
 
     /// Applies a log entry that sets the cluster version. Unlike `set_cluster_version`, it does not cancel a downgrade.

@@ -33,7 +33,8 @@ struct V2Request {
 }
 
 /// Returns true if the payload of an entry is a v2 request.
-pub(crate) fn is_v2_request(data: &[u8]) -> bool {
+#[must_use]
+pub fn is_v2_request(data: &[u8]) -> bool {
     decode(data).is_some()
 }
 

@@ -73,8 +73,18 @@ impl AuthStore {
         store: &mut Store,
         request: &AuthRoleGrantPermissionRequest,
     ) -> Result<(), Error> {
-        let new = check_permission(request)?;
-        let mut role = self.role(&request.name).ok_or(Error::RoleNotFound)?.clone();
+        self.grant_any_range(store, &request.name, check_permission(request)?)
+    }
+
+    /// Like [`Self::role_grant_permission`], but also accepts an empty range.
+    #[doc(hidden)]
+    pub fn grant_any_range(
+        &mut self,
+        store: &mut Store,
+        name: &str,
+        new: &Permission,
+    ) -> Result<(), Error> {
+        let mut role = self.role(name).ok_or(Error::RoleNotFound)?.clone();
         // Compat: if several permissions start at the same key, etcd compares the new one only with the first of them,
         // so it can add a duplicate. This code does the same. It also uses Go's sort algorithm, so that permissions
         // with equal keys have the same order as in etcd.
@@ -93,7 +103,7 @@ impl AuthStore {
                 go::sort(list, |a, b| a.key < b.key);
             }
         }
-        self.store_role(store, &request.name, role);
+        self.store_role(store, name, role);
         self.increase_revision(store);
         Ok(())
     }

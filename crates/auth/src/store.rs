@@ -279,7 +279,8 @@ impl AuthStore {
     }
 
     /// Increases the auth revision. Each change ends with this call, except for enabling authentication.
-    pub(crate) fn increase_revision(&mut self, backend: &mut Store) {
+    #[doc(hidden)]
+    pub fn increase_revision(&mut self, backend: &mut Store) {
         self.revision += 1;
         backend.set(Bucket::Auth, REVISION, &self.revision.to_be_bytes());
     }

@@ -305,9 +305,13 @@ fn read_map(
             }
         } else if !is_removed_flag_with_default(&key_path, &value) {
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
-            let reason = match nearest(&key_path, keys) {
-                Some(key) => format!("did you mean {key}?"),
-                None => "no setting has this name".to_owned(),
+            collected.enables_v2 |= key_path == "enable-v2";
+            let reason = match (Successor::find(&key_path), nearest(&key_path, keys)) {
+                (Some((_, Successor::Ignored(_, why) | Successor::Rejected(_, why))), _) => {
+                    why.to_owned()
+                }
+                (_, Some(key)) => format!("did you mean {key}?"),
+                _ => "no setting has this name".to_owned(),
             };
             collected.notes.push(Note { message: Note::UNKNOWN_KEY, setting: key_path, reason });
         }

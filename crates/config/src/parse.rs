@@ -200,6 +200,11 @@ fn apply_variables(
         if variables_of_set_flags.contains(name) {
             return Err(FlagError::Shadowed { variable: name.clone() });
         }
+        if name == "ETCD_ENABLE_V2" {
+            collected.enables_v2 = value_text(name, value).is_ok_and(|text| {
+                Kind::Switch.parse("false", &text).is_ok_and(|parsed| parsed == "true")
+            });
+        }
         let Some(flag) = known.get(name).filter(|_| !value.is_empty()) else {
             // The value of an unknown variable may be a secret, such as a password for another
             // program.

@@ -21,6 +21,8 @@ pub struct RawSettings {
     values: BTreeMap<Flag, String>,
     file: Option<FileSettings>,
     pub(super) notes: Vec<Note>,
+    /// Whether any source sets `enable-v2`.
+    pub(super) enables_v2: bool,
 }
 
 impl fmt::Debug for RawSettings {
@@ -114,6 +116,7 @@ impl RawSettings {
         }
         self.values.extend(other.values);
         self.notes.extend(other.notes);
+        self.enables_v2 |= other.enables_v2;
         self.file = other.file.or(self.file.take());
     }
 
@@ -134,10 +137,11 @@ impl RawSettings {
     /// adds notes about settings without effect, and rejects flags that request a removed feature.
     pub(super) fn apply(
         mut self,
-        CollectedSettings { flags, old_flags, notes }: CollectedSettings,
+        CollectedSettings { flags, old_flags, notes, enables_v2 }: CollectedSettings,
     ) -> Result<Self, FlagError> {
         self.values = flags;
         self.notes = notes;
+        self.enables_v2 = old_flags.get("enable-v2").map_or(enables_v2, |value| value == "true");
         for (name, value) in old_flags {
             let setting = format!("--{name}");
             let replacement = match Successor::find(name).map(|(_, successor)| successor) {
@@ -198,6 +202,8 @@ pub(super) struct CollectedSettings {
     pub(super) old_flags: BTreeMap<&'static str, String>,
     /// Notes about these settings, for the log.
     pub(super) notes: Vec<Note>,
+    /// Whether a variable or a file sets `enable-v2`. They do not add removed flags to `old_flags`.
+    pub(super) enables_v2: bool,
 }
 
 /// A flag of the present version or of an earlier one.

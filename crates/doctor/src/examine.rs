@@ -66,6 +66,8 @@ pub struct Observation {
     /// Without a `release`, they are derived from the metrics.
     pub facts: Option<FactsResponse>,
     pub(crate) activity: ActivityResponse,
+    /// The member's own list, if it is current and has not changed during the examination.
+    pub(crate) members: Vec<pb::Member>,
     pub(crate) is_quorate: bool,
     /// Whether a linearizable read has succeeded.
     pub(crate) is_serving: bool,
@@ -88,6 +90,7 @@ impl Observation {
             url: String::new(),
             status: facts.status.clone().unwrap_or_default(),
             activity: facts.activity.take().unwrap_or_default(),
+            members: Vec::new(),
             is_quorate: true,
             is_serving: facts.is_serving,
             clock: Some(clock(&facts, sent)),
@@ -192,10 +195,24 @@ impl Access {
         Some(Observation { facts, clock, is_quorate: page.is_of_quorate(), ..<_>::default() })
     }
 
+    /// Returns a client for one member, and its status.
+    async fn connect(&self, url: &str) -> client::Result<(Client, StatusResponse)> {
+        let client = self.client(url, MEMBER_TIMEOUT)?;
+        match client.status().await {
+            // A learner checks no password, but accepts the token of a voter.
+            Err(Error::Refused(EtcdError::NotSupportedForLearner)) => {
+                let voters = self.config.clone().timeout(MEMBER_TIMEOUT).connect()?;
+                voters.log_in().await?;
+                let client = voters.at(url)?;
+                client.status().await.map(|status| (client, status))
+            }
+            status => status.map(|status| (client, status)),
+        }
+    }
+
     async fn observe(&self, url: &str, request: FactsRequest) -> Result<Observation, String> {
-        let (deadline, client) =
-            (Instant::now() + MEMBER_TIMEOUT, self.client(url, MEMBER_TIMEOUT).map_err(reason)?);
-        let status = client.status().await.map_err(reason)?;
+        let deadline = Instant::now() + MEMBER_TIMEOUT;
+        let (client, status) = self.connect(url).await.map_err(reason)?;
         let activity = ActivityRequest {
             period: OBSERVED_MILLIS.into(),
             limit: 1000,
@@ -206,19 +223,26 @@ impl Access {
             drop(client.alarms().await);
             client.get("health").count_only().await
         };
-        let (read, found, activity) = tokio::join!(
+        let list = async || {
+            Some(timeout_at(deadline, client.member_list(false)).await.ok()?.ok()?.members)
+        };
+        let (earlier_list, read, found, activity) = tokio::join!(
+            list(),
             timeout_at(deadline, read),
             timeout_at(deadline, self.facts(&client, url, request)),
             timeout_at(deadline, client.call("/quoratepb.Usage/Activity", &activity)),
         );
+        let is_serving = matches!(
+            read,
+            Ok(Ok(_) | Err(Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty)))
+        );
+        let is_current = is_serving && list().await == earlier_list;
         Ok(Observation {
+            members: earlier_list.filter(|_| is_current).unwrap_or_default(),
             url: url.to_owned(),
             status,
             activity: activity.ok().and_then(Result::ok).unwrap_or_default(),
-            is_serving: matches!(
-                read,
-                Ok(Ok(_) | Err(Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty)))
-            ),
+            is_serving,
             ..found.ok().flatten().unwrap_or_default()
         })
     }

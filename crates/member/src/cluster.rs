@@ -167,6 +167,23 @@ impl Cluster {
         cluster
     }
 
+    /// Returns the cluster with exactly the voters and learners of `roles`. `other` supplies missing members and names. A
+    /// member that neither has still counts, without a URL.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_roles(mut self, roles: &ConfState, other: &Self) -> Self {
+        let members = roles.voters.iter().chain(&roles.learners).map(|&id| {
+            let mut member = self.member(id).or(other.member(id)).cloned().unwrap_or_default();
+            if let Some(named) = other.member(id).filter(|_| member.name.is_empty()) {
+                member.name.clone_from(&named.name);
+            }
+            (id, Member { id, is_learner: roles.learners.contains(&id), ..member })
+        });
+        self.members = members.collect();
+        self.removed.retain(|id| !self.members.contains_key(id));
+        self
+    }
+
     /// Returns the cluster version, or `None` if no leader has set it yet.
     #[must_use]
     pub fn version(&self) -> Option<Version> {

@@ -23,6 +23,7 @@ mod initial_cluster;
 mod json;
 mod member;
 mod v2_dump;
+mod v2_store;
 mod version;
 
 pub use cluster::{Cluster, ValidChange, check_change};
@@ -36,4 +37,6 @@ pub use member::{
     Context, Member, conf_state_json, members_json, parse_context, parse_members, promote_context,
 };
 pub use v2_dump::{parse_v2_store, v2_store_json};
+#[doc(hidden)]
+pub use v2_store::{ETCD_3_5_MAX_LEARNERS, V2Store};
 pub use version::{InvalidVersion, MIN_VERSION, SERVER_VERSION, Version};

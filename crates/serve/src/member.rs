@@ -13,13 +13,13 @@ use crate::http::during_repair::DuringRepair;
 use crate::http::{Access, Http};
 use crate::limits::ConnectionPermits;
 use crate::metrics::Metrics;
-use crate::ports::{ClientPort, Ports, serve_peers_until_started};
+use crate::ports::{ClientPort, Ports, serve_peers_until_started, use_cluster_key};
 use crate::relay::RelayedCalls;
 use crate::spans::{Exporter, Tracing};
 use crate::vitals::{Setup, Vitals};
 use crate::{Api, accept};
 use client::Config as ClientConfig;
-use net::{Boxed, MemberKey, PortKind, boxed};
+use net::{Boxed, boxed};
 use parking_lot::Mutex;
 use server::{Config, EmptyMember, Fatal, Options, Server};
 use std::sync::Arc;
@@ -97,12 +97,7 @@ impl Opened {
         mut checked: ServerSettings,
         mut options: Options,
     ) -> Result<Opened, StartError> {
-        if let Some((path, hosts)) = &options.cluster_key {
-            let key = MemberKey::open(path, hosts.clone())?;
-            key.complete(PortKind::Peer, &mut checked.tls.peer);
-            key.complete(PortKind::Client, &mut checked.tls.client);
-            options.member_key = Some((key, checked.tls.client.clone()));
-        }
+        use_cluster_key(&mut checked.tls, &mut options)?;
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;

@@ -8,10 +8,10 @@ use crate::config::{ServerSettings, Tls, Url};
 use crate::limits::NewestConnections;
 use futures_util::future::join_all;
 use net::{
-    ACCEPT_PAUSE, Acceptor, Endpoint, Error, Listener, PortKind, Security, SocketOptions,
-    TlsOptions, self_signed,
+    ACCEPT_PAUSE, Acceptor, Dialer, Endpoint, Error, Listener, MemberKey, PortKind, Security,
+    SocketOptions, TlsOptions, self_signed,
 };
-use server::{EmptyMember, Repairs};
+use server::{EmptyMember, Options, Repairs};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
@@ -112,6 +112,37 @@ impl Ports {
         }
         Ok(Ports { peers, clients, http, metrics, consoles, peer_tls, client_tls })
     }
+}
+
+/// Completes the settings with certificates from the cluster key, if there is one.
+pub(crate) fn use_cluster_key(tls: &mut Tls, options: &mut Options) -> Result<(), Error> {
+    if let Some((path, hosts)) = &options.cluster_key {
+        let key = MemberKey::open(path, hosts.clone())?;
+        key.complete(PortKind::Peer, &mut tls.peer);
+        key.complete(PortKind::Client, &mut tls.client);
+        options.member_key = Some((key, tls.client.clone()));
+    }
+    Ok(())
+}
+
+/// Loads the certificates as [`Ports::open`] does, but generates none. Returns the dialer for other members, unless it
+/// needs a generated certificate.
+#[doc(hidden)]
+pub fn check_certificates(
+    settings: &mut ServerSettings,
+    options: &mut Options,
+) -> Result<Option<Dialer>, Error> {
+    use_cluster_key(&mut settings.tls, options)?;
+    let ServerSettings { tls, client_urls, http_urls, metrics_urls, console, .. } = &*settings;
+    if !(tls.client_auto && tls.client.lacks_cert_and_key()) {
+        let urls = [&client_urls[..], http_urls, metrics_urls, &console.urls].concat();
+        acceptor(&tls.client, PortKind::Client, &urls)?;
+    }
+    if tls.peer_auto && tls.peer.lacks_cert_and_key() {
+        return Ok(None);
+    }
+    acceptor(&tls.peer, PortKind::Peer, &settings.peer_urls)?;
+    Ok(Some(Dialer::new(&tls.peer)?.with_local_address(settings.config.local_address)))
 }
 
 /// Listens on a URL.

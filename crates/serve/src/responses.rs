@@ -36,3 +36,9 @@ pub(crate) fn not_found() -> Response {
 pub(crate) fn not_allowed(allow: &'static str) -> Response {
     go::http_method_not_allowed(allow).map(whole)
 }
+
+/// Returns a member as the client API lists it.
+pub(crate) fn member_message(member: &member::Member) -> api::etcdserverpb::Member {
+    let member::Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
+    api::etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
+}

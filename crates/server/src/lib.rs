@@ -53,11 +53,14 @@ mod tasks;
 mod test_clock;
 mod times;
 mod users;
+mod v2_keys;
 mod watches;
 
 #[doc(hidden)]
 pub use background::{allow_priorities_if, try_priorities};
 pub use boot::auto_join::EmptyMember;
+#[doc(hidden)]
+pub use boot::preflight;
 pub use config::AutoCompaction;
 pub use config::{Config, RepairMode};
 #[doc(hidden)]

@@ -14,6 +14,10 @@ pub struct Options {
     pub leader_priority: u16,
     /// Keeps the cluster version from rising while this member runs.
     pub holds_cluster_version: bool,
+    /// Whether the settings enable etcd's v2 API, which shows that its keys are in use.
+    pub enables_v2: bool,
+    /// Whether the operator has agreed that such keys are no longer served.
+    pub drops_v2_keys: bool,
     /// The snapshot from which members without data create their cluster.
     pub initial_snapshot: Option<PathBuf>,
     /// Keeps this member from creating a cluster, and from starting its backup, beside a backup with other data.

@@ -78,6 +78,11 @@ impl Fatal {
         }
     }
 
+    /// Returns true if another process uses the member's files.
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(self.cause(), Cause::Locked)
+    }
+
     /// Describes damage without a remedy.
     pub(crate) fn finding(&self) -> String {
         match self {
@@ -114,6 +119,10 @@ impl Fatal {
             Self::Wal(wal::Error::Invalid { .. }) | Self::Raft(_) | Self::Ended { .. } => {
                 Cause::Bug
             }
+            Self::Image {
+                source: ImageError::Members(member::Error::ClusterTooNew { .. }),
+                ..
+            } => Cause::Unsupported,
             Self::Wal(_) | Self::Snap(_) | Self::Image { .. } | Self::Inconsistent { .. } => {
                 Cause::Damage
             }

@@ -24,6 +24,7 @@ use crate::queues::inputs::{ApplyRequest, Inbox};
 use crate::queues::wakeup::WakingSender;
 use crate::sync::{Mutex, MutexGuard, lock};
 use crate::times::Times;
+use crate::v2_keys::{JoinGate, V2Keys};
 use crate::{Config, Repairs};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use apply_lag::ApplyLag;
@@ -81,6 +82,8 @@ pub(crate) struct Shared {
     pub lease_audit: Arc<LeaseAudit>,
     pub users: Users,
     pub times: Times,
+    pub v2_keys: V2Keys,
+    pub join_gate: JoinGate,
     pub backup: Option<Arc<backup::Feed>>,
     /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
     reader: RwLock<backend::Reader>,
@@ -155,6 +158,8 @@ pub(crate) struct Snapshots {
     pub applied_bytes_at_last: AtomicU64,
     /// Notifies the task for snapshots when the next snapshot is due.
     pub next_due: Notify,
+    /// Each transfer to this member holds a clone.
+    pub receiving: Arc<()>,
 }
 
 /// The source of a member's time.
@@ -296,6 +301,8 @@ impl Shared {
             alarms: RwLock::new(Arc::new(machine.alarms().list(AlarmType::None as i32))),
             rejected_for_space: RejectedRequests::default(),
             times: Times::default(),
+            v2_keys: V2Keys::load(&booted.dirs),
+            join_gate: JoinGate::default(),
             backup: config.backup.clone().map(|settings| {
                 let clock = clock.clone();
                 Arc::new(backup::Feed::new(id, settings, move || backup::Now {

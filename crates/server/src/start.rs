@@ -133,9 +133,14 @@ impl Server {
         let clock = Clock::Since(Instant::now());
         let restored_alarms = tasks::space::restored_alarms(&opened.booted.restored.machine);
         let joined_version = opened.joined_version;
+        let joining_log = opened.may_join_older_etcd().then(|| opened.booted.raw.all_entries());
+        let gate = joining_log.map(|entries| (options.clone(), entries));
         let raft_thread = RaftThread::start();
         let process = Process { config, options, metrics, clock, started_unix_millis: unix_millis };
         let parts = assemble(process, opened, |shared| {
+            if let Some((options, entries)) = gate {
+                shared.join_gate.close(shared.id, options, &shared.v2_keys, &entries);
+            }
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
@@ -194,6 +199,7 @@ impl Server {
         spawner.supervise("history", async |server| Err(tasks::history::run(server).await));
         tasks::spawn(&mut spawner, restored_alarms);
         leases::spawn(&mut spawner, task_channels.terms, renewal_queue);
+        tasks::older_etcd::spawn(&mut spawner);
         corruption::spawn(&mut spawner);
         repair::spawn(&mut spawner);
         let mut tasks = spawner.tasks;

@@ -31,6 +31,8 @@ mod wire;
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use pieces::{Gap, Piece, read_pieces};
+#[doc(hidden)]
+pub use read::read_sparingly;
 pub use read::{
     exists, purge, read_all, read_from, valid_snapshot_entries, valid_snapshot_entries_from, verify,
 };

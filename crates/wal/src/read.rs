@@ -20,8 +20,22 @@ use vfs::{Fs, OpenMode};
 /// # Errors
 /// The same as [`crate::Wal::open`], except [`Error::Torn`] and [`Error::Locked`].
 pub fn read_all(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<Contents> {
+    read_sparingly(fs, dir, start, |_| true)
+}
+
+/// Like [`read_all`]. To save memory, large normal entries can lack their data, unless it `is_needed`.
+///
+/// # Errors
+/// The same.
+pub fn read_sparingly(
+    fs: &dyn Fs,
+    dir: &Path,
+    start: &Snapshot,
+    is_needed: fn(&[u8]) -> bool,
+) -> Result<Contents> {
     let segments = open_for_read(fs, dir, segment::from_index(fs, dir, start.index())?)?;
-    let mut replay = Replay::new(start);
+    let mut replay = Replay::new(start).applied(u64::MAX);
+    replay.is_needed = is_needed;
     ignore_torn_end(replay.read(&mut scan(dir, &segments)?))?;
     replay.finish()
 }

@@ -57,6 +57,8 @@ pub(crate) struct Replay {
     keeps_entries: bool,
     /// The caller has already applied the entries up to this index.
     applied: u64,
+    /// Selects further data that is never dropped.
+    pub is_needed: fn(&[u8]) -> bool,
     /// Large entries up to this index may have lost their data to save memory. Small entries keep their data.
     data_missing_to: u64,
     /// Bytes of data in the entries after `data_missing_to`.
@@ -77,6 +79,7 @@ impl Replay {
             later_snapshots: Vec::new(),
             keeps_entries: false,
             applied: 0,
+            is_needed: |_| false,
             data_missing_to: last_index,
             data_bytes: 0,
             last_index,
@@ -233,6 +236,7 @@ impl Replay {
             self.data_bytes -= oldest.data().len() as u64;
             if oldest.data().len() > REPLAYED_SMALL_BYTES.get()
                 && oldest.r#type() == EntryType::EntryNormal
+                && !(self.is_needed)(oldest.data())
             {
                 oldest.data = None;
             }

@@ -21,13 +21,14 @@ mod record_repairs;
 mod rules;
 mod snap_files;
 mod store_streams;
+mod v2_stores;
 mod wal_files;
 
 /// A fuzz target. It panics if it detects a fault.
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 15] = [
+pub const TARGETS: [(&str, Target); 16] = [
     ("backup", backups::run),
     ("wal", wal_files::run),
     ("snap", snap_files::run),
@@ -40,6 +41,7 @@ pub const TARGETS: [(&str, Target); 15] = [
     ("bolt", bolt_files::run),
     ("certificates", certificates::run),
     ("rule", rules::run),
+    ("v2-store", v2_stores::run),
     ("http2-frames", http2_clients::frames),
     ("http2-fields", http2_clients::fields),
     ("http2-messages", http2_clients::messages),

@@ -237,6 +237,9 @@ fn beside_etcd() -> Vec<Step> {
         )
         .run("./test -p quorate-interop imported::members")
         .run("./test -p quorate-interop imported::a_killed_import"),
+        Step::with_server("pasts", "clusters of etcd with random pasts move in and back")
+            .run("./test -p quorate-interop pasts:: -- --nocapture")
+            .run("./test -p quorate-interop moving_in::"),
         Step::with_server(
             "large-lists",
             "concurrent lists of 100 MB get their responses, and block no other client",

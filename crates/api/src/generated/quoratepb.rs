@@ -1493,6 +1493,22 @@ pub struct FactsResponse {
     pub damage: ::prost::alloc::string::String,
     #[prost(bool, tag = "49")]
     pub is_repair_off: bool,
+    /// The member's own list, and those of its peers that differ from it. Empty while the members change.
+    #[prost(message, repeated, tag = "50")]
+    pub member_lists: ::prost::alloc::vec::Vec<MemberList>,
+    /// The number of keys of etcd's v2 API, and the file to which the member has saved them.
+    #[prost(uint64, tag = "51")]
+    pub v2_keys: u64,
+    #[prost(string, tag = "52")]
+    pub v2_keys_file: ::prost::alloc::string::String,
+}
+/// The members, as `owner` lists them after a linearizable read.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberList {
+    #[prost(uint64, tag = "1")]
+    pub owner: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<super::etcdserverpb::Member>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Handover {

@@ -28,6 +28,10 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
     options.keeps_leadership = !raw.is_on(Flag::LeaderPlacement);
     options.leader_priority = convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?;
     options.holds_cluster_version = raw.is_on(Flag::HoldClusterVersion);
+    options.enables_v2 = raw.enables_v2;
+    options.drops_v2_keys = ["write-only-drop-data", "gone"]
+        .iter()
+        .any(|stage| raw.get(Flag::V2Deprecation).eq_ignore_ascii_case(stage));
     options.waits_for_restore = raw.is_on(Flag::WaitForRestore);
     options.stays_removed = raw.is_on(Flag::StayRemoved);
     options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod members;
+mod migration;
 mod rejections;
 mod settings;
 mod space;
@@ -14,8 +15,9 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 28] = [
+const CHECKS: [fn(&mut Checks<'_>); 31] = [
     members::quorum,
+    migration::member_lists,
     members::damage,
     space::quota,
     space::disk,
@@ -35,6 +37,8 @@ const CHECKS: [fn(&mut Checks<'_>); 28] = [
     settings::authentication,
     settings::earlier_backup,
     settings::backup,
+    migration::v2_keys,
+    migration::learners,
     settings::unknown_keys,
     settings::differences,
     speed::clients,

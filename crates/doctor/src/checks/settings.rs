@@ -208,10 +208,13 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
                 ),
             };
         }
-        checks
-            .advice("releases", "The members run different releases.")
-            .evidence(evidence)
-            .remedy("Complete the upgrade: see docs/upgrading.md.");
+        checks.advice("releases", "The members run different releases.").evidence(evidence).remedy(
+            if cluster.observed().all(|(_, found)| found.is_quorate) {
+                "Complete the upgrade: see docs/upgrading.md."
+            } else {
+                "Complete the migration, or end the trial: see docs/migrating.md."
+            },
+        );
     }
 }
 

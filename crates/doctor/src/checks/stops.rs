@@ -85,6 +85,9 @@ impl Cluster {
                 ));
             }
         };
+        if let Some(reason) = self.miscounted_voter(member) {
+            return Ok((false, format!("Do not stop {name} now: {reason}.")));
+        }
         if member.info.is_learner {
             return Ok((true, format!("{name} can be stopped now: it has no vote.")));
         }

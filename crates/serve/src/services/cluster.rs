@@ -1,6 +1,7 @@
 //! The gRPC service `Cluster`, which lists, adds, updates, promotes and removes members.
 
 use crate::call::gate::Call;
+use crate::responses::member_message;
 use crate::status::status;
 use api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -30,7 +31,7 @@ pub(crate) async fn member_add(
     let mut added = member::Member::new("", urls, "", Some(now.as_secs()));
     added.is_learner = request.is_learner;
     let cluster = call.server().add_member(&added).await.map_err(status)?;
-    let (member, members) = (Some(to_message(&added)), list(&cluster));
+    let (member, members) = (Some(member_message(&added)), list(&cluster));
     Ok(MemberAddResponse { header: header(call), member, members })
 }
 
@@ -70,7 +71,7 @@ pub(crate) async fn member_promote(
 ) -> Result<MemberPromoteResponse, Status> {
     let token = call.caller().credentials.token.as_deref();
     let promoted = call.server().promote_member_with_token(id, token).await;
-    let members = promoted.map_err(status)?.iter().map(to_message).collect();
+    let members = promoted.map_err(status)?.iter().map(member_message).collect();
     Ok(MemberPromoteResponse { header: header(call), members })
 }
 
@@ -80,17 +81,7 @@ fn header(call: Call<'_>) -> Option<ResponseHeader> {
 }
 
 fn list(cluster: &member::Cluster) -> Vec<Member> {
-    cluster.members().map(to_message).collect()
-}
-
-fn to_message(member: &member::Member) -> Member {
-    Member {
-        id: member.id,
-        name: member.name.clone(),
-        peer_urls: member.peer_urls.clone(),
-        client_urls: member.client_urls.clone(),
-        is_learner: member.is_learner,
-    }
+    cluster.members().map(member_message).collect()
 }
 
 #[cfg(test)]

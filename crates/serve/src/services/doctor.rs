@@ -3,8 +3,8 @@
 use super::{maintenance, rules, usage};
 use crate::call::gate::Call;
 use crate::call::resources::Resources;
+use crate::responses::member_message;
 use crate::vitals::{OBSERVATION, Vitals};
-use api::etcdserverpb::Member;
 use api::quoratepb::activity_request::Group;
 use api::quoratepb::{
     CollectResponse, FactsRequest, FactsResponse, MemberFacts, SeriesRequest, SeriesResponse,
@@ -63,13 +63,7 @@ pub(crate) async fn collect(
         } else {
             server.relay(member.id, FACTS_CALL, &request, PEER_FACTS_TIMEOUT).await
         };
-        let info = Member {
-            id: member.id,
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.clone(),
-            client_urls: member.client_urls.clone(),
-            is_learner: member.is_learner,
-        };
+        let info = member_message(member);
         let (facts, error) =
             result.map_or_else(|error| (None, error), |facts| (facts, String::new()));
         MemberFacts { member: Some(info), facts, error }

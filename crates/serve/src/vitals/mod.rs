@@ -9,10 +9,11 @@ use crate::metrics::RequestMetrics;
 use crate::metrics::certificates::Certificates;
 use crate::metrics::process::Memory;
 use crate::ports::Ports;
+use crate::responses::member_message;
 use api::quoratepb::rejection::Cause;
 use api::quoratepb::{
-    EqualKeys, FactsRequest, FactsResponse, FailedConnection, Handover, Link, Rejection, Sample,
-    SeriesResponse,
+    EqualKeys, FactsRequest, FactsResponse, FailedConnection, Handover, Link, MemberList,
+    Rejection, Sample, SeriesResponse,
 };
 use config::{ServerSettings, Url, log};
 use mvcc::{Read as _, SizeQuery};
@@ -199,18 +200,21 @@ impl Vitals {
     pub(crate) async fn facts(&self, request: FactsRequest) -> FactsResponse {
         let (server, start) = (&self.server, self.totals());
         let (certificates, disk) = (self.setup.certificates.clone(), server.clone());
-        let files =
-            tokio::task::spawn_blocking(move || (certificates.files(), disk.free_disk_bytes()));
-        let (links, failed_connections, write, read, history_share, files, ()) = tokio::join!(
+        let files = tokio::task::spawn_blocking(move || {
+            (certificates.files(), disk.free_disk_bytes(), disk.saved_v2_keys())
+        });
+        let (links, failed_connections, write, read, history_share, files, member_lists) = tokio::join!(
             server.round_trips(PROBE_TIMEOUT),
             server.failed_connections(PROBE_TIMEOUT),
             server.probe_write(PROBE_TIMEOUT),
             timeout(PROBE_TIMEOUT, server.linearizable()),
             self.history_share(),
             timeout(OBSERVATION, files),
-            sleep(OBSERVATION)
+            self.observe_members()
         );
-        let (certificates, free_bytes) = files.ok().and_then(Result::ok).unwrap_or_default();
+        let (certificates, free_bytes, v2_keys) =
+            files.ok().and_then(Result::ok).unwrap_or_default();
+        let (v2_keys, v2_keys_file) = v2_keys.unwrap_or_default();
 
         let series = self.series.lock();
         let (end, view, config) = (self.totals(), server.view(), server.config());
@@ -283,6 +287,9 @@ impl Vitals {
                 Vec::new()
             },
             is_serving: matches!(read, Ok(Ok(()))),
+            member_lists,
+            v2_keys: v2_keys as u64,
+            v2_keys_file: v2_keys_file.display().to_string(),
             write_error: write.err().unwrap_or_default().to_owned(),
             failed_connections: failed_connections
                 .into_iter()
@@ -293,6 +300,26 @@ impl Vitals {
             history_share: history_share.unwrap_or_default(),
             ..self.backup_facts()
         }
+    }
+
+    /// Takes at least [`OBSERVATION`]. Returns no list if the members have changed in that time, or if this one lags behind.
+    async fn observe_members(&self) -> Vec<MemberList> {
+        let own = self.server.cluster();
+        let current_lists = async {
+            let lists = self.server.differing_lists(&own, OBSERVATION).await;
+            self.server.linearizable().await.map(|()| lists)
+        };
+        let (lists, ()) = tokio::join!(timeout(PROBE_TIMEOUT, current_lists), sleep(OBSERVATION));
+        let mut lists = match lists {
+            Ok(Ok(lists)) if own == self.server.cluster() => lists,
+            _ => return Vec::new(),
+        };
+        lists.push((self.server.id(), own.members().cloned().collect()));
+        let lists = lists.into_iter().map(|(owner, members)| MemberList {
+            owner,
+            members: members.iter().map(member_message).collect(),
+        });
+        lists.collect()
     }
 
     pub(crate) fn backup_facts(&self) -> FactsResponse {

@@ -25,7 +25,6 @@ use crate::membership::intent::Intent;
 use crate::membership::join::JoinedCluster;
 use crate::{Config, Fatal};
 use apply::{RestoredMachine, StateMachine};
-use bytes::Bytes;
 use prost::Message as _;
 use raft::RawNode;
 use raftpb::wal::Metadata;
@@ -121,7 +120,7 @@ pub(super) fn import(config: &Config, intent: Intent, dirs: &Dirs) -> Result<(),
 
 /// The open log and store of a member that has run before.
 pub(super) struct Files {
-    start: LogStart,
+    start: log::Start,
     wal: Wal,
     contents: wal::Contents,
     /// To save memory, the entries in `contents` up to this index can lack their data. The store has applied them.
@@ -208,7 +207,7 @@ impl Files {
         let (start, log_end, has_hard_state) =
             (self.snapshot_index(), self.log_end(), self.term() > 0);
         let Self {
-            start: LogStart { mut storage, .. },
+            start: log::Start { snapshot, .. },
             wal,
             contents,
             data_missing_to,
@@ -218,6 +217,10 @@ impl Files {
         let (id, cluster_id) = (metadata.node_id(), metadata.cluster_id());
         // Raft must not send entries without their data to a follower, so its log starts after them.
         let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start };
+        let mut storage = LogStorage::new();
+        if start > 0 {
+            storage.apply_snapshot(snapshot).map_err(Fatal::lost(&dirs.wal))?;
+        }
         fill_storage(&mut storage, &contents, &restored.machine, start, raft_applied);
         // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
         etcd_directory::rename_imported(dirs, &restored.machine, log_end);
@@ -247,67 +250,14 @@ impl Files {
     }
 }
 
-/// The snapshot with which the log starts. All parts are empty if there is none.
-#[derive(Default)]
-struct LogStart {
-    /// The snapshot's record in the log, with its index and term.
-    record: raftpb::wal::Snapshot,
-    /// The snapshot's data, which lists the members in the JSON format of etcd's v2 store.
-    members: Option<Bytes>,
-    /// Raft's log, which starts with the snapshot.
-    storage: LogStorage,
-    /// The index of the snapshot that a restore has written. The entries before it do not contain the backup's data.
-    restored_at: u64,
-}
-
-/// Reads the log files before the newest snapshot only if the member cannot start from it.
-fn snapshot_records(dirs: &Dirs, index_max: u64) -> wal::Result<Vec<raftpb::wal::Snapshot>> {
-    let (fs, dir) = (&*dirs.fs, &dirs.wal);
-    if let Ok(newest) = dirs.snapshotter().load()
-        && newest.index() <= index_max
-        && let Ok(records) = wal::valid_snapshot_entries_from(fs, dir, newest.index())
-        && records
-            .iter()
-            .any(|record| (record.index(), record.term()) == (newest.index(), newest.term()))
-    {
-        return Ok(records);
-    }
-    wal::valid_snapshot_entries(fs, dir)
-}
-
-/// Loads the newest intact snapshot up to the index `index_max`.
-fn load_snapshot(dirs: &Dirs, index_max: u64) -> Result<LogStart, Fatal> {
-    let wal_dir = &dirs.wal;
-    let mut records = snapshot_records(dirs, index_max)?;
-    let restored_at = records
-        .iter()
-        .find(|record| wal::is_from_restore(record))
-        .map_or(0, |record| record.index());
-    records.retain(|record| record.index() <= index_max);
-    let snapshot = match dirs.snapshotter().load_newest_available(&records) {
-        Ok(snapshot) => snapshot,
-        Err(wal::snap::Error::NoSnapshot { .. }) => {
-            return Ok(LogStart { restored_at, ..LogStart::default() });
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let position = (snapshot.index(), snapshot.term());
-    let record = records.iter().find(|record| (record.index(), record.term()) == position);
-    let (record, members) = (record.cloned().unwrap_or_default(), snapshot.data.clone());
-    let mut storage = LogStorage::new();
-    let result = storage.apply_snapshot(snapshot);
-    result.map_err(Fatal::lost(wal_dir))?;
-    Ok(LogStart { record, members, storage, restored_at })
-}
-
 /// Opens the store, and the log after the newest snapshot whose index is at most `index_max`.
 ///
 /// If the store is empty or ends before the snapshot, and a database of etcd has at least the snapshot's index, imports
 /// that database. If a crash has interrupted the replacement of the store by the leader's snapshot, completes the
 /// replacement.
 fn open_log_and_store(config: &Config, dirs: &Dirs, index_max: u64) -> Result<Files, Fatal> {
-    let mut log_start = load_snapshot(dirs, index_max)?;
-    let (start, members) = (&log_start.record, log_start.members.take());
+    let log_start = log::Start::load(dirs, index_max)?;
+    let log::Start { record: start, snapshot, .. } = &log_start;
     // Every process locks the log before the store. So once the log is locked here, no other process uses the store.
     let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
     recover::check_log_without_store(dirs)?;
@@ -319,11 +269,9 @@ fn open_log_and_store(config: &Config, dirs: &Dirs, index_max: u64) -> Result<Fi
         log::read(dirs, start, locked.synced_to(store_index), store_end)?;
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
-        let log = etcd_directory::Log { start: start.index(), members, entries: &contents.entries };
-        store = etcd_directory::import(dirs, store, &database, &log)?;
+        store = etcd_directory::import(dirs, store, &database, snapshot, &contents.entries)?;
     }
-    let position = (start.index(), start.term());
-    let store = install::complete_replacement(dirs, &dirs.snapshotter(), store, position)?;
+    let store = install::complete_replacement(dirs, &dirs.snapshotter(), store, snapshot)?;
     let mut restored = restore(config, store)?;
     let machine = &mut restored.machine;
     if (start.index()..log_start.restored_at).contains(&machine.consistent_index()) {

@@ -15,28 +15,20 @@
 //! again only if the store is empty or the log no longer has these entries. `db.imported` can be imported again too.
 
 mod origin;
+mod survey;
 
-use crate::Fatal;
+pub(crate) use survey::Survey;
+
 use crate::data_dir::Dirs;
 use crate::data_dir::install::{self, Database};
 use crate::data_dir::layout::IMPORTED;
 use crate::data_dir::store::{self, OldStore};
+use crate::{Fatal, Options, v2_keys};
 use apply::StateMachine;
 use backend::{Bucket, Opened};
-use bytes::Bytes;
-use raftpb::Entry;
+use raftpb::{Entry, Snapshot};
 use std::path::{Path, PathBuf};
 use tracing::{info, warn};
-
-/// The log that belongs to a database.
-pub(crate) struct Log<'a> {
-    /// Index of the snapshot that the log starts with.
-    pub start: u64,
-    /// The members that this snapshot lists, as JSON of etcd's v2 store.
-    pub members: Option<Bytes>,
-    /// The entries after the snapshot.
-    pub entries: &'a [Entry],
-}
 
 /// An etcd database that is open for reading.
 pub(crate) struct EtcdDatabase {
@@ -118,7 +110,34 @@ fn databases(dirs: &Dirs) -> Result<Vec<PathBuf>, Fatal> {
     Ok(names.into_iter().filter(is_database).map(|name| dirs.snap.join(name)).collect())
 }
 
-/// Replaces the store with the content of a database.
+/// Runs `open`, which imports the directory if it is one of etcd. Before that, checks the free space, and checks and saves
+/// the v2 keys.
+pub(crate) fn with_first_import<T>(
+    dirs: &Dirs,
+    options: &Options,
+    open: impl FnOnce() -> Result<T, Fatal>,
+) -> Result<T, Fatal> {
+    if !Survey::is_needed(dirs)? {
+        return open();
+    }
+    let Survey { database, v2_store, .. } = match Survey::read(dirs) {
+        // `open` can tell more about the cause.
+        Err(error) if error.is_damage() => return open(),
+        survey => survey?,
+    };
+    v2_keys::check_unused(&v2_store, options)?;
+    database.map(|database| database.check_space(dirs)).transpose()?;
+    v2_keys::save(dirs, &v2_store).and_then(|()| open()).inspect_err(|error| {
+        if !dirs.has_store() && !error.is_locked() {
+            // etcd ignores whatever remains.
+            let _ = dirs.fs.remove(&dirs.v2_keys());
+            let _ = dirs.fs.remove(&dirs.v2_store());
+            let _ = dirs.fs.remove_dir_all(&dirs.store);
+        }
+    })
+}
+
+/// Replaces the store with the content of a database. Its log consists of `snapshot` and `entries`.
 ///
 /// # Errors
 /// [`Fatal`]; the database and the log have not changed. The old store is replaced only by a complete new one.
@@ -126,17 +145,18 @@ pub(crate) fn import(
     dirs: &Dirs,
     old_store: Opened,
     database: &EtcdDatabase,
-    log: &Log<'_>,
+    snapshot: &Snapshot,
+    entries: &[Entry],
 ) -> Result<Opened, Fatal> {
     drop(old_store);
-    let mut new = fill_new_store(dirs, database)?;
-    let members = log.members.as_deref();
-    apply::import_members(&mut new, members, log.entries).map_err(Fatal::image(&database.path))?;
-    if new.store.buckets().bucket(Bucket::Members).is_empty() && log.start > 0 {
-        let reason = "neither it nor the log names any members";
-        return Err(Fatal::Lost { path: database.path.clone(), reason: reason.to_owned() });
-    }
-    drop(new);
+    fill_new_store(dirs, database, |new| {
+        apply::decide_members(new, snapshot, entries).map_err(Fatal::image(&database.path))?;
+        if new.store.buckets().bucket(Bucket::Members).is_empty() && snapshot.index() > 0 {
+            let reason = "neither it nor the log names any members";
+            return Err(Fatal::Lost { path: database.path.clone(), reason: reason.to_owned() });
+        }
+        Ok(())
+    })?;
     store::replace(dirs, Some(&dirs.new_store()), OldStore::Delete)?;
     let opened = store::open(dirs)?;
     let revision = opened.store.last_revision().main;
@@ -144,13 +164,18 @@ pub(crate) fn import(
     Ok(opened)
 }
 
-/// Imports a database into `store.new`.
-pub(crate) fn fill_new_store(dirs: &Dirs, database: &EtcdDatabase) -> Result<Opened, Fatal> {
+/// Imports a database into `store.new`, which stays only if `finish` succeeds.
+pub(crate) fn fill_new_store(
+    dirs: &Dirs,
+    database: &EtcdDatabase,
+    finish: impl FnOnce(&mut Opened) -> Result<(), Fatal>,
+) -> Result<(), Fatal> {
     let (path, bytes) = (database.path.display(), database.reader.used_bytes());
     info!(%path, bytes, "importing the database of etcd");
-    let mut new = store::create_new(dirs)?;
-    apply::import_at_start(&database.reader, &mut new).map_err(Fatal::image(&database.path))?;
-    Ok(new)
+    store::fill_new(dirs, |new| {
+        apply::import_at_start(&database.reader, new).map_err(Fatal::image(&database.path))?;
+        finish(new)
+    })
 }
 
 /// Renames etcd's database if it was imported, and warns about any other file with its name. `last_index` is the last

@@ -12,6 +12,7 @@ pub(crate) mod founding;
 mod history_record;
 pub(crate) mod network;
 pub(crate) mod opening;
+pub mod preflight;
 mod recover;
 mod restored;
 mod table;

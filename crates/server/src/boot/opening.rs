@@ -9,7 +9,7 @@ use super::bootstrap::Files;
 use super::disk::Disk;
 use super::founding::Founding;
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
-use super::{history_record, without_log};
+use super::{etcd_directory, history_record, without_log};
 use crate::booted::Booted;
 use crate::damage::finding::Wait;
 use crate::data_dir::{Dirs, history_file};
@@ -22,6 +22,7 @@ use crate::membership::neighbours::Neighbours;
 use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;
+use crate::v2_keys::V3_6;
 use crate::{Config, Fatal, Options, Repairs};
 use lineage::Record;
 use member::Version;
@@ -42,7 +43,7 @@ pub(crate) struct Opening {
     founding: Founding,
     /// The URLs at which a forced start has found no quorum.
     without_quorum: BTreeSet<String>,
-    listen_urls: Vec<String>,
+    options: Options,
     /// Whether a forced start has found a quorum, and may run beside it.
     is_copy: bool,
     is_restart: bool,
@@ -79,6 +80,18 @@ pub(crate) struct Opened {
     pub joined_version: Option<Version>,
 }
 
+impl Opened {
+    /// Returns true for a new member of a cluster that can have the v2 API. A voter with a new id is not new.
+    pub(crate) fn may_join_older_etcd(&self) -> bool {
+        let Booted { id, raw, restored, .. } = &self.booted;
+        let cluster = restored.machine.cluster();
+        self.joined_version.or(cluster.version()) < Some(V3_6)
+            && cluster.member(*id).is_none()
+            && !raw.status().config.voters.ids().contains(id)
+            && !self.repairs.status().plan.must_promote
+    }
+}
+
 impl Opening {
     /// Reads the first facts. `random` identifies this process.
     pub(crate) fn new(
@@ -98,7 +111,7 @@ impl Opening {
             search: None,
             founding: Founding::default(),
             without_quorum: BTreeSet::new(),
-            listen_urls: Vec::new(),
+            options: Options::default(),
             is_copy: false,
             random,
             retries,
@@ -112,7 +125,7 @@ impl Opening {
         backup: Option<Arc<dyn backup::Target>>,
     ) {
         self.disk.intent.stays_removed = options.stays_removed;
-        self.listen_urls.clone_from(&options.listen_urls);
+        self.options.clone_from(options);
         self.founding = Founding::new(options, backup);
     }
 
@@ -211,14 +224,19 @@ impl Opening {
         self.finish(booted, joined.version)
     }
 
+    fn read_files(&self) -> Result<Files, Fatal> {
+        let Disk { config, dirs, .. } = &self.disk;
+        etcd_directory::with_first_import(dirs, &self.options, || Files::read(config, dirs))
+    }
+
     fn open(&mut self) -> Result<Progress, Fatal> {
         let Disk { config, dirs, intent, .. } = &self.disk;
-        let booted = Files::read(config, dirs)?.boot(config, *intent, dirs)?;
+        let booted = self.read_files()?.boot(config, *intent, dirs)?;
         self.finish(booted, None)
     }
 
     fn force(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
-        let files = Files::read(&self.disk.config, &self.disk.dirs)?;
+        let files = self.read_files()?;
         if self.disk.saved.is_none() {
             // The forced entries would hide that the store was just restored.
             self.disk.saved = history_record::of_restored(&files, &self.disk.dirs, self.random)?;
@@ -304,7 +322,7 @@ impl Opening {
         let history = saved.as_ref().map(|record| record.history.clone()).unwrap_or_default();
         let reports = neighbours.reports_with_quorum(&urls)?;
         start.check_force(cluster_id, &history, &reports).or_else(|refusal| {
-            self.is_copy = start.is_apart_from(&reports, &self.listen_urls);
+            self.is_copy = start.is_apart_from(&reports, &self.options.listen_urls);
             if self.is_copy { Ok(()) } else { Err(refusal) }
         })
     }

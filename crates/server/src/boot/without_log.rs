@@ -14,7 +14,7 @@ use crate::boot::recover;
 use crate::data_dir::Dirs;
 use crate::data_dir::layout::{IMPORTED, PARTIAL};
 use crate::data_dir::store::{self, OldStore};
-use crate::data_dir::{Layout, remove_dir, removed_data};
+use crate::data_dir::{Layout, removed_data};
 use crate::membership::intent::Intent;
 use crate::{Config, Fatal};
 use backend::Opened;
@@ -33,7 +33,7 @@ pub(crate) fn has_data(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
 /// - a `--wal-dir`, if the default directory `member/wal` has a log;
 /// - a `--data-dir` that has the files of an unfinished restore or export, and no folder `member`;
 /// - a `--data-dir` that is the folder `member` of a data directory.
-fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let data_dir = &config.data_dir;
     let default_log = Layout::new(data_dir, None).wal;
     if config.wal_dir.is_some() && wal::exists(&*dirs.fs, &default_log)? {
@@ -94,20 +94,30 @@ pub(super) fn open_store(config: &Config, intent: Intent, dirs: &Dirs) -> Result
     drop(opened);
     // Import into a separate directory first. The imported member list decides whether this member may continue without
     // a log, and the existing store must stay unchanged if it may not.
-    let imported = etcd_directory::fill_new_store(dirs, &database)?;
-    let cluster = Cluster::load(imported.store.buckets()).map_err(Fatal::lost(&database.path))?;
-    drop(imported);
-    // `member_to_continue` returns this member's id if it is the only member, or if `--force-new-cluster` selects it. A
-    // database without an applied index is always rejected.
-    if database.index == 0 || recover::member_to_continue(config, intent, &cluster).is_none() {
-        remove_dir(&*dirs.fs, &dirs.new_store())?;
-        // This error applies if the database lists a single member, and the flags describe a different one.
-        let error = recover::other_member_error(dirs, &database.path, &cluster);
-        let error = error.filter(|_| database.index > 0);
-        return Err(error.unwrap_or_else(|| missing_log_error(dirs, &database, &cluster)));
-    }
+    database.check_space(dirs)?;
+    etcd_directory::fill_new_store(dirs, &database, |new| {
+        let cluster = Cluster::load(new.store.buckets()).map_err(Fatal::lost(&database.path))?;
+        check_may_continue(config, intent, dirs, &database, &cluster)
+    })?;
     store::replace(dirs, Some(&dirs.new_store()), OldStore::Delete)?;
     store::open(dirs)
+}
+
+/// Accepts a database that has an applied index, if this is its only member, or if `--force-new-cluster` selects it.
+pub(super) fn check_may_continue(
+    config: &Config,
+    intent: Intent,
+    dirs: &Dirs,
+    database: &etcd_directory::EtcdDatabase,
+    cluster: &Cluster,
+) -> Result<(), Fatal> {
+    if database.index > 0 && recover::member_to_continue(config, intent, cluster).is_some() {
+        return Ok(());
+    }
+    // This error applies if the database lists a single member, and the flags describe a different one.
+    let error = recover::other_member_error(dirs, &database.path, cluster);
+    let error = error.filter(|_| database.index > 0);
+    Err(error.unwrap_or_else(|| missing_log_error(dirs, database, cluster)))
 }
 
 fn missing_log_error(

@@ -16,6 +16,8 @@ pub(crate) struct Users {
     is_enabled: AtomicBool,
     revision: AtomicU64,
     pub tokens: Tokens,
+    /// Whether new tokens end with the index of their login, as up to etcd 3.5.2, and not with the one before it.
+    pub issues_old_tokens: AtomicBool,
     pub(crate) passwords: Passwords,
 }
 
@@ -26,6 +28,7 @@ impl Users {
             is_enabled: store.is_enabled().into(),
             revision: store.revision().into(),
             tokens: Tokens::new(token_ttl),
+            issues_old_tokens: AtomicBool::new(false),
             passwords: Passwords::default(),
         }
     }

@@ -153,6 +153,12 @@ impl TokenShard {
     }
 }
 
+/// Adds `offset` to the log index at the end of a token.
+pub(crate) fn with_index_offset(token: &str, offset: i64) -> Option<String> {
+    let (letters, index) = token.split_once('.')?;
+    Some(format!("{letters}.{}", index.parse::<u64>().ok()?.checked_add_signed(offset)?))
+}
+
 /// Returns letters that are impossible to guess.
 ///
 /// # Errors

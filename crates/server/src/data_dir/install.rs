@@ -27,6 +27,7 @@ use crate::data_dir::store::{self, OldStore};
 use crate::metrics::Metrics;
 use backend::Opened;
 use bolt::ReadAt;
+use raftpb::Snapshot;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -72,19 +73,24 @@ pub(crate) fn open_database(fs: &dyn Fs, path: &Path) -> Result<bolt::Reader<Dat
     bolt::Reader::open(Database(file.map_err(Fatal::disk(path))?)).map_err(Fatal::image(path))
 }
 
-/// Returns a directory with the store of the snapshot at this index and term. Fills `store.new` if a database was received.
+/// Returns a directory with the store of a snapshot. Fills `store.new` if a database was received.
 pub(crate) fn import_snapshot(
     dirs: &Dirs,
     snapshotter: &Snapshotter,
-    (index, term): (u64, u64),
+    snapshot: &Snapshot,
 ) -> Result<PathBuf, Fatal> {
+    let index = snapshot.index();
     if let Some(store) = received_stores::find(dirs, index)? {
         return Ok(store);
     }
     let path = snapshotter.db_file_path(index)?;
     let database = open_database(&*dirs.fs, &path)?;
-    let imported = apply::import(&database, &mut store::create_new(dirs)?, (index, term));
-    imported.map(|()| dirs.new_store()).map_err(Fatal::image(&path))
+    store::fill_new(dirs, |new| {
+        apply::import(&database, new, (index, snapshot.term()))
+            .and_then(|()| apply::decide_members(new, snapshot, &[]))
+            .map_err(Fatal::image(&path))
+    })?;
+    Ok(dirs.new_store())
 }
 
 /// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
@@ -95,8 +101,7 @@ pub(crate) fn remove_databases(dirs: &Dirs, snapshotter: &Snapshotter, index: u6
     }
 }
 
-/// Completes a replacement that a crash interrupted, and returns the store to use. `index` and `term` are those of the
-/// snapshot with which the log starts.
+/// Completes a replacement that a crash interrupted, and returns the store to use. The log starts with `snapshot`.
 ///
 /// If the store `opened` includes that snapshot, only leftover files are removed. Otherwise, the store is replaced with
 /// the database of the snapshot. If that database does not exist, `opened` is returned unchanged.
@@ -104,8 +109,9 @@ pub(crate) fn complete_replacement(
     dirs: &Dirs,
     snapshotter: &Snapshotter,
     opened: Opened,
-    (index, term): (u64, u64),
+    snapshot: &Snapshot,
 ) -> Result<Opened, Fatal> {
+    let index = snapshot.index();
     // `opened` holds the lock, so no other process receives a store.
     received_stores::remove_leftovers(dirs)?;
     if opened.store.consistent_index() >= index {
@@ -121,11 +127,7 @@ pub(crate) fn complete_replacement(
         Err(error) => return Err(error.into()),
     }
     drop(opened);
-    store::replace(
-        dirs,
-        Some(&import_snapshot(dirs, snapshotter, (index, term))?),
-        OldStore::Delete,
-    )?;
+    store::replace(dirs, Some(&import_snapshot(dirs, snapshotter, snapshot)?), OldStore::Delete)?;
     remove_databases(dirs, snapshotter, index);
     store::open(dirs)
 }

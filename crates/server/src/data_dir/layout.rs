@@ -110,6 +110,16 @@ impl Layout {
         self.member.join("no-space")
     }
 
+    /// Returns the file with the keys of etcd's v2 API, for the operator.
+    pub(crate) fn v2_keys(&self) -> PathBuf {
+        self.member.join("v2-keys.json")
+    }
+
+    /// Returns the file from which the member keeps those keys up to date.
+    pub(crate) fn v2_store(&self) -> PathBuf {
+        self.member.join("v2-store")
+    }
+
     /// Returns the paths of the data that was set aside last.
     pub(crate) fn set_aside(&self) -> Self {
         Self::inside(set_aside_path(&self.member))

@@ -35,6 +35,52 @@ impl StoreState {
     }
 }
 
+/// The snapshot with which the log starts. All parts are empty if there is none.
+#[derive(Default)]
+pub(crate) struct Start {
+    /// The snapshot's record in the log.
+    pub record: raftpb::wal::Snapshot,
+    pub snapshot: Snapshot,
+    /// The index of the snapshot that a restore has written. The entries before it do not contain the backup's data.
+    pub restored_at: u64,
+}
+
+impl Start {
+    /// Loads the newest intact snapshot up to the index `index_max`.
+    pub(crate) fn load(dirs: &Dirs, index_max: u64) -> Result<Self, Fatal> {
+        let mut records = snapshot_records(dirs, index_max)?;
+        let restored_at = records
+            .iter()
+            .find(|record| wal::is_from_restore(record))
+            .map_or(0, |record| record.index());
+        records.retain(|record| record.index() <= index_max);
+        let snapshot = match dirs.snapshotter().load_newest_available(&records) {
+            Err(wal::snap::Error::NoSnapshot { .. }) => {
+                return Ok(Self { restored_at, ..Self::default() });
+            }
+            snapshot => snapshot?,
+        };
+        let position = (snapshot.index(), snapshot.term());
+        let record = records.into_iter().find(|record| (record.index(), record.term()) == position);
+        Ok(Self { record: record.unwrap_or_default(), snapshot, restored_at })
+    }
+}
+
+/// Reads the log files before the newest snapshot only if the member cannot start from it.
+fn snapshot_records(dirs: &Dirs, index_max: u64) -> wal::Result<Vec<raftpb::wal::Snapshot>> {
+    let (fs, dir) = (&*dirs.fs, &dirs.wal);
+    if let Ok(newest) = dirs.snapshotter().load()
+        && newest.index() <= index_max
+        && let Ok(records) = wal::valid_snapshot_entries_from(fs, dir, newest.index())
+        && records
+            .iter()
+            .any(|record| (record.index(), record.term()) == (newest.index(), newest.term()))
+    {
+        return Ok(records);
+    }
+    wal::valid_snapshot_entries(fs, dir)
+}
+
 /// The part of an old log that a new one keeps.
 #[derive(Default)]
 pub(crate) struct Tail<'a> {

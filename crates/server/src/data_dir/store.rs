@@ -29,6 +29,15 @@ pub(crate) fn create_new(dirs: &Dirs) -> Result<Opened, Fatal> {
     Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store(), dirs.store_options)?)
 }
 
+/// Fills `store.new`. After an error, it is removed, because it may have filled the disk.
+pub(crate) fn fill_new(
+    dirs: &Dirs,
+    fill: impl FnOnce(&mut Opened) -> Result<(), Fatal>,
+) -> Result<(), Fatal> {
+    let filled = create_new(dirs).and_then(|mut new| fill(&mut new));
+    filled.inspect_err(|_| drop(remove_dir(&*dirs.fs, &dirs.new_store())))
+}
+
 /// Loads the state machine from an open store.
 pub(crate) fn restore(config: &Config, opened: Opened) -> Result<RestoredMachine, Fatal> {
     let settings = Settings {

@@ -85,6 +85,9 @@ impl Shared {
         if self.cluster().is_removed(message.from()) {
             return Err("the sender was removed");
         }
+        if !self.join_gate.admits(&message, || self.now()) {
+            return Ok(());
+        }
         let input = Input::Step(Box::new(message));
         self.queues.driver.try_send(input).map_err(|_| "the member is busy")
     }
@@ -114,15 +117,25 @@ impl peer::Raft for RaftHandler {
         message: &Message,
         mut body: SnapshotBody,
     ) -> BoxFuture<'_, io::Result<()>> {
-        let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
+        let message = message.clone();
         Box::pin(async move {
             let stopping = || io::Error::other("the member is stopping");
             let shared = self.shared.upgrade().ok_or_else(stopping)?;
-            let dirs = shared.dirs.clone();
+            if !shared.join_gate.admits(&message, || shared.now()) {
+                return Err(stopping());
+            }
+            let snapshot: Snapshot = message.snapshot.unwrap_or_default();
+            let _receiving = Arc::clone(&shared.snapshots.receiving);
             let (parts, mut reader) = SnapshotReader::channel();
-            let metrics = Arc::clone(&shared.metrics);
             let saving = background::start_with_priority(Priority::Normal, "receive", move || {
-                install::receive_database(&metrics, &dirs, &mut reader, index)
+                install::receive_database(
+                    &shared.metrics,
+                    &shared.dirs,
+                    &mut reader,
+                    snapshot.index(),
+                )?;
+                shared.v2_keys.merge(&snapshot);
+                shared.v2_keys.flush(&shared.dirs)
             });
             while let Some(part) = body.next().await {
                 if parts.send(part).await.is_err() {

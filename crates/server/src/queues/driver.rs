@@ -145,4 +145,5 @@ pub(crate) struct Condition {
     pub is_impaired: bool,
     /// The size of the records that are only in the store's memory.
     pub unwritten_bytes: u64,
+    pub receives_snapshot: bool,
 }

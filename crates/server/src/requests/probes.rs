@@ -1,10 +1,14 @@
 //! Measurements of a member's surroundings, for `quoratectl doctor`.
 
 use crate::Server;
+use crate::membership::cluster_requests::confirm_quorum;
+use crate::membership::join::request_members;
 use crate::peer_messages::join_all_small::join_all_small;
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use member::{Cluster, Member};
 use peer::{PeerRequest, PeerUrl};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -66,6 +70,39 @@ impl Server {
                 Some((member.id, errors?.join("; ")))
             });
         join_all_small(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the peers whose members differ from `own` in their ids, roles or peer URLs, each with its list. A peer that
+    /// only lags behind is left out.
+    #[doc(hidden)]
+    pub async fn differing_lists(&self, own: &Cluster, limit: Duration) -> Vec<(u64, Vec<Member>)> {
+        let is_known = |member: &Member| {
+            own.member(member.id).is_some_and(|known| {
+                known.is_learner == member.is_learner && known.peer_urls == member.peer_urls
+            })
+        };
+        let differing = |url| async move {
+            let (id, members) = request_members(&self.dialer, url, limit).await.ok()?;
+            let is_same = members.len() == own.members().len() && members.iter().all(is_known);
+            (id == self.shared.cluster_id && !is_same).then_some(members)
+        };
+        let probes = own.members().filter(|peer| peer.id != self.id()).map(|peer| {
+            tokio::time::timeout(limit, async move {
+                let url = peer.peer_urls.first()?.as_str();
+                differing(url).await?;
+                confirm_quorum(&self.dialer, url, limit).await?;
+                Some((peer.id, differing(url).await?))
+            })
+        });
+        join_all_small(probes).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Returns the number of keys of etcd's v2 API that this member has saved, and their file. Blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn saved_v2_keys(&self) -> Option<(usize, PathBuf)> {
+        let path = self.shared.dirs.v2_keys();
+        self.shared.dirs.exists(&path).ok()?.then(|| (self.shared.v2_keys.count(), path))
     }
 
     /// Sends an entry without an effect through the log, and waits until this member has applied it and synced its log.

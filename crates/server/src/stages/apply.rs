@@ -25,7 +25,7 @@ use crate::stages::stage::Stage;
 use crate::stages::store::StoreHandle;
 use crate::sync::{Mutex, Parker, Receiver, lock};
 use crate::{Error, Fatal, RequestResult, describe};
-use apply::{ApplyError, LeaseEvent, Reply, StateMachine, StoreHandles};
+use apply::{ApplyError, LeaseEvent, Op, Reply, StateMachine, StoreHandles};
 use backend::THOROUGH_PERCENT;
 use crossbeam_channel::TryRecvError;
 use member::Cluster;
@@ -288,6 +288,10 @@ impl<O: EventHandler> ApplyStage<O> {
             }
             Err(error) => return Err(fatal(error)),
         };
+        let op = applied.as_ref().map(|applied| applied.op);
+        if matches!(op, None | Some(Op::ClusterVersionSet | Op::ClusterMemberAttrSet)) {
+            self.shared.v2_keys.apply(entry);
+        }
         if let Some(applied) = applied {
             if let Some(audit) = audit {
                 audit.after_entry(entry.data(), &applied);
@@ -324,6 +328,7 @@ impl<O: EventHandler> ApplyStage<O> {
     fn apply_change(&mut self, entry: &Entry, applied: &mut Applied) -> Result<(), Fatal> {
         failpoint::hit("beforeApplyOneConfChange");
         let before = self.shared.cluster();
+        self.shared.v2_keys.apply(entry);
         let outcome = self.machine.apply_change(entry).map_err(fatal)?;
         let reply = match &outcome.rejected {
             None => Ok(Reply::Done),
@@ -398,12 +403,7 @@ impl<O: EventHandler> ApplyStage<O> {
         shared.metrics.applied.set_totals(&self.machine.operations());
         let version_before = shared.cluster().version();
         self.shared.publish_cluster(&self.machine);
-        if self.machine.cluster().version() < version_before {
-            // After a downgrade, the log still has the entry that set the higher version. A new member with the lower
-            // etcd version would exit when it applies that entry. A snapshot replaces the entry.
-            tracing::info!("Cluster version downgrade detected, forcing snapshot");
-            snapshot::request_snapshot(shared);
-        }
+        snapshot::request_for_version(shared, version_before, self.machine.cluster().version());
         let changed = self.machine.take_changes();
         if changed.iter().flat_map(|txn| &txn.list).any(|change| usage::rule::is_key(&change.key)) {
             shared.rules_changed();
@@ -446,7 +446,7 @@ impl<O: EventHandler> ApplyStage<O> {
         let dirs = &self.shared.dirs;
         self.shared.metrics.snapshot_applying.set(1);
         tracing::info!(snapshot_index = index, "applying snapshot");
-        let new_store = install::import_snapshot(dirs, &self.snapshotter, (index, term))?;
+        let new_store = install::import_snapshot(dirs, &self.snapshotter, snapshot)?;
         failpoint::hit("applyBeforeOpenSnapshot");
         let before = self.machine.cluster().clone();
         let (machine, shared) = (&mut self.machine, &self.shared);

@@ -325,7 +325,12 @@ impl Driver {
                 let committed = self.raw.basic_status().hard_state.commit();
                 let has_sent_hints =
                     self.lost_proposals.checks_terms == (message.from(), message.term());
-                self.ack_coalescing.message_received(&message, committed, !has_sent_hints);
+                let has_snapshot = self.condition.receives_snapshot || self.installing.is_some();
+                self.ack_coalescing.message_received(
+                    &message,
+                    committed,
+                    !has_sent_hints && !has_snapshot,
+                );
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
                 self.read_hints(&message);
                 if self.fast_election.order_election(&mut self.raw, &message) {

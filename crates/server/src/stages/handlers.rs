@@ -73,6 +73,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
                 is_impaired: *self.shared.life.stopping.borrow()
                     || !self.shared.repairs.status().damage.is_empty(),
                 unwritten_bytes: self.shared.usage().overlay_bytes,
+                receives_snapshot: Arc::strong_count(&self.shared.snapshots.receiving) > 1,
             };
         }
         driver.step(inputs, out);

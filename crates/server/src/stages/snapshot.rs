@@ -7,10 +7,13 @@
 use crate::Fatal;
 use crate::backup::continuous;
 use crate::metrics::Metrics;
+use crate::peer_messages::is_decided;
 use crate::queues::driver::Input;
 use crate::queues::inputs::{ApplyRequest, SnapshotState, StoreRequest, WalSnapshot};
 use crate::queues::wakeup::WakingSender;
 use crate::shared::{Shared, Snapshots};
+use crate::v2_keys::V3_6;
+use member::Version;
 use raftpb::{Snapshot, SnapshotMetadata};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -79,6 +82,19 @@ pub(crate) fn request_snapshot(shared: &Shared) {
     shared.snapshots.applied_bytes.fetch_add(SNAPSHOT_LOG_BYTES.get() + 1, Ordering::Relaxed);
 }
 
+/// Requests a snapshot if a change of the cluster version admits members of etcd that would exit at older entries.
+pub(crate) fn request_for_version(shared: &Shared, before: Option<Version>, now: Option<Version>) {
+    if now < before {
+        // The log has the entry that set the higher version.
+        tracing::info!("Cluster version downgrade detected, forcing snapshot");
+        request_snapshot(shared);
+    } else if before.is_some_and(|before| before < V3_6 && is_decided(&before)) && now >= Some(V3_6)
+    {
+        // The log can have requests of the v2 API.
+        request_snapshot(shared);
+    }
+}
+
 impl SnapshotWriter {
     /// Writes the snapshot file. Returns `None` if it is too early: both `synced`, the index up to which the store is
     /// synced, and the member's applied index must have reached the snapshot's index. The second condition matters
@@ -92,6 +108,7 @@ impl SnapshotWriter {
         if synced < state.index || self.shared.applied_index() < state.index {
             return Ok(None);
         }
+        self.shared.v2_keys.flush(&self.shared.dirs)?;
         let conf_state = Some(state.conf_state.clone());
         let (index, term) = (Some(state.index), Some(state.term));
         let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };

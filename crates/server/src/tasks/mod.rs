@@ -5,6 +5,7 @@ pub(crate) mod cluster_version;
 pub(crate) mod compactor;
 pub(crate) mod history;
 pub(crate) mod moved_members;
+pub(crate) mod older_etcd;
 pub(crate) mod own_removal;
 #[cfg(test)]
 mod periods;

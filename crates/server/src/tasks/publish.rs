@@ -36,6 +36,10 @@ pub(crate) async fn run(
     root_password: Option<RootPassword>,
 ) {
     let mut applied = server.shared.applied.subscribe();
+    // A learner that refuses to join must leave no trace. The sender lives as long as the member.
+    while server.shared.join_gate.is_closed() && server.cluster().member(server.id()).is_none() {
+        let _ = applied.changed().await;
+    }
     failpoint::hit("beforePublishing");
     let must_publish_again = loop {
         // Any `Ok` means that the name and URLs are published. Its value is `must_publish_again`.

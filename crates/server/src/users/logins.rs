@@ -11,6 +11,7 @@ use crate::{Error, Server};
 use api::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
 use auth::AuthStore;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Server {
@@ -60,7 +61,9 @@ impl Server {
         };
         let request = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
         self.propose(request).await?;
+        let offset = self.shared.users.issues_old_tokens.load(Ordering::Relaxed).into();
         let token = self.shared.users.tokens.find_by_prefix(&prefix);
+        let token = token.and_then(|token| tokens::with_index_offset(&token, offset));
         token.ok_or_else(|| api::Error::AuthFailed.into())
     }
 

@@ -8,6 +8,7 @@ mod logins;
 mod root_password;
 
 use crate::AuthToken;
+use crate::credentials::tokens::with_index_offset;
 use crate::queues::inputs::ApplyRequest;
 use crate::shared::Shared;
 use crate::{Error, Server};
@@ -169,8 +170,17 @@ impl Server {
             return identity;
         }
         let index = credentials.token.as_deref().and_then(login_index).unwrap_or_default();
-        let applied = self.shared.wait_applied(index);
-        // If the log does not reach this index soon, the token was never issued.
+        let applied = async {
+            // A quiet cluster may never reach this index. After a linearizable read, an unknown token is invalid.
+            let caught_up = async {
+                tokio::time::sleep(self.config().heartbeat_interval).await;
+                self.linearizable().await
+            };
+            tokio::select! {
+                _ = self.shared.wait_applied(index) => {}
+                Ok(()) = Box::pin(caught_up) => {}
+            }
+        };
         let _ = tokio::time::timeout(self.config().request_timeout(), applied).await;
         self.identify_now(credentials).unwrap_or_else(|| Err(api::Error::InvalidAuthToken.into()))
     }
@@ -195,7 +205,10 @@ pub(crate) fn identify_now(
             // Read the revision before looking up the token. If users or roles change between the two steps,
             // later checks notice the outdated revision.
             let revision = shared.auth().revision();
-            let mut user = shared.users.tokens.user(token, shared.now());
+            let user_of = |token: &str| shared.users.tokens.user(token, shared.now());
+            // Compat: up to etcd 3.5.2, the number at the end of a token is higher by one.
+            let find_user = || user_of(token).or_else(|| user_of(&with_index_offset(token, -1)?));
+            let mut user = find_user();
             if user.is_none()
                 && let Some(index) = login_index(token)
             {
@@ -203,7 +216,7 @@ pub(crate) fn identify_now(
                     return None;
                 }
                 // The login may have been applied since the first lookup.
-                user = shared.users.tokens.user(token, shared.now());
+                user = find_user();
             }
             user.map(|user| (user, revision))
         }
@@ -262,6 +275,14 @@ mod tests {
         let (identity, issued) = tokio::join!(server.identify(&token), server.propose(login));
         issued.expect("the user exists");
         assert_eq!(identity.expect("the token was issued").info().username, auth::ROOT);
+        let of_old_etcd = credentials(server.status().applied);
+        assert!(matches!(server.identify_now(&of_old_etcd), Some(Ok(_))));
+        let token = Some(format!("fromBeforeRestart.{}", server.status().applied).into());
+        let unknown = Credentials { token, common_name: None };
+        let result =
+            tokio::time::timeout(server.config().request_timeout() / 2, server.identify(&unknown))
+                .await;
+        assert_eq!(result, Ok(Err(api::Error::InvalidAuthToken.into())));
         // The log never reaches this index.
         tokio::time::pause();
         let never_issued = server.identify(&credentials(1 << 40)).await;

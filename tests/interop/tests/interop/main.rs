@@ -16,6 +16,7 @@ mod live;
 mod load;
 mod membership;
 mod mixed;
+mod moving_in;
 mod old_etcdctl;
 mod random_requests;
 mod replaced;

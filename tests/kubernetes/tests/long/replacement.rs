@@ -1,4 +1,4 @@
-//! The steps of "Running cluster" and "Back to etcd" in `docs/kubernetes.md`.
+//! Quorate replaces etcd below a control plane, and etcd returns, as in `docs/migrating.md`.
 
 use process::{Program, subject};
 use quorate_kubernetes::deployment::{deploy, set_image, wait_for_pods};

@@ -13,7 +13,7 @@ use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
 
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 18] = [
     "README.md",
     "docs/audit-log.md",
     "docs/backups.md",
@@ -23,6 +23,7 @@ const PAGES: [&str; 17] = [
     "docs/installing.md",
     "docs/json.md",
     "docs/load.md",
+    "docs/migrating.md",
     "docs/monitoring.md",
     "docs/proxies.md",
     "docs/quorateutl.md",
@@ -44,7 +45,7 @@ const SEPARATOR: &str = "=== next block ===";
 const QUORATE: &str = r#"#!/bin/sh
 client=http://127.0.0.1:2379 peer=http://127.0.0.1:2380
 case "$*" in
-backup*|export*|files*|restore*|gateway*|grpc-proxy*|*--config-file*) exec PROGRAM "$@" ;;
+backup*|check*|export*|files*|restore*|gateway*|grpc-proxy*|*--config-file*) exec PROGRAM "$@" ;;
 *--listen-client-urls*) ;;
 *) set -- "$@" --listen-client-urls $client --advertise-client-urls $client ;;
 esac
@@ -230,6 +231,16 @@ fn backups() {
 #[test]
 fn backups_with_quorateutl() {
     check_page("docs/backups.md", true);
+}
+
+#[test]
+fn migrating() {
+    check("docs/migrating.md");
+}
+
+#[test]
+fn migrating_with_quoratectl() {
+    check_page("docs/migrating.md", true);
 }
 
 #[test]

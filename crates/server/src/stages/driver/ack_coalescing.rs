@@ -13,6 +13,7 @@
 //!
 //! Compat: a leader that runs etcd repeats a large probe after each response to a heartbeat. These copies would fill a thin
 //! link. So it gets few responses while the probe is on its way, and none while the disk writes it, as from its own followers.
+//! While a snapshot is received and installed, it gets all of them, because its reads and its quorum cannot wait so long.
 
 use super::message_filters::PROBE_BYTES_MAX;
 use raftpb::{Message, MessageType};
@@ -45,10 +46,10 @@ impl AckCoalescing {
         &mut self,
         message: &Message,
         committed: u64,
-        is_from_etcd: bool,
+        may_be_probed_by_etcd: bool,
     ) {
         if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) {
-            self.etcd_term = message.term.filter(|_| is_from_etcd);
+            self.etcd_term = message.term.filter(|_| may_be_probed_by_etcd);
         }
         if message.r#type() == MessageType::MsgApp {
             let has_new_commit = message.entries.is_empty() && message.commit() > committed;

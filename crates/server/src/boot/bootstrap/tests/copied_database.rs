@@ -36,3 +36,25 @@ fn a_database_that_an_earlier_release_imported_is_renamed_after_writes_and_a_com
     assert_eq!(directory.start_twice("after an upgrade"), Ok(true));
     assert_eq!(directory.names("snap"), ["db.imported"]);
 }
+
+#[test]
+fn an_import_that_fills_the_disk_leaves_none_of_its_data() {
+    let original = Directory::of_etcd(Config::default());
+    let mut failed_imports = 0;
+    for operation in 0.. {
+        let directory = original.copy();
+        directory.fs.fail_nth_with(operation, std::io::ErrorKind::StorageFull);
+        let result = directory.open(&directory.config, None);
+        if directory.fs.exists(Path::new("/data/member/snap/db.imported")).unwrap()
+            && failed_imports > 0
+        {
+            break;
+        }
+        if let Err(Fatal::Image { source: apply::ImageError::Store(_), .. }) = result {
+            failed_imports += 1;
+            assert_eq!(directory.names(""), original.names(""), "operation {operation}");
+            assert_eq!(directory.names("snap"), ["db"]);
+        }
+        assert!(operation < 1000, "no import has failed");
+    }
+}

@@ -500,6 +500,9 @@ fn a_follower_causes_few_copies_of_a_large_probe_from_etcd() {
         responds(&mut driver)
     });
     assert_eq!(responses.count(), 4, "the leader must hear it in each election timeout");
+    driver.condition.receives_snapshot = true;
+    assert!((0..3).all(|_| responds(&mut driver)), "a leader that sends a snapshot does not probe");
+    driver.condition.receives_snapshot = false;
     let write = step(&mut driver, Input::Step(Box::new(probe))).appends.remove(0);
     assert!(!responds(&mut driver));
     assert!(acknowledged(&step(&mut driver, Input::Appended(Box::new(write)))).contains(&2));
