@@ -6,7 +6,7 @@ use process::{Cluster, Options, Program, Server, equal_hashes, fold, subject};
 use std::path::Path;
 use std::process::{Command, Output};
 
-fn export(from: &Path, to: &Path, release: &str) -> Output {
+pub(crate) fn export(from: &Path, to: &Path, release: &str) -> Output {
     let mut command = Command::new(&subject().path);
     command.arg("export").args([from, to]).args(["--to-version", release]);
     command.output().unwrap()

@@ -18,6 +18,7 @@ mod membership;
 mod mixed;
 mod moving_in;
 mod old_etcdctl;
+mod pasts;
 mod random_requests;
 mod replaced;
 mod restored;
