@@ -239,7 +239,7 @@ flags! {
     AutoCompactionMode: Text, "auto-compaction-mode" = "periodic",
         "Retain by age ('periodic') or count ('revision')";
     V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only",
-        "With write-only-drop-data, a member moves in from etcd although v2 keys are in use";
+        "write-only-drop-data gives up used v2 keys";
 }
 "Security" {
     ClusterKeyFile: Path, "cluster-key-file" = "",

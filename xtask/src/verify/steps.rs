@@ -238,7 +238,7 @@ fn beside_etcd() -> Vec<Step> {
         .run("./test -p quorate-interop imported::members")
         .run("./test -p quorate-interop imported::a_killed_import"),
         Step::with_server("pasts", "clusters of etcd with random pasts move in and back")
-            .run("./test -p quorate-interop pasts:: -- --nocapture")
+            .run("QUORATE_PASTS_AT_ONCE=8 ./test -p quorate-interop pasts:: -- --nocapture")
             .run("./test -p quorate-interop moving_in::"),
         Step::with_server(
             "large-lists",

@@ -202,6 +202,7 @@ pub(super) fn differences(checks: &mut Checks<'_>) {
                     "; the keys of {} were found equal to Quorate's up to revision {revision}",
                     member.name()
                 ),
+                None if cluster.facts().any(|(_, _, facts)| facts.differs_from_peers) => continue,
                 None => format!(
                     "; the keys of {} have not been compared with Quorate's yet",
                     member.name()

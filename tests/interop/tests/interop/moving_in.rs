@@ -118,7 +118,7 @@ fn the_check_names_each_obstacle_while_etcd_runs() {
     }
     assert!(!std::fs::exists(&missing).unwrap());
     member.stop();
-    std::fs::rename(member.data_dir().join("member/wal"), missing).unwrap();
+    std::fs::remove_dir_all(member.data_dir().join("member/wal")).unwrap();
     let (has_passed, text) = check(&member, &[]);
     assert!(!has_passed && text.contains("--wal-dir"), "{text}");
 }
