@@ -4,7 +4,7 @@
 //! etcd 3.4 leaves the members of the earlier cluster, and upgrades keep both. The proof is the `ConfState` of the raft
 //! snapshot, with the later changes up to the database's last entry. The member applies further entries as usual.
 //!
-//! Compat: names and URLs come from the place where the release of the database reads them. Up to etcd 3.5, that is the
+//! Compat: peer URLs come from the place where the release of the database reads them. Up to etcd 3.5, that is the
 //! v2 store in the snapshot, and the log.
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
@@ -60,9 +60,25 @@ pub fn decide_members(
         }
     }
     if reads_buckets {
-        stored.with_roles(&cluster.conf_state(), &cluster).replace_in(store)?;
+        let mut decided = stored.with_roles(&cluster.conf_state(), &cluster);
+        decided.replace_in(store)?;
+        // The buckets lack the attributes that this member has applied before its upgrade from etcd 3.5.1.
+        for member in cluster.members().filter(|member| !member.client_urls.is_empty()) {
+            decided.set_attributes(
+                store,
+                member.id,
+                member.name.clone(),
+                member.client_urls.clone(),
+            )?;
+        }
     }
-    store.commit(index, store.term());
+    // A database of etcd 3.4 has no term, and would count as just restored.
+    let last_applied = entries.iter().find(|entry| entry.index() == index);
+    let term = match store.term() {
+        0 => last_applied.map_or(snapshot.term(), Entry::term),
+        term => term,
+    };
+    store.commit(index, term);
     seal(opened)
 }
 
@@ -292,6 +308,21 @@ mod tests {
             cluster.members().map(|member| &*member.name).collect::<Vec<_>>(),
             ["one", "two"]
         );
+    }
+
+    #[test]
+    fn the_log_supplies_the_term_and_the_attributes_that_a_database_lacks() {
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(99)]));
+        let data = v2_request("PUT", "/0/members/63/attributes", r#"{"clientURLs":["u:1"]}"#);
+        let entry = Entry { index: Some(11), term: Some(4), data: Some(data.into()), r#type: None };
+        let mut opened = crate::testing::open(&Arc::new(MemFs::new()));
+        Cluster::with_members(vec![member(99)]).replace_in(&mut opened.store).unwrap();
+        opened.store.set(Bucket::Meta, STORAGE_VERSION, b"3.6.0");
+        opened.store.commit(11, 0);
+        import_members(&mut opened, Some(v2_store.as_bytes()), &[entry]).unwrap();
+        let cluster = Cluster::load(opened.store.buckets()).unwrap();
+        assert_eq!(cluster.member(99).unwrap().client_urls, ["u:1"]);
+        assert_eq!(opened.store.term(), 4);
     }
 
     #[test]
