@@ -331,11 +331,17 @@ fn median_and_maximum(mut gaps: Vec<u128>) -> String {
 
 /// Runs the test in a cluster with `etcd_members` etcd members.
 async fn run_mixed(etcd_members: usize) {
+    // At least one round runs.
+    let time = Duration::from_secs(testkit::scale::size(0, 0, 600));
+    // Some calls have no deadline. The members must still exist at the panic, so that they print their logs.
+    let mut rounds = Box::pin(run_rounds(etcd_members, time));
+    timeout(time + 10 * TIMEOUT, &mut rounds).await.expect("no call hangs");
+}
+
+async fn run_rounds(etcd_members: usize, time: Duration) {
     let Some(etcd) = Program::current_etcd() else {
         return;
     };
-    // At least one round runs.
-    let time = Duration::from_secs(testkit::scale::size(0, 0, 600));
     let started = Instant::now();
     let is_quorate: [bool; SIZE] = std::array::from_fn(|index| index >= etcd_members);
     let programs = is_quorate.map(|quorate| if quorate { subject() } else { etcd.clone() });
