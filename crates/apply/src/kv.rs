@@ -27,8 +27,8 @@ pub(crate) enum Failure {
     /// The request contains no known operation.
     #[error("unknown operation")]
     Unknown,
-    /// The request contains an invalid version, or sets a cluster version
-    /// that is too new for this server. The entry is committed, so the member cannot skip it.
+    /// The request contains an invalid version, or sets a cluster version that is too new for this server. The entry is
+    /// committed, so the member cannot skip it.
     #[error(transparent)]
     Cluster(#[from] member::Error),
 }

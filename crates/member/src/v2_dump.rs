@@ -1,7 +1,7 @@
 //! The dump of etcd's old key space (the v2 store), which is the data of each raft snapshot.
 //!
 //! Members of etcd 3.6 and earlier read the cluster's members from the dump. etcd 3.7 only writes it. Quorate reads it
-//! when it imports a database of etcd 3.5 or earlier, whose own list of members can be outdated. The dump contains the
+//! when it imports a database of etcd, whose own list of members can be outdated. The dump contains the
 //! members as a tree of nodes. Each node has an index: the number of the write to the v2 store that created the node.
 //! Quorate has no v2 store, so it numbers the nodes as if the members had been written in the order of their ids (etcd
 //! `server/etcdserver/cluster_util.go`, `server/etcdserver/api/v2store`).
