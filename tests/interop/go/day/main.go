@@ -1,56 +1,47 @@
 // Program day runs the clients of one scenario of `cargo xtask long never-worse`.
-// The argument is the settings as JSON. It prints "ready" when the scenario begins, and a report as JSON after it.
 //
-// Elections are random, so a client with one endpoint exists once for each member, and the report has their sums.
+// The argument is the settings as JSON. The program prints "ready" when the scenario starts, and all calls as JSON
+// after it. It checks the results of the calls. The caller knows the faults, and checks their times.
 package main
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log"
-	"net"
+	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"os"
 	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 )
 
 // All times are seconds since the start of the scenario.
 var settings struct {
+	// The URL and the id of each voter.
 	Endpoints []string
+	IDs       []uint64
+	Balancer  string
 	// With TLS and users: the certificate of the authority, and the password and a token of root.
 	Authority, Password, Token string
 	Load                       string
+	// Additional puts and reads of the first client with all endpoints, for each second.
+	ExtraCalls float64
 	// Those of the clients with all endpoints, with one, and behind the balancer.
-	Deadlines [3]float64
-	// The start and the end of each fault.
-	Faults [][2]float64
-	End    float64
-	// False if a member reports progress before its events, as etcd 3.5 does.
-	RequestsProgress bool
+	Timeouts [3]float64
+	LeaseTTL int
+	// No call starts after End, and the remaining ones are canceled after Overtime more seconds.
+	End, Overtime float64
+	// True if a member is etcd 3.5.1. It lacks /readyz and /livez, and reports progress before its events.
+	HasOldEtcd bool
 }
 
-const (
-	key = "key"
-	// The rate of each kind of client.
-	callsPerSecond = 2
-	// The longest time for which calls may run after the end.
-	overtime = 5
-)
-
 var (
-	began   time.Time
+	began   = time.Now()
 	running sync.WaitGroup
 	secure  *tls.Config
 	web     http.Client
@@ -67,78 +58,54 @@ func now() float64 { return time.Since(began).Seconds() }
 
 func at(seconds float64) time.Time { return began.Add(time.Duration(seconds * float64(time.Second))) }
 
-// within returns a context with a deadline. Servers see the whole deadline, even if the scenario ends first.
+// within returns a context with a timeout. Servers see the whole timeout, even if the scenario ends first.
 func within(seconds float64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithDeadline(context.Background(), at(now()+seconds))
-	timer := time.AfterFunc(time.Until(at(settings.End+overtime)), cancel)
+	timer := time.AfterFunc(time.Until(at(settings.End+settings.Overtime)), cancel)
 	return ctx, func() { timer.Stop(); cancel() }
-}
-
-func connect(endpoints ...string) *clientv3.Client {
-	config := clientv3.Config{Endpoints: endpoints, TLS: secure, Logger: zap.NewNop()}
-	// The default pause between two connections is random, and grows to two minutes. That would hide the servers' times.
-	pauses := backoff.Config{BaseDelay: time.Second, Multiplier: 1, MaxDelay: time.Second}
-	config.DialOptions = []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: pauses, MinConnectTimeout: 20 * time.Second})}
-	if settings.Password != "" {
-		config.Username, config.Password = "root", settings.Password
-	}
-	return must(clientv3.New(config))
-}
-
-// balancer returns an endpoint that passes connections to the members in turn, starting with `next`. It skips closed ports.
-func balancer(next int) string {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	go func() {
-		for {
-			near := must(listener.Accept())
-			var far net.Conn
-			for attempt := 0; far == nil && attempt < len(settings.Endpoints); attempt, next = attempt+1, next+1 {
-				far, _ = net.Dial("tcp", must(url.Parse(settings.Endpoints[next%len(settings.Endpoints)])).Host)
-			}
-			if far == nil {
-				near.Close()
-				continue
-			}
-			go func() { io.Copy(far, near); far.Close() }()
-			go func() { io.Copy(near, far); near.Close() }()
-		}
-	}()
-	return must(url.Parse(settings.Endpoints[0])).Scheme + "://" + listener.Addr().String()
 }
 
 func isActive(time float64) bool {
 	switch settings.Load {
 	case "Idle":
-		return int(time)%25 >= 20 || time > settings.End-5
+		return int(time)%20 >= 15 || time > settings.End-5
 	case "Bursts":
-		return int(time)%4 == 0 || time > settings.End-5
+		return int(time)%3 == 0 || time > settings.End-5
 	}
 	return true
 }
 
-// repeat starts `action` at a fixed rate while the load is active, whether earlier ones have ended or not.
-func repeat(perSecond float64, action func(number int)) {
+// repeat starts the actions in turn at a fixed rate while the load is active, whether earlier ones have ended or not.
+func (c *client) repeat(perSecond float64, actions ...action) {
 	running.Go(func() {
-		for number := 0; float64(number)/perSecond < settings.End; number++ {
-			if start := float64(number) / perSecond; isActive(start) {
+		turn := 0
+		for start := 0.0; start < settings.End; start += 1 / perSecond {
+			if isActive(start) {
 				time.Sleep(time.Until(at(start)))
-				running.Go(func() { action(number) })
+				if turn%len(actions) == 0 {
+					// In a fixed order, round robin could send an action to the same member each time.
+					rand.Shuffle(len(actions), func(a, b int) { actions[a], actions[b] = actions[b], actions[a] })
+				}
+				next := actions[turn%len(actions)]
+				running.Go(func() { c.run(next) })
+				turn++
 			}
 		}
 	})
 }
 
-// writeLargeValues writes up to 10 MB a second until the last fault ends.
-func writeLargeValues(clients []*clientv3.Client) {
+// writeLargeValues writes up to 10 MB a second, and more in total than a member may buffer for its store.
+func writeLargeValues(clients []*client) {
 	value := make([]byte, 1_000_000)
-	must(rand.Read(value))
-	text, pausedUntil := string(value), make([]float64, len(clients))
-	for number := 0; now() < lastFaultEnd(); number++ {
-		time.Sleep(100 * time.Millisecond)
+	must(rand.NewChaCha8([32]byte{}).Read(value))
+	text := string(value)
+	pausedUntil := make([]float64, len(clients))
+	for number := range 320 {
+		time.Sleep(time.Until(at(float64(number) / 10)))
 		for offset := range clients {
 			if member := (number + offset) % len(clients); now() >= pausedUntil[member] {
 				ctx, cancel := within(1)
-				if _, err := clients[member].Put(ctx, "large", text); err != nil {
+				if _, err := clients[member].etcd.Put(ctx, "large", text); err != nil {
 					pausedUntil[member] = now() + 10
 				}
 				cancel()
@@ -155,35 +122,48 @@ func main() {
 		secure.RootCAs.AppendCertsFromPEM([]byte(settings.Authority))
 	}
 	web.Transport = &http.Transport{TLSClientConfig: secure.Clone(), MaxIdleConnsPerHost: 8}
-	all := []*clientv3.Client{connect(settings.Endpoints...)}
-	var single, balanced []*clientv3.Client
-	for number, endpoint := range settings.Endpoints {
-		single, balanced = append(single, connect(endpoint)), append(balanced, connect(balancer(number)))
+	preparation := time.AfterFunc(time.Minute, func() { log.Fatal("the cluster does not serve without faults") })
+	background := context.Background()
+	clients := []*client{
+		newClient(identity{allEndpoints, 0}, settings.Timeouts[0], settings.Endpoints...),
+		newClient(identity{allEndpoints, 1}, 60, settings.Endpoints...),
 	}
-	first := must(all[0].Put(context.Background(), key, "first")).Header.Revision
-	var locks []lock
-	for name, clients := range map[string][]*clientv3.Client{"all endpoints": all, "one endpoint": single, "balancer": balanced} {
-		for number := range single {
-			client := clients[number%len(clients)]
-			if name == "all endpoints" {
-				client = connect(settings.Endpoints...)
-			}
-			locks = append(locks, acquire(name, number, client))
-		}
+	var single []*client
+	for member, endpoint := range settings.Endpoints {
+		single = append(single, newClient(identity{oneEndpoint, member}, settings.Timeouts[1], endpoint))
+		// The balancer chooses the members in turn, so each one gets a client.
+		clients = append(clients, single[member], newClient(identity{balanced, member}, settings.Timeouts[2], settings.Balancer))
 	}
+	for number := range longLeases {
+		longLeases[number] = must(clients[0].etcd.Grant(background, 3600)).ID
+	}
+	first := must(clients[0].etcd.Put(background, key, "first")).Header.Revision
+	preparation.Stop()
 
 	began = time.Now()
 	fmt.Println("ready")
-	sendCalls("all endpoints", settings.Deadlines[0], 1, withGo(all))
-	sendCalls("all endpoints, patient", 60, 1, withGo([]*clientv3.Client{connect(settings.Endpoints...)}))
-	sendCalls("one endpoint", settings.Deadlines[1], len(single), withGo(single))
-	sendCalls("balancer", settings.Deadlines[2], len(single), withGo(balanced))
-	sendCalls("JSON", 10, len(single), withJSON)
-	sendCalls(serializable, 5, len(single), withGo(single, clientv3.WithSerializable()))
-	repeat(1, probe)
-	for member, client := range single {
-		go watch("watch", member, client, context.Background(), first)
-		go watch("watch with leader", member, client, clientv3.WithRequireLeader(context.Background()), first)
+	for _, c := range clients {
+		c.repeat(1, put, read)
+		c.repeat(1, renewal, newWatch, serializableRead, handover)
+		go c.holdLock()
+		// The response names the member of a client behind the balancer, also on an idle day.
+		go c.run(serializableRead)
+		go c.watch(clientv3.WithRequireLeader(background), first)
+	}
+	for member, c := range single {
+		go c.watch(background, first)
+		go c.observeLocks(first)
+		plain := &client{identity: identity{"Json", member}, timeout: 10}
+		plain.repeat(0.5, jsonPut, jsonRead)
+		if !settings.HasOldEtcd {
+			plain.repeat(0.25, probe("/livez"), probe("/readyz"))
+		}
+		c.repeat(0.1, newConnection)
+	}
+	clients[0].repeat(0.5, newConnection)
+	clients[len(clients)-1].repeat(0.5, newConnection)
+	if settings.ExtraCalls > 0 {
+		clients[0].repeat(settings.ExtraCalls, put, read)
 	}
 	if settings.Load == "LargeValues" {
 		go writeLargeValues(single)
@@ -192,10 +172,11 @@ func main() {
 	for now() < settings.End {
 		before := now()
 		time.Sleep(250 * time.Millisecond)
-		lateness += max(0, now()-before-0.3)
+		lateness = max(lateness, now()-before-0.25)
 	}
 	running.Wait()
-	time.Sleep(500 * time.Millisecond)
-	record.Lock()
-	must(0, json.NewEncoder(os.Stdout).Encode(evaluate(locks, lateness)))
+	for now() < settings.End+settings.Overtime && !watchesAreCurrent() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	must(0, json.NewEncoder(os.Stdout).Encode(finalReport(lateness)))
 }

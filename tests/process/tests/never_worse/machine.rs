@@ -1,6 +1,9 @@
 //! A member with its disks and its service manager.
 
-use crate::scenario::{Kind, Neighbour, Scenario};
+use crate::network::THIN_LINK_BYTES_PER_SECOND;
+use crate::report::EventKind;
+use crate::scenario::{Fault, Kind, Neighbour, Scenario};
+use chrono::{DateTime, Utc};
 use quorate_process::{Options, Program, Server, Usage, free_address, is_panic_line};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +11,8 @@ use std::time::Duration;
 use testkit::certificates::Authority;
 use tokio::time::Instant;
 
-pub const THIN_LINK_BYTES_PER_SECOND: u64 = 512 << 10;
+/// With an absence, members keep this number of entries for their followers.
+pub const KEPT_ENTRIES: u64 = 600;
 
 /// A service manager kills a member that has not stopped in this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,15 +30,17 @@ pub fn go_program(name: &str) -> PathBuf {
 
 pub struct Machine {
     pub server: Server,
-    pub is_neighbour: bool,
-    /// The URL for the clients of the scenario. The operator uses another port, without TLS.
-    pub endpoint: String,
+    /// The address for the clients of the scenario. The operator uses another port, without TLS.
+    pub endpoint: SocketAddr,
+    pub metrics: SocketAddr,
     pub relay: SocketAddr,
     pub id: u64,
     pub is_enabled: bool,
     /// The logs of the processes that have ended.
     pub log: String,
     pub peak_mib: u64,
+    /// The times at which the process has exited without a signal.
+    exits: Vec<DateTime<Utc>>,
     process: Process,
     delays: [u64; 2],
 }
@@ -44,7 +50,7 @@ enum Process {
     Down { until: Instant },
     Running,
     Paused,
-    Stopping { until: Instant },
+    Stopping { until: Instant, downtime: Duration },
 }
 
 impl Machine {
@@ -54,18 +60,15 @@ impl Machine {
         subject: &Program,
         authority: &Authority,
     ) -> Self {
-        let neighbour = scenario
-            .neighbours
-            .filter(|(_, count)| (scenario.voters - count..scenario.voters).contains(&position));
-        let program = match neighbour {
+        let program = match scenario.neighbour(position) {
             None => subject.clone(),
-            Some((Neighbour::OldEtcd, _)) => Program::etcd("3.5.1").expect("it is installed"),
-            Some((Neighbour::Etcd, _)) => Program::newest_etcd(),
-            Some((Neighbour::EarlierRelease, _)) => {
+            Some(Neighbour::OldEtcd) => Program::etcd("3.5.1").expect("it is installed"),
+            Some(Neighbour::Etcd) => Program::newest_etcd(),
+            Some(Neighbour::EarlierRelease) => {
                 Program::earlier_release().unwrap_or_else(Program::newest_etcd)
             }
         };
-        let scheme = if scenario.is_secure { "https" } else { "http" };
+        let scheme = scenario.scheme();
         let options =
             Options { name: format!("m{position}"), peer_scheme: scheme, ..Options::default() };
         // Further threads would only compete with other clusters.
@@ -73,15 +76,16 @@ impl Machine {
             options.env("GOMAXPROCS", "1").env("SLOWDISK_PROGRAM", &program.path.to_string_lossy());
         let mut server =
             Server::prepare(&Program { path: go_program("slowdisk"), ..program }, options);
-        let (relay, endpoint) = (free_address(), format!("{scheme}://{}", free_address()));
+        let [relay, endpoint, metrics] = std::array::from_fn(|_| free_address());
+        server.add_flag(&format!("--listen-metrics-urls=http://{metrics}"));
         server.set_advertised_peer_url(format!("{scheme}://{relay}"));
         server.add_flag(&format!(
-            "--listen-client-urls=http://{},{endpoint}",
+            "--listen-client-urls=http://{},{scheme}://{endpoint}",
             server.client_address()
         ));
         if scenario.has(&[Kind::Absence]) && !server.program().is_older() {
             server.add_flag("--snapshot-count=100");
-            server.add_flag("--snapshot-catchup-entries=50");
+            server.add_flag(&format!("--snapshot-catchup-entries={KEPT_ENTRIES}"));
         }
         if scenario.has_log_directory {
             server.add_flag(&format!("--wal-dir={}/wal", server.folder().display()));
@@ -108,22 +112,27 @@ impl Machine {
         }
         Self {
             server,
-            is_neighbour: neighbour.is_some(),
             endpoint,
+            metrics,
             relay,
             id: 0,
             is_enabled: position < scenario.voters,
             log: String::new(),
             peak_mib: 0,
+            exits: Vec::new(),
             process: Process::Down { until: Instant::now() },
             delays: [0; 2],
         }
     }
 
     /// Brings the process into the state that its present faults require.
-    pub fn manage(&mut self, faults: &[Kind]) {
-        let (now, has) = (Instant::now(), |kind| faults.contains(&kind));
-        let must_stop = has(Kind::Stop) || has(Kind::Restart);
+    pub fn manage(&mut self, faults: &[Fault]) {
+        let now = Instant::now();
+        let has = |kind| faults.iter().any(|fault| fault.kind == kind);
+        // The length of a stop counts from the exit, so that it is equal for programs that stop at different speeds.
+        let stops = faults.iter().filter(|fault| matches!(fault.kind, Kind::Stop | Kind::Restart));
+        let downtime = stops.map(|fault| fault.time.end - fault.time.start).max();
+        let must_stop = downtime.is_some();
         let is_killed = has(Kind::Kill) || has(Kind::Absence);
         self.process = match self.process {
             Process::Down { until }
@@ -135,13 +144,19 @@ impl Machine {
                 self.server.spawn();
                 Process::Running
             }
-            Process::Stopping { until } if now > until || !self.server.runs() => self.end(now),
-            _ if !self.server.runs() => self.end(now + RESTART_PAUSE),
+            Process::Stopping { until, downtime } if now > until || !self.server.runs() => {
+                self.end(now + downtime)
+            }
+            _ if !self.server.runs() => {
+                self.exits.push(Utc::now());
+                self.end(now + RESTART_PAUSE)
+            }
             _ if is_killed => self.end(now),
             Process::Running | Process::Paused if must_stop => {
                 self.server.resume();
                 self.server.terminate();
-                Process::Stopping { until: now + STOP_TIMEOUT }
+                let downtime = Duration::from_secs(downtime.unwrap_or_default());
+                Process::Stopping { until: now + STOP_TIMEOUT, downtime }
             }
             Process::Running if has(Kind::Pause) => {
                 self.server.pause();
@@ -153,6 +168,10 @@ impl Machine {
             }
             unchanged => unchanged,
         };
+    }
+
+    pub fn is_up(&self) -> bool {
+        matches!(self.process, Process::Running | Process::Paused)
     }
 
     fn end(&mut self, until: Instant) -> Process {
@@ -168,22 +187,31 @@ impl Machine {
         Process::Down { until }
     }
 
-    pub fn set_disks(&mut self, faults: &[Kind], usual_millis: u64) {
-        let disks = [
-            ("log-delay", Kind::SlowLog, 400, Kind::HangingLog),
-            ("store-delay", Kind::SlowStore, 3000, Kind::HangingStore),
-        ];
-        for ((file, slow, slow_millis, hanging), delay) in disks.into_iter().zip(&mut self.delays) {
-            let millis = match () {
-                () if faults.contains(&hanging) => 1_000_000,
-                () if faults.contains(&slow) => slow_millis,
-                () => usual_millis,
-            };
+    pub fn set_disks(&mut self, faults: &[Fault], usual_millis: u64) {
+        let disks =
+            [("log-delay", [Kind::SlowLog, Kind::HangingLog]), ("store-delay", Kind::OF_STORES)];
+        for ((file, kinds), delay) in disks.into_iter().zip(&mut self.delays) {
+            let faults = faults.iter().filter(|fault| kinds.contains(&fault.kind));
+            let millis = faults.map(|fault| fault.kind.delay_millis()).fold(usual_millis, u64::max);
             if std::mem::replace(delay, millis) != millis {
                 std::fs::write(self.server.folder().join(file), millis.to_string())
                     .expect("the folder exists");
             }
         }
+    }
+
+    /// Returns the events of the processes that have ended. Quorate and etcd log the same messages.
+    pub fn events(&self) -> impl Iterator<Item = (DateTime<Utc>, EventKind)> {
+        let logged = self.log.lines().filter_map(|line| {
+            let messages = [
+                ("receiving database snapshot", EventKind::Snapshot),
+                ("became leader", EventKind::Election),
+            ];
+            let (_, kind) = messages.into_iter().find(|(message, _)| line.contains(message))?;
+            let time = line.split_once(r#""ts":""#)?.1.split_once('"')?.0;
+            Some((time.parse().expect("the log has times of RFC 3339"), kind))
+        });
+        logged.chain(self.exits.iter().map(|time| (*time, EventKind::Exit)))
     }
 
     /// A member that cannot join, or was removed, exits with a fatal error. That is no panic.

@@ -1,153 +1,89 @@
-//! Searches for days on which etcd does better. `cargo xtask long never-worse` runs it, and `tests/README.md` explains it.
-//!
-//! A seed determines a scenario. Two *twins* run it: a cluster with Quorate, and one in which etcd replaces those members.
+//! Searches for days on which a healthy majority does not serve a client in time. `cargo xtask long never-worse` runs
+//! it, and `tests/README.md` explains it.
 
+mod balancer;
+mod day;
+mod exceptions;
+mod generated;
 mod machine;
+mod named;
 mod network;
 mod operator;
-mod permitted;
+mod promise;
+mod report;
+mod runner;
 mod scenario;
-mod twin;
 mod verdict;
 
-use futures_util::StreamExt as _;
-use permitted::PERMITTED;
-use quorate_process::{Program, subject};
-use scenario::{Load, Scenario};
+use futures_util::future::join_all;
+use runner::{Build, Runner};
+use scenario::Scenario;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::path::PathBuf;
-use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
-use verdict::{Finding, Report};
+use verdict::Verdict;
 
-/// With more members, the processors would delay heartbeats.
-const MEMBERS_PER_PROCESSOR: usize = 42;
-/// A member with large values counts as this many.
-const LARGE_VALUES_WEIGHT: usize = 5;
-
-/// A run is repeated if the machine has delayed its clients by more than this many seconds, or its preparation has failed.
-const LATENESS_MAX: f64 = 2.0;
-const RUNS_MAX: usize = 3;
-/// Clusters need most processor time at their start.
-const START_PERIOD: Duration = Duration::from_secs(1);
-
-struct Search {
-    start: Mutex<()>,
-    /// Our program and etcd, with the folders of their results.
-    twins: [(Program, PathBuf); 2],
-    members: Semaphore,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Served,
+    Violated,
+    Wrong,
+    Unfinished,
 }
 
-#[derive(Default)]
-struct Verdict {
-    is_wrong: bool,
-    is_worse: bool,
-    is_better: bool,
-    permitted: BTreeSet<&'static str>,
-    text: String,
+struct Search {
+    runner: Runner,
+    subject: Build,
+    etcd: Build,
 }
 
 impl Search {
-    fn new(members: usize) -> Self {
-        let twins =
-            [("ours", subject()), ("etcd", Program::newest_etcd())].map(|(name, program)| {
-                let mut hasher = DefaultHasher::new();
-                for path in [&program.path, &machine::go_program("day")] {
-                    std::fs::read(path).expect("the program exists").hash(&mut hasher);
-                }
-                (program, machine::state(&format!("{name}-{:08x}", hasher.finish() >> 32)))
-            });
-        Self { twins, start: Mutex::default(), members: Semaphore::new(members) }
-    }
-
-    /// Reuses the result of the same programs and scenario, so that an interrupted search continues.
-    async fn run_twin(&self, twin: usize, scenario: &Scenario, name: &str) -> Report {
-        let (program, folder) = (&self.twins[twin].0, self.twins[twin].1.join(name));
-        let (file, description) = (folder.join("report.json"), format!("{scenario:?}"));
-        let saved = std::fs::read(&file)
-            .ok()
-            .and_then(|text| serde_json::from_slice::<(String, Report)>(&text).ok());
-        if let Some((_, report)) = saved.filter(|(of, _)| *of == description) {
-            return report;
-        }
-        let weight = scenario.voters
-            * if scenario.load == Load::LargeValues { LARGE_VALUES_WEIGHT } else { 1 };
-        let _members =
-            self.members.acquire_many(u32::try_from(weight + 1).expect("it is small")).await;
-        std::fs::create_dir_all(&folder).expect("the folder is writable");
-        for _ in 0..RUNS_MAX {
-            let turn = self.start.lock().await;
-            tokio::time::sleep(START_PERIOD).await;
-            drop(turn);
-            let (scenario, program, folder) = (scenario.clone(), program.clone(), folder.clone());
-            match tokio::spawn(async move { twin::run(scenario, &program, &folder).await }).await {
-                Ok(report) if report.lateness < LATENESS_MAX || !report.wrong.is_empty() => {
-                    std::fs::write(file, serde_json::json!([description, report]).to_string())
-                        .expect("the folder is writable");
-                    return report;
-                }
-                other => println!(
-                    "run {name} does not count; lateness: {:?}",
-                    other.ok().map(|report| report.lateness)
-                ),
-            }
-        }
-        Report { wrong: vec!["no run has a result".to_owned()], ..Report::default() }
-    }
-
-    /// A suspect counts if two of three runs agree.
-    async fn judge(&self, scenario: &Scenario, name: &str) -> Verdict {
-        let (mut verdict, mut suspects) = (Verdict::default(), BTreeSet::new());
+    /// A wrong result counts at once, and a violation if two of three runs agree.
+    async fn judge(&self, scenario: &Scenario, name: &str) -> Outcome {
+        let mut suspects = BTreeSet::new();
         for attempt in 1..=3 {
-            let name = format!("{name}-{attempt}");
-            let reports: [Report; 2] =
-                tokio::join!(self.run_twin(0, scenario, &name), self.run_twin(1, scenario, &name))
-                    .into();
-            let [ours, etcd] = &reports;
-            if !ours.wrong.is_empty() || etcd.figures.is_empty() {
-                let text =
-                    format!("  {scenario:?}\n  ours: {:?}\n  etcd: {:?}\n", ours.wrong, etcd.wrong);
-                return Verdict { is_wrong: true, text, ..verdict };
-            }
-            verdict.is_better |= attempt == 1 && !etcd.worse_than(ours).is_empty();
-            for finding in ours.worse_than(etcd) {
-                if let Some(permitted) =
-                    PERMITTED.iter().find(|permitted| (permitted.applies)(scenario, &finding))
-                {
-                    verdict.permitted.insert(permitted.reason);
-                } else if !suspects.insert(finding.clone()) {
-                    let (Finding { measure, client }, ours, etcd) =
-                        (&finding, ours.describe(&finding), etcd.describe(&finding));
-                    writeln!(
-                        verdict.text,
-                        "  {client}: {measure}\n    ours {ours}\n    etcd {etcd}"
-                    )
-                    .expect("a string grows");
-                }
-            }
-            if !verdict.text.is_empty() {
-                let text = format!(
-                    "  {scenario:?}\n  ours in {name}: {:?}\n  etcd: {:?}\n{}",
-                    ours.events, etcd.events, verdict.text
-                );
-                return Verdict { is_worse: true, is_better: false, text, ..verdict };
+            let Some(verdict) =
+                self.run(&self.subject, scenario, &format!("{name}-{attempt}")).await
+            else {
+                return Outcome::Unfinished;
+            };
+            if !verdict.wrong.is_empty() {
+                return Outcome::Wrong;
+            } else if verdict.violations.into_keys().any(|subject| !suspects.insert(subject)) {
+                // The result of etcd helps to find the cause, and excuses nothing.
+                self.run(&self.etcd, scenario, &format!("{name}-1")).await;
+                return Outcome::Violated;
+            } else if verdict.promised_calls == 0 {
+                return Outcome::Unfinished;
             } else if suspects.is_empty() {
                 break;
             }
         }
-        verdict
+        Outcome::Served
     }
 
-    /// Drops each fault that the finding does not need.
-    async fn shrink(&self, mut scenario: Scenario, mut name: String) -> Scenario {
+    async fn run(&self, build: &Build, scenario: &Scenario, name: &str) -> Option<Verdict> {
+        let report = self.runner.run(build, scenario, name).await?;
+        let verdict = Verdict::of(scenario, &report);
+        println!(
+            "{name} with {}: {} promised calls, exceptions {:?}",
+            build.program.name, verdict.promised_calls, verdict.exceptions
+        );
+        if !verdict.wrong.is_empty() || !verdict.violations.is_empty() {
+            println!("  {scenario:?}\n  {}", report.notes.join("; "));
+            verdict.wrong.iter().for_each(|text| println!("    WRONG {text}"));
+            verdict.violations.values().flatten().for_each(|text| println!("    {text}"));
+        }
+        Some(verdict)
+    }
+
+    /// Drops each fault that the outcome does not need.
+    async fn shrink(&self, mut scenario: Scenario, mut name: String, outcome: Outcome) -> Scenario {
         for position in (0..scenario.faults.len()).rev() {
-            let (mut smaller, next_name) = (scenario.clone(), format!("{name}-without-{position}"));
+            let mut smaller = scenario.clone();
             smaller.faults.remove(position);
-            let verdict = self.judge(&smaller, &next_name).await;
-            if verdict.is_worse || verdict.is_wrong {
-                (scenario, name) = (smaller, next_name);
+            let next_name = format!("{name}-without-{position}");
+            if self.judge(&smaller, &next_name).await == outcome {
+                scenario = smaller;
+                name = next_name;
             }
         }
         scenario
@@ -156,8 +92,8 @@ impl Search {
 
 /// Returns the scenarios of one item in `QUORATE_SEEDS`, with their names.
 fn scenarios(item: &str) -> Vec<(String, Scenario)> {
-    let named =
-        Vec::from_iter(Scenario::named().filter(|(name, _)| item == "named" || item == name));
+    let mut named = named::scenarios();
+    named.retain(|(name, _)| item == "named" || item == name);
     if !named.is_empty() {
         return named;
     }
@@ -167,66 +103,60 @@ fn scenarios(item: &str) -> Vec<(String, Scenario)> {
     let seeds = item
         .split_once("..")
         .map_or_else(|| number(item)..number(item) + 1, |(from, to)| number(from)..number(to));
-    seeds.map(|seed| (seed.to_string(), Scenario::draw(seed))).collect()
+    seeds.map(|seed| (seed.to_string(), generated::scenario(seed))).collect()
+}
+
+async fn search(default_list: String) {
+    let _limit = quorate_process::raise_open_files();
+    let search = Search {
+        runner: Runner::new(),
+        subject: Build::new(quorate_process::subject()),
+        etcd: Build::new(quorate_process::Program::newest_etcd()),
+    };
+    let list = std::env::var("QUORATE_SEEDS").unwrap_or(default_list);
+    let days = Vec::from_iter(list.split(',').flat_map(scenarios));
+    let outcomes = join_all(days.iter().map(|(name, scenario)| search.judge(scenario, name))).await;
+    if let [outcome @ (Outcome::Violated | Outcome::Wrong)] = outcomes[..] {
+        let (name, scenario) = days[0].clone();
+        println!(
+            "the smallest scenario has {:?}",
+            search.shrink(scenario, name, outcome).await.faults
+        );
+    }
+    let mut names = BTreeMap::<_, Vec<_>>::new();
+    for ((name, _), outcome) in days.iter().zip(outcomes) {
+        names.entry(outcome).or_default().push(name);
+    }
+    let served = names.remove(&Outcome::Served).unwrap_or_default().len();
+    println!("the promise holds on {served} of {} days", days.len());
+    assert!(names.is_empty(), "{names:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_day_is_worse_than_with_etcd() {
-    let _limit = quorate_process::raise_open_files();
-    let members =
-        MEMBERS_PER_PROCESSOR * std::thread::available_parallelism().map_or(1, usize::from);
-    let search = Search::new(members);
-    let count: u64 = testkit::scale::size(2, 12, 50);
-    let list = std::env::var("QUORATE_SEEDS").unwrap_or(format!("0..{count}"));
-    let seeds = Vec::from_iter(list.split(',').flat_map(scenarios));
-    println!("logs: {:?}", search.twins.each_ref().map(|(_, folder)| folder));
-    let judge = async |(seed, scenario): (String, Scenario)| {
-        let verdict = search.judge(&scenario, &seed).await;
-        let results = [
-            (verdict.is_wrong, "WRONG"),
-            (verdict.is_worse, "WORSE"),
-            (verdict.is_better, "better"),
-        ];
-        let result =
-            results.iter().find(|(applies, _)| *applies).map_or("equal", |(_, result)| result);
-        print!("seed {seed}: {result} {:?}\n{}", verdict.permitted, verdict.text);
-        if !verdict.text.is_empty() && seeds.len() == 1 {
-            println!(
-                "the smallest scenario has {:?}",
-                search.shrink(scenario, seed.clone()).await.faults
-            );
-        }
-        (seed, verdict)
-    };
-    let verdicts: BTreeMap<String, Verdict> = futures_util::stream::iter(seeds.clone())
-        .map(judge)
-        .buffer_unordered(members / 7)
-        .collect()
-        .await;
-    let mut drawn = BTreeMap::<String, usize>::new();
-    seeds
-        .iter()
-        .flat_map(|(_, scenario)| scenario.features())
-        .for_each(|feature| *drawn.entry(feature).or_default() += 1);
-    let with = |has: fn(&Verdict) -> bool| {
-        Vec::from_iter(verdicts.iter().filter(|(_, verdict)| has(verdict)).map(|(seed, _)| seed))
-    };
-    let (wrong, worse) = (with(|verdict| verdict.is_wrong), with(|verdict| verdict.is_worse));
-    let (better, listed) = (
-        with(|verdict| verdict.is_better).len(),
-        with(|verdict| !verdict.permitted.is_empty()).len(),
-    );
-    println!(
-        "drawn: {drawn:?}\n{} seeds: {better} better, {listed} with a listed difference",
-        seeds.len()
-    );
-    assert!(wrong.is_empty() && worse.is_empty(), "wrong: {wrong:?}, worse: {worse:?}");
+async fn a_healthy_majority_serves_on_generated_days() {
+    let count: u64 = testkit::scale::size(2, 30, 210);
+    search(format!("0..{count}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_healthy_majority_serves_on_named_days() {
+    search("named".to_owned()).await;
 }
 
 #[test]
-fn the_manual_explains_each_permitted_difference() {
+fn the_manual_explains_each_exception() {
     let manual = include_str!("../../../../docs/differences.md").to_lowercase();
-    PERMITTED
-        .iter()
-        .for_each(|permitted| assert!(manual.contains(permitted.reason), "{}", permitted.reason));
+    let manual = Vec::from_iter(manual.split_whitespace()).join(" ");
+    for exception in exceptions::EXCEPTIONS {
+        assert!(manual.contains(exception.cause), "{}", exception.cause);
+    }
+}
+
+#[test]
+fn the_manual_has_the_tested_balancer() {
+    use balancer::{ALL_BACKUPS, CHECK, CHECK_TIMES, REDISPATCH};
+    let manual = include_str!("../../../../docs/when-things-go-wrong.md");
+    for line in [CHECK, CHECK_TIMES, ALL_BACKUPS, REDISPATCH] {
+        assert!(manual.contains(line), "{line}");
+    }
 }

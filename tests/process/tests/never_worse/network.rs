@@ -1,28 +1,30 @@
 //! Relays in front of the peer ports. They ask the kernel for the sender of a connection, so they also work with TLS.
 
+use crate::scenario::Kind;
 use parking_lot::Mutex;
 use quorate_process::Rng;
+use quorate_process::relay::{self, Chunk, Policy};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
-const PACKET_BYTES: usize = 1400;
-const READ_BYTES: usize = 64 << 10;
-/// The time after which TCP sends a lost packet again.
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+pub const THIN_LINK_BYTES_PER_SECOND: u64 = 512 << 10;
+/// A transfer fills the queue of a thin uplink up to this time. All packets of the machine wait in that queue.
+pub const QUEUE_TIME: Duration = Duration::from_millis(200);
+
+const PACKET_BYTES: u16 = 1400;
 
 /// One direction between two members. Blocked data arrives when the fault ends, as with TCP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Link {
     pub delay: Duration,
-    pub bytes_per_second: Option<u64>,
+    pub is_thin: bool,
     pub is_cut: bool,
     pub loses_packets: bool,
     pub drops_large_packets: bool,
@@ -37,13 +39,32 @@ pub struct State {
     pub processes: BTreeMap<usize, Pid>,
 }
 
+impl State {
+    /// A machine without the process refuses connections, unless it is unreachable.
+    fn refuses(&self, member: usize) -> bool {
+        let is_reachable = |peer: &usize| !self.is_cut(member, *peer);
+        !self.processes.contains_key(&member)
+            && (self.processes.is_empty() || self.processes.keys().any(is_reachable))
+    }
+
+    fn is_cut(&self, one: usize, other: usize) -> bool {
+        self.links[&(one, other)].is_cut || self.links[&(other, one)].is_cut
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Network {
     state: watch::Sender<State>,
-    busy_until: Mutex<BTreeMap<Direction, Instant>>,
+    has_thin_links: bool,
+    /// The time at which the uplink of each machine has sent its queue.
+    busy_until: Mutex<BTreeMap<usize, Instant>>,
 }
 
 impl Network {
+    pub fn new(has_thin_links: bool) -> Self {
+        Self { has_thin_links, ..Self::default() }
+    }
+
     pub fn set(&self, state: State) {
         if *self.state.borrow() != state {
             self.state.send_replace(state);
@@ -54,20 +75,37 @@ impl Network {
         drop(self.state.subscribe().wait_for(condition).await);
     }
 
-    /// Forwards connections to a member. The port is closed while the member does not run.
+    /// Forwards connections to a member.
     pub async fn serve(self: Arc<Self>, member: usize, address: SocketAddr, target: SocketAddr) {
         let mut connections = JoinSet::new();
         loop {
-            self.wait_for(|state| state.processes.contains_key(&member)).await;
-            let listener = TcpListener::bind(address).await.expect("the port is reserved");
+            self.wait_for(|state| !state.refuses(member)).await;
+            let runs = self.state.borrow().processes.contains_key(&member);
+            if runs && TcpStream::connect(target).await.is_err() {
+                sleep(Duration::from_millis(20)).await;
+                continue;
+            }
+            let listener = self.listen(address).expect("the port is reserved");
             loop {
                 tokio::select! {
                     Ok((client, _)) = listener.accept() => drop(connections.spawn(Arc::clone(&self).forward(client, member, target))),
-                    () = self.wait_for(|state| !state.processes.contains_key(&member)) => break,
+                    () = self.wait_for(|state| state.refuses(member)) => break,
                 }
                 while connections.try_join_next().is_some() {}
             }
         }
+    }
+
+    fn listen(&self, address: SocketAddr) -> std::io::Result<TcpListener> {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        if self.has_thin_links {
+            // The buffers of the loopback interface would hold many seconds of a transfer.
+            socket.set_recv_buffer_size(64 << 10)?;
+            socket2::SockRef::from(&socket).set_tcp_mss(PACKET_BYTES.into())?;
+        }
+        socket.bind(address)?;
+        socket.listen(1024)
     }
 
     async fn forward(
@@ -76,81 +114,77 @@ impl Network {
         to: usize,
         target: SocketAddr,
     ) -> Option<()> {
-        let server = TcpStream::connect(target).await.ok()?;
         let ends = (client.peer_addr().ok()?, client.local_addr().ok()?);
-        let from = *self
-            .state
-            .borrow()
-            .processes
-            .iter()
-            .find(|(_, pid)| has_connection(**pid, ends).is_some())?
-            .0;
-        client.set_nodelay(true).and(server.set_nodelay(true)).ok()?;
-        let ((from_client, to_client), (from_server, to_server)) =
-            (client.into_split(), server.into_split());
-        tokio::select! {
-            () = self.copy((from, to), from_client, to_server) => None,
-            () = self.copy((to, from), from_server, to_client) => None,
+        let processes = self.state.borrow().processes.clone();
+        let (from, pid) =
+            processes.into_iter().find(|(_, pid)| has_connection(*pid, ends).is_some())?;
+        if self.state.borrow().is_cut(from, to) {
+            // No handshake passes a cut link, so a connection that the sender abandons never arrives.
+            self.wait_for(|state| !state.is_cut(from, to)).await;
+            has_connection(pid, ends)?;
         }
+        let policies = [(from, to), (to, from)].map(|direction| LinkPolicy {
+            network: Arc::clone(&self),
+            direction,
+            rng: Rng::new(ends.0.port().into()),
+        });
+        relay::forward(client, target, policies).await;
+        Some(())
     }
 
-    async fn copy(
-        &self,
-        direction: Direction,
-        mut from: tokio::net::tcp::OwnedReadHalf,
-        mut to: tokio::net::tcp::OwnedWriteHalf,
-    ) {
-        let (sender, mut pieces) = mpsc::channel(64);
-        let receive = async move {
-            let (mut rng, mut buffer) = (Rng::new(0), vec![0; READ_BYTES]);
-            loop {
-                let length = from.read(&mut buffer).await.unwrap_or_default();
-                let link = self.state.borrow().links[&direction];
-                if let Some(rate) = link.bytes_per_second.filter(|_| length > PACKET_BYTES) {
-                    sleep_until(
-                        self.occupy(
-                            direction,
-                            Duration::from_secs_f64(length as f64 / rate as f64),
-                        ),
-                    )
-                    .await;
-                }
-                let delay =
-                    link.delay + RETRANSMISSION * u32::from(link.loses_packets && rng.one_in(10));
-                if sender.send((Instant::now() + delay, buffer[..length].to_vec())).await.is_err()
-                    || length == 0
-                {
-                    std::future::pending::<()>().await;
-                }
-            }
-        };
-        let send = async {
-            while let Some((due, bytes)) = pieces.recv().await {
-                if due > Instant::now() {
-                    sleep_until(due).await;
-                }
-                let blocks = |link: Link| {
-                    link.is_cut || (link.drops_large_packets && bytes.len() > PACKET_BYTES)
-                };
-                self.wait_for(|state| !blocks(state.links[&direction])).await;
-                if bytes.is_empty() || to.write_all(&bytes).await.is_err() {
-                    break;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = receive => {}
-            () = send => {}
-        }
-    }
-
-    /// Reserves a link for some time, and returns the end of that time.
-    fn occupy(&self, direction: Direction, time: Duration) -> Instant {
+    /// Adds data to the queue of a machine's uplink, and returns the time at which it is sent.
+    fn enqueue(&self, machine: usize, bytes: usize) -> Instant {
+        let time = Duration::from_secs_f64(bytes as f64 / THIN_LINK_BYTES_PER_SECOND as f64);
         let mut busy_until = self.busy_until.lock();
-        let end = busy_until.entry(direction).or_insert_with(Instant::now);
+        let end = busy_until.entry(machine).or_insert_with(Instant::now);
         *end = Instant::now().max(*end) + time;
         *end
+    }
+}
+
+struct LinkPolicy {
+    network: Arc<Network>,
+    direction: Direction,
+    rng: Rng,
+}
+
+impl Policy for LinkPolicy {
+    const QUEUE_LENGTH: usize = 64;
+
+    fn chunk_bytes(&self) -> usize {
+        if self.network.has_thin_links { 16 << 10 } else { 256 << 10 }
+    }
+
+    async fn apply(&mut self, chunk: &mut Chunk) {
+        let direction = self.direction;
+        let link = self.network.state.borrow().links[&direction];
+        if link == Link::default() && !chunk.bytes.is_empty() {
+            return;
+        }
+        let mut due = Instant::now();
+        if link.is_thin {
+            due = self.network.enqueue(direction.0, chunk.bytes.len());
+            if due > Instant::now() + QUEUE_TIME {
+                sleep_until(due - QUEUE_TIME).await;
+            }
+        }
+        due += link.delay;
+        if link.loses_packets && self.rng.one_in(10) {
+            due += Duration::from_millis(Kind::LostPackets.delay_millis());
+        }
+        if chunk.bytes.is_empty() {
+            // The port of a killed member must be closed when its peers notice the end of their connections.
+            due += Duration::from_millis(50);
+        }
+        let is_large = chunk.bytes.len() > PACKET_BYTES.into();
+        let blocks = move |link: Link| link.is_cut || (link.drops_large_packets && is_large);
+        let network = Arc::clone(&self.network);
+        chunk.transit = Some(Box::pin(async move {
+            if due > Instant::now() + Duration::from_millis(1) {
+                sleep_until(due).await;
+            }
+            network.wait_for(|state| !blocks(state.links[&direction])).await;
+        }));
     }
 }
 

@@ -61,7 +61,7 @@ impl Operator {
             KvClient::new(self.channel.clone()).put(self.request(put)).await.map(drop)
         };
         let results: Vec<_> =
-            futures_util::stream::iter(0..keys).map(put).buffer_unordered(32).collect().await;
+            futures_util::stream::iter(0..keys).map(put).buffer_unordered(128).collect().await;
         results.into_iter().collect()
     }
 

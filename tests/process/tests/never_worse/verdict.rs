@@ -1,122 +1,237 @@
-//! Compares what the clients of two twins have noticed.
+//! Compares a run with the promise. Each call is judged by itself.
 
-use serde::{Deserialize, Serialize};
+use crate::exceptions::{EXCEPTIONS, Suspect};
+use crate::promise::{DEADLINE, Promise};
+use crate::report::{Action, Call, Client, EventKind, Operation, Report};
+use crate::scenario::{Kind, Scenario};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The result of one twin. `tests/interop/go/day/report.go` describes the fields that the clients fill.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Report {
-    pub lateness: f64,
+/// The clocks of the clients and of the faults differ by less than this number of seconds.
+const CLOCK_ERROR: f64 = 0.3;
+/// Each client starts a put or a read in this period, and repeats a renewal or a watch that has failed.
+const CALL_PERIOD: f64 = 1.0;
+/// Members accept a change of the membership only if they have been connected for this time.
+const CONNECTED_TIME: f64 = 5.0;
+
+/// The subject of a violation. Two runs agree if they have the same one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    Client(Client),
+    Member(EventKind),
+    Operator,
+}
+
+#[derive(Debug, Default)]
+pub struct Verdict {
     pub wrong: Vec<String>,
-    pub figures: BTreeMap<String, BTreeMap<String, f64>>,
-    pub timelines: BTreeMap<String, String>,
-    pub errors: BTreeMap<String, BTreeMap<String, u64>>,
-    pub events: Vec<String>,
-    /// The operator's actions that have succeeded.
-    pub actions: Vec<String>,
+    pub violations: BTreeMap<Subject, Vec<String>>,
+    /// The causes of the exceptions that were needed.
+    pub exceptions: BTreeSet<&'static str>,
+    /// The number of calls that had to succeed.
+    pub promised_calls: usize,
 }
 
-/// A figure in which one twin is clearly worse.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Finding {
-    pub measure: String,
-    pub client: String,
+struct Judge<'a> {
+    scenario: &'a Scenario,
+    report: &'a Report,
+    promises: Vec<Promise<'a>>,
 }
 
-/// A figure is clearly worse if it exceeds the other one by this factor, and then by the margin of its measure.
-const FACTOR: f64 = 1.25;
-
-/// The margins cover the differences between two runs of etcd, which are mostly the random times of elections.
-fn margin(measure: &str, client: &str) -> f64 {
-    match (measure, client) {
-        ("failed calls", "all endpoints, patient") => 4.0,
-        ("failed calls", _) => 7.0,
-        ("seconds without service" | "seconds to recover", _) => 6.0,
-        ("old values" | "false alarms", _) => 2.0,
-        // Chance decides at which member such a client renews its lease.
-        ("lost locks", "all endpoints") => 1.0,
-        _ => 0.0,
-    }
-}
-
-const PERIOD_MARGIN: u32 = 8;
-
-/// Returns the largest number of additional seconds with a failed call in any period. Totals would let a gain in one fault hide a
-/// loss in another.
-fn worst_period(timeline: &str, other: &str) -> u32 {
-    let excess = timeline.bytes().zip(other.bytes()).scan(0_u32, |excess, (own, other)| {
-        *excess = (*excess + u32::from(own == b'X')).saturating_sub(u32::from(other == b'X'));
-        Some(*excess)
-    });
-    excess.max().unwrap_or_default()
-}
-
-impl Report {
-    pub fn figure(&self, measure: &str, client: &str) -> f64 {
-        self.figures
-            .get(measure)
-            .and_then(|figures| figures.get(client))
-            .copied()
-            .unwrap_or_default()
-    }
-
-    pub fn worse_than(&self, other: &Self) -> BTreeSet<Finding> {
-        // Clusters with different members cannot be compared.
-        if self
-            .actions
-            .iter()
-            .any(|action| action.ends_with("Member") && !other.actions.contains(action))
-        {
-            return BTreeSet::new();
+impl Verdict {
+    pub fn of(scenario: &Scenario, report: &Report) -> Self {
+        let judge =
+            Judge { scenario, report, promises: Promise::of_each(scenario, &report.phases) };
+        let mut verdict = Self { wrong: report.wrong.clone(), ..Self::default() };
+        verdict.wrong.extend(report.calls.iter().find_map(|call| judge.old_data(call)));
+        for promise in &judge.promises {
+            judge.check_calls(promise, &mut verdict);
+            judge.check_members(promise, &mut verdict);
         }
-        let figures = self.figures.iter().flat_map(|(measure, figures)| {
-            figures.iter().map(move |(client, figure)| (measure, client, *figure))
-        });
-        let periods = self.timelines.iter().filter_map(|(client, ours)| {
-            let is_worse = worst_period(ours, other.timelines.get(client)?) > PERIOD_MARGIN;
-            is_worse.then(|| Finding { measure: "failed calls".to_owned(), client: client.clone() })
-        });
-        figures
-            .filter(|(measure, client, figure)| {
-                *figure > FACTOR * other.baseline(measure, client) + margin(measure, client)
-            })
-            .map(|(measure, client, _)| Finding {
-                measure: measure.clone(),
-                client: client.clone(),
-            })
-            .chain(periods)
-            .collect()
+        for operation in &report.operations {
+            if operation.error.is_some() && judge.is_permitted(operation) {
+                verdict.add(Subject::Operator, format!("{operation:.1?}"));
+            }
+        }
+        verdict
     }
 
-    fn baseline(&self, measure: &str, client: &str) -> f64 {
-        match measure {
-            // The end of a watch counts only if it would have received its events in time.
-            "ended watches" if self.figure("seconds without service", client) > 1.25 => {
-                f64::INFINITY
+    fn add(&mut self, subject: Subject, text: String) {
+        self.violations.entry(subject).or_default().push(text);
+    }
+}
+
+impl Judge<'_> {
+    fn check_calls(&self, promise: &Promise<'_>, verdict: &mut Verdict) {
+        let mut failures = BTreeMap::<_, Vec<&Call>>::new();
+        for call in self.report.calls.iter().filter(|call| promise.phase.contains(call.start)) {
+            let is_served = self.is_served(promise, call);
+            verdict.promised_calls += usize::from(is_served.is_some());
+            let is_late = is_served == Some(false) && !self.waits_to_reconnect(promise, call);
+            if !is_late && !self.reveals_bad_machine(call) {
+                continue;
             }
-            // Such an outage is about as long as a lease, so the time of its last renewal decides about a further one.
-            "lost locks" if client == "one endpoint" && self.figure(measure, client) >= 2.0 => {
-                self.figure(measure, client) + 0.5
+            let suspect = Suspect { scenario: self.scenario, report: self.report, promise, call };
+            if let Some(exception) =
+                EXCEPTIONS.iter().find(|exception| (exception.applies)(&suspect))
+            {
+                verdict.exceptions.insert(exception.cause);
+            } else {
+                failures.entry((call.client, call.instance)).or_default().push(call);
             }
-            _ => self.figure(measure, client),
+        }
+        for ((client, instance), mut calls) in failures {
+            calls.sort_by(|one, other| one.start.total_cmp(&other.start));
+            let first = calls[0];
+            let text = format!(
+                "{client:?} {instance}, due at {:.1}: {} calls from {:.1} to {:.1} {:?}; the first ends at {:.1} at {:?}: {:.100}",
+                promise.due(self.scenario, first).unwrap_or_default(),
+                calls.len(),
+                first.start,
+                calls[calls.len() - 1].start,
+                BTreeSet::from_iter(calls.iter().map(|call| call.action)),
+                first.end,
+                first.member,
+                first.error.as_deref().unwrap_or("late"),
+            );
+            verdict.add(Subject::Client(client), text);
         }
     }
 
-    pub fn describe(&self, Finding { measure, client }: &Finding) -> String {
-        let timeline = self
-            .timelines
-            .get(client)
-            .or_else(|| self.timelines.get("one endpoint"))
-            .map_or("", String::as_str);
-        let error = self
-            .errors
-            .get(client)
-            .and_then(|errors| errors.iter().max_by_key(|(_, count)| **count));
-        format!(
-            "{:5.1} |{timeline}| {:.90}",
-            self.figure(measure, client),
-            error.map_or("", |(text, _)| text)
-        )
+    /// Returns `None` if the call has no promise, or the faults have changed before its result was due.
+    fn is_served(&self, promise: &Promise<'_>, call: &Call) -> Option<bool> {
+        let due = promise.due(self.scenario, call).filter(|due| *due <= call.start)?;
+        let (wait, requests) = match call.action {
+            Action::Reconnect => return None,
+            Action::HoldLock => return (call.start > due + CALL_PERIOD).then_some(false),
+            // These calls show that the service has returned by the deadline.
+            Action::Put | Action::Read if call.start < due + CALL_PERIOD => (CALL_PERIOD, 1.0),
+            Action::Handover => (DEADLINE, 6.0),
+            Action::NewWatch | Action::NewClient => (DEADLINE, 2.0),
+            _ => (DEADLINE, 1.0),
+        };
+        // A request needs one round to the leader, and one from there to the majority.
+        let limit = call.start + wait + 2.0 * requests * promise.round;
+        let is_correct = call.error.as_ref().is_none_or(|error| {
+            (self.scenario.has_small_quota && error.contains("space exceeded"))
+                || (self.scenario.has(&[Kind::Compact]) && error.contains("compacted"))
+        });
+        (call.end.min(limit) < promise.phase.end - CLOCK_ERROR)
+            .then_some(is_correct && call.end <= limit)
+    }
+
+    /// Returns true if the client pauses between its attempts to connect, because a fault has ended its connection.
+    fn waits_to_reconnect(&self, promise: &Promise<'_>, call: &Call) -> bool {
+        let pauses_for = |member: Option<usize>| {
+            self.report
+                .reconnects_during(call)
+                .any(|reconnect| reconnect.member == member && self.has_lost_process(reconnect))
+        };
+        match call.client {
+            Client::Json => false,
+            Client::OneEndpoint => pauses_for(call.endpoint()),
+            Client::Balanced => pauses_for(None),
+            Client::AllEndpoints => promise
+                .healthy()
+                .filter(|member| promise.due_at(*member).is_some_and(|due| due <= call.start))
+                .all(|member| pauses_for(Some(member))),
+        }
+    }
+
+    fn has_lost_process(&self, reconnect: &Call) -> bool {
+        let member = reconnect.member.or_else(|| self.report.last_member(reconnect));
+        let is_lost = |time: f64| {
+            self.report.phase_at(time).zip(member).is_some_and(|(phase, member)| {
+                phase.has(member, &[Kind::Stop, Kind::Pause, Kind::RemoveMember])
+            })
+        };
+        is_lost(reconnect.start) || is_lost(reconnect.start + CLOCK_ERROR)
+    }
+
+    /// With one bad machine, a client with all endpoints keeps its lock, and the other members fail none of its calls.
+    fn reveals_bad_machine(&self, call: &Call) -> bool {
+        let is_good =
+            |member: usize| self.report.phases.iter().all(|phase| phase.faults[member].is_empty());
+        self.scenario.hides_fault
+            && call.client == Client::AllEndpoints
+            && call.error.is_some()
+            && match call.action {
+                Action::Put | Action::Read => call.member.is_some_and(is_good),
+                action => action == Action::HoldLock,
+            }
+    }
+
+    fn check_members(&self, promise: &Promise<'_>, verdict: &mut Verdict) {
+        let phase = promise.phase;
+        let mut receivers = BTreeSet::new();
+        for event in self.report.events.iter().filter(|event| phase.contains(event.time)) {
+            let is_violation = match event.kind {
+                EventKind::Exit => phase.faults[event.member].is_empty(),
+                EventKind::Snapshot => {
+                    promise.is_healthy(event.member) && !receivers.insert(event.member)
+                }
+                EventKind::Election => {
+                    phase.faults.iter().all(Vec::is_empty)
+                        && !self.scenario.has(&[Kind::MoveLeader])
+                        && event.time < phase.end - CLOCK_ERROR
+                        && promise.due_at_all().is_some_and(|due| event.time > due + DEADLINE)
+                }
+            };
+            if is_violation {
+                verdict.add(Subject::Member(event.kind), format!("needless: {event:.1?}"));
+            }
+        }
+    }
+
+    fn is_permitted(&self, operation: &Operation) -> bool {
+        let Operation { kind, member, target, start, end, .. } = *operation;
+        let before =
+            self.promises.iter().find(|promise| promise.phase.contains(start - CLOCK_ERROR));
+        let Some(promise) = before else { return false };
+        let has_served = |member: usize, time: f64| {
+            promise.due_at(member).is_some_and(|due| due + time <= start)
+        };
+        let voters = self.scenario.voters;
+        let connected = (0..voters).filter(|other| {
+            has_served(*other, CONNECTED_TIME) && promise.phase.connects(member, *other)
+        });
+        // A removal itself starts a phase.
+        let changes = self.report.phases.iter().filter(|phase| {
+            (start - CLOCK_ERROR..end.min(start + DEADLINE) + CLOCK_ERROR).contains(&phase.start)
+        });
+        changes.count() <= usize::from(kind == Kind::RemoveMember)
+            && has_served(member, 0.0)
+            && match kind {
+                Kind::AddMember => connected.count() == voters,
+                Kind::RemoveMember => {
+                    connected.filter(|other| *other != target).count() > (voters - 1) / 2
+                }
+                Kind::MoveLeader => {
+                    has_served(target, 0.0) && promise.phase.connects(member, target)
+                }
+                _ => true,
+            }
+    }
+
+    /// Reports a response of a restarted member that lacks writes from before its start. Only a serializable read at a
+    /// member without a majority may lack them.
+    fn old_data(&self, call: &Call) -> Option<String> {
+        if !matches!(call.action, Action::NewWatch | Action::SerializableRead) {
+            return None;
+        }
+        let (member, revision) = call.member.zip(call.revision)?;
+        let earlier = self.promises.iter().rev().filter(|promise| promise.phase.start < call.end);
+        let is_down = |promise: &&Promise<'_>| promise.phase.has(member, &[Kind::Stop]);
+        let started = earlier.clone().find(is_down)?.phase.end;
+        let had_majority = earlier.take_while(|promise| !is_down(promise)).all(|promise| {
+            promise.is_healthy(member)
+                && promise.majority.iter().all(|other| promise.phase.connects(member, *other))
+        });
+        if call.start < started || (call.action == Action::SerializableRead && !had_majority) {
+            return None;
+        }
+        let acknowledged = self.report.calls.iter().filter(|put| put.end < started - CLOCK_ERROR);
+        let newest = acknowledged.filter_map(|put| put.revision).max()?;
+        (revision < newest)
+            .then(|| format!("old data after a start at revision {newest}: {call:.1?}"))
     }
 }
