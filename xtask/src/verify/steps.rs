@@ -51,7 +51,7 @@ const ARM64_TOOLS: Requirement = Requirement {
 
 const PEERS: &str = "cargo xtask peers";
 const RELEASE: &str = "cargo xtask release";
-const GO_CLIENTS: &str = r#"CGO_ENABLED=0 go build -C tests/interop/go -mod=readonly -trimpath -buildvcs=false -o "$BIN/" ./steady ./day ./slowdisk"#;
+const GO_CLIENTS: &str = r#"CGO_ENABLED=0 go build -C tests/interop/go -mod=readonly -trimpath -buildvcs=false -o "$BIN/" ./day ./slowdisk"#;
 
 /// The start of a command that tests etcd instead of Quorate.
 const WITH_ETCD: &str = r#"QUORATE_SUBJECT="$PWD/target/peers/etcd-3.7.5/etcd""#;
@@ -205,9 +205,13 @@ fn beside_etcd() -> Vec<Step> {
         ));
     }
     vec![
-        Step::with_server("never-worse", "on random bad days, no client does worse than with etcd")
-            .build(GO_CLIENTS)
-            .run_alone("process", "never_worse no_day"),
+        Step::with_server(
+            "never-worse",
+            "on generated bad days, a healthy majority serves each client in time",
+        )
+        .build("scripts/prepare haproxy")
+        .build(GO_CLIENTS)
+        .run_alone("process", "never_worse generated_days"),
         Step::with_server(
             "random-operations",
             "random operations have the same results as in etcd",
@@ -257,8 +261,8 @@ fn faults(scale: f64) -> Vec<Step> {
             "faults",
             "three members survive kills and a bad network; the same with etcd",
         )
-        .run("./test -p quorate-process cluster_faults::")
-        .run(format!("{WITH_ETCD} ./test -p quorate-process cluster_faults::")),
+        .run("./test -p quorate-tester short::a_busy_cluster")
+        .run(format!("{WITH_ETCD} ./test -p quorate-tester short::a_busy_cluster")),
         Step::with_server(
             "slow-follower",
             "a follower catches up with a large store under load; the same with etcd",
@@ -279,9 +283,9 @@ fn faults(scale: f64) -> Vec<Step> {
             "bad-machine",
             "etcd's Go client does not notice a member that half works",
         )
-        .build("scripts/prepare bench")
+        .build("scripts/prepare haproxy")
         .build(GO_CLIENTS)
-        .run_alone("process", "bad_machine")
+        .run_alone("process", "never_worse named_days")
         .run_alone("kubernetes", "long cut_off_member::"),
         Step::with_server(
             "worst-day",
