@@ -25,6 +25,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
@@ -58,8 +59,25 @@ enum Wait {
     Response { since: Instant, timeout: Duration },
 }
 
+/// Like [`send_snapshot`], but stops without a report once `current_term` exceeds the term of the message.
+pub(crate) async fn send_in_term(
+    peer: Arc<PeerState>,
+    message: Message,
+    body: SnapshotBody,
+    mut current_term: watch::Receiver<u64>,
+) {
+    let peer_id = identity::format_id(peer.id);
+    let term = message.term();
+    let has_ended = async move { current_term.wait_for(|current| *current > term).await.is_ok() };
+    tokio::select! {
+        biased;
+        true = has_ended => info!(peer = peer_id, term, "canceled the snapshot of a former term"),
+        () = send_snapshot(peer, message, body) => {}
+    }
+}
+
 /// Sends a snapshot and reports the result.
-pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: SnapshotBody) {
+async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: SnapshotBody) {
     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index());
     let peer_id = identity::format_id(peer.id);
     info!(peer = peer_id, index, "sending database snapshot");

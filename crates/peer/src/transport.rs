@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
@@ -41,6 +41,8 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     runtime: Handle,
     connections: Mutex<Connections>,
+    /// Snapshots of earlier terms are canceled.
+    snapshot_term: watch::Sender<u64>,
     /// Limits how many large messages are received in POST requests at the same time. Each holds one permit.
     pub(crate) large_message_permits: Semaphore,
 }
@@ -91,6 +93,7 @@ impl Transport {
             settings,
             runtime: Handle::current(),
             connections: Mutex::default(),
+            snapshot_term: watch::Sender::new(0),
             large_message_permits: Semaphore::new(LARGE_MESSAGES_MAX.get()),
         };
         Transport { shared: Arc::new(shared) }
@@ -128,7 +131,8 @@ impl Transport {
         match connections.peers.get_mut(&to) {
             Some(peer) => {
                 while peer.tasks.try_join_next().is_some() {}
-                let sending = snapshot::send_snapshot(peer.state.clone(), message, body);
+                let term = self.shared.snapshot_term.subscribe();
+                let sending = snapshot::send_in_term(peer.state.clone(), message, body, term);
                 peer.tasks.spawn(boxed(sending));
             }
             None => {
@@ -137,6 +141,13 @@ impl Transport {
                 self.shared.raft.report_snapshot(to, SnapshotOutcome::Failed);
             }
         }
+    }
+
+    /// Cancels all present and future transfers of snapshots whose messages have an earlier term. Raft receives no
+    /// report, because it would apply the report to a transfer of the new term.
+    #[doc(hidden)]
+    pub fn cancel_snapshots_before(&self, term: u64) {
+        self.shared.snapshot_term.send_replace(term);
     }
 
     /// Starts to communicate with a member of the cluster, or updates its URLs.

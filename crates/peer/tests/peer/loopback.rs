@@ -120,6 +120,26 @@ async fn an_incomplete_snapshot_is_not_saved() {
 }
 
 #[tokio::test]
+async fn a_snapshot_of_a_former_term_is_canceled_without_a_report() {
+    let (one, two) = pair().await;
+    one.transport.send_snapshot(snapshot_message(7), Box::pin(stream::pending()));
+    eventually("the transfer starts", async || two.recorder.transfers().0 == 1).await;
+    one.transport.cancel_snapshots_before(2);
+    eventually("the transfer stops", async || two.recorder.transfers() == (0, vec![false])).await;
+    let current = Message { term: Some(2), ..snapshot_message(9) };
+    for message in [snapshot_message(8), current] {
+        one.transport.send_snapshot(message, Box::pin(stream::empty()));
+    }
+    eventually("only the current snapshot is reported", async || {
+        *one.recorder.snapshots.lock().unwrap() == [(2, SnapshotOutcome::Finished)]
+    })
+    .await;
+    assert_eq!(*two.recorder.saved.lock().unwrap(), [(9, 0)]);
+    one.stop().await;
+    two.stop().await;
+}
+
+#[tokio::test]
 async fn a_removed_member_is_notified() {
     let (one, two) = (Member::start(1).await, Member::start(2).await);
     two.recorder.removed_ids.lock().unwrap().insert(1);

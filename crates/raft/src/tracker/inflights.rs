@@ -62,6 +62,13 @@ impl Inflights {
         self.appends.len()
     }
 
+    /// Returns the size of the entries in flight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(crate) fn reset(&mut self) {
         self.appends.clear();
         self.bytes = 0;

@@ -112,6 +112,10 @@ impl Peers for NetworkPeers {
         }));
     }
 
+    fn cancel_snapshots_before(&self, term: u64) {
+        self.transport.cancel_snapshots_before(term);
+    }
+
     fn add(&self, id: u64, urls: &[String]) {
         let urls = parse_urls(urls);
         // `add_peer` adds a new peer, or replaces the URLs of a known one. Without a valid URL, nothing changes.

@@ -31,6 +31,8 @@ struct MailboxState {
     peers: BTreeSet<u64>,
     /// Members that this member knows only from their messages, or from the member list that it received on joining.
     remotes: BTreeSet<u64>,
+    /// Snapshots of earlier terms are canceled.
+    snapshot_term: u64,
 }
 
 impl Mailbox {
@@ -46,7 +48,7 @@ impl Mailbox {
 impl Peers for Mailbox {
     fn send(&self, messages: Vec<Message>) {
         let mut state = lock(&self.0);
-        let MailboxState { messages: waiting, peers, remotes } = &mut *state;
+        let MailboxState { messages: waiting, peers, remotes, .. } = &mut *state;
         let is_to_known_member =
             |message: &Message| peers.contains(&message.to()) || remotes.contains(&message.to());
         waiting.extend(messages.into_iter().filter(is_to_known_member));
@@ -54,6 +56,10 @@ impl Peers for Mailbox {
 
     fn send_snapshot(&self, message: Message) {
         lock(&self.0).messages.push(message);
+    }
+
+    fn cancel_snapshots_before(&self, term: u64) {
+        lock(&self.0).snapshot_term = term;
     }
 
     fn add(&self, id: u64, _urls: &[String]) {
@@ -223,6 +229,30 @@ impl Member {
     #[must_use]
     pub fn is_log_stored(&self) -> bool {
         self.parts.driver_loop.driver.is_log_stored()
+    }
+
+    /// Returns true if this member has canceled the transfer of a snapshot.
+    #[must_use]
+    pub fn has_canceled(&self, snapshot: &Message) -> bool {
+        snapshot.term() < lock(&self.parts.peers.0).snapshot_term
+    }
+
+    /// Marks this member as the receiver of a snapshot, until the result is dropped.
+    #[must_use]
+    pub fn start_receiving(&self) -> Arc<()> {
+        Arc::clone(&self.shared().snapshots.receiving)
+    }
+
+    /// Returns true if this member would send its clients to other members.
+    #[must_use]
+    pub fn sends_clients_away(&self) -> bool {
+        let state = self.parts.driver_loop.driver.raft_state();
+        state.is_cut_off || state.is_behind
+    }
+
+    /// Has the effect of `--leader-placement=false`.
+    pub fn keep_leadership(&mut self) {
+        self.parts.driver_loop.driver.keep_leadership();
     }
 
     /// Reports the result of sending a snapshot.

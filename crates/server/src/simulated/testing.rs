@@ -203,6 +203,7 @@ pub(crate) struct NoPeers;
 impl Peers for NoPeers {
     fn send(&self, _: Vec<Message>) {}
     fn send_snapshot(&self, _: Message) {}
+    fn cancel_snapshots_before(&self, _: u64) {}
     fn add(&self, _: u64, _: &[String]) {}
     fn add_remote(&self, _: u64, _: &[String]) {}
     fn remove(&self, _: u64) {}

@@ -507,6 +507,7 @@ impl Driver {
         let is_new = lead != self.lead && lead != raft::NONE;
         if lead == self.id && is_new {
             self.fast_election.won(&mut self.peer_activity);
+            self.log_retention.transfers_canceled();
         }
         self.lead = lead;
         self.record_leader();

@@ -86,6 +86,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         // entries before the log has written them.
         self.durable.store(state.stable, Ordering::Release);
         let published = &self.shared.raft;
+        if published.term.load(Ordering::Relaxed) != state.term {
+            self.peers.cancel_snapshots_before(state.term);
+        }
         published.term.store(state.term, Ordering::Relaxed);
         published.last_index.store(state.last_index, Ordering::Relaxed);
         published.committed.store(state.committed, Ordering::Release);

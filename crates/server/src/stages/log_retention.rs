@@ -67,6 +67,11 @@ impl LogRetention {
         }
     }
 
+    /// Records that a new term has canceled all transfers.
+    pub(crate) fn transfers_canceled(&mut self) {
+        self.followers.retain(|_, follower| !follower.sending);
+    }
+
     /// Records a message from a member.
     pub(crate) fn message_received(&mut self, from: u64, now: u64) {
         if let Some(follower) = self.followers.get_mut(&from) {

@@ -10,6 +10,9 @@ pub(crate) trait Peers: Clone + Send + 'static {
     /// Sends the current state of the store to the follower that receives `message`. This state replaces the
     /// snapshot that raft has put in `message`, which can be older.
     fn send_snapshot(&self, message: Message);
+    /// Cancels the transfers of earlier terms, without a report. Their receivers would ignore them, and they would
+    /// compete with the transfers of the next leader.
+    fn cancel_snapshots_before(&self, term: u64);
     /// Adds a member, or changes its URLs.
     fn add(&self, id: u64, urls: &[String]);
     /// Allows messages to a member of the cluster before this member has applied the entry that adds it. Unlike

@@ -42,6 +42,10 @@ impl Driver {
         self.raw.term(index)
     }
 
+    pub(crate) fn keep_leadership(&mut self) {
+        self.leadership.set_options(&crate::Options { keeps_leadership: true, ..<_>::default() });
+    }
+
     pub(crate) fn is_log_stored(&self) -> bool {
         self.raw.stable_index() == self.raw.last_index()
     }

@@ -296,6 +296,7 @@ impl Peers for LeaderConnection {
     }
 
     fn send_snapshot(&self, _: Message) {}
+    fn cancel_snapshots_before(&self, _: u64) {}
     fn add(&self, _: u64, _: &[String]) {}
     fn add_remote(&self, _: u64, _: &[String]) {}
     fn remove(&self, _: u64) {}

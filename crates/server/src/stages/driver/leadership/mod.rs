@@ -28,6 +28,10 @@ const STEADY_TIME: Duration = Duration::from_secs(60);
 const THIN_LINK_BYTES_PER_SECOND: u64 = 64 << 10;
 const FIRST_APPENDS_BYTES_MAX: u64 = 4 << 20;
 
+/// A leader with more bytes of entries in flight may fill the queue of its uplink. With a lower limit, moderate writes would
+/// keep the leadership at a distant member.
+const LIGHT_LOAD_BYTES_MAX: u64 = 128 << 10;
+
 /// What the member knows at a tick.
 #[derive(Clone, Copy)]
 pub(super) struct Facts<'a> {
@@ -53,6 +57,7 @@ pub(super) struct Leadership {
     id: u64,
     is_enabled: bool,
     election_timeout: Duration,
+    heartbeat_interval: Duration,
     links: Links,
     /// This member's standing at the last tick.
     own: Standing,
@@ -79,6 +84,8 @@ struct Term {
     evidence: [Option<Evidence>; TABLE.len()],
     /// The other voters, the nearest one first.
     followers: Vec<u64>,
+    /// A voter or learner receives a snapshot, which the next leader would have to start again.
+    sends_snapshot: bool,
 }
 
 #[derive(Debug)]
@@ -104,6 +111,7 @@ impl Leadership {
             id,
             is_enabled: true,
             election_timeout: config.election_timeout(),
+            heartbeat_interval: config.heartbeat_interval,
             links: Links::new(config.raft_read_timeout.saturating_sub(Duration::from_secs(1))),
             own: Standing::default(),
             unfit_until: Duration::ZERO,
@@ -189,6 +197,7 @@ impl Leadership {
             return Decision::Stay;
         }
         self.update_term(facts, &others);
+        self.measure_load(facts);
         for (row, (reason, timeouts, obstacles)) in TABLE.into_iter().enumerate() {
             let successors = others.iter().filter(|other| {
                 other.replicates
@@ -201,7 +210,7 @@ impl Leadership {
                         Reason::Undelivered => false,
                         Reason::SlowStore => facts.is_store_slow && self.advantage(other).is_some(),
                         Reason::BetterMember => {
-                            self.is_steady(other.id, now) && self.advantage(other).is_some()
+                            self.is_steady(other.id, now) && self.is_better(other)
                         }
                     }
             });
@@ -264,6 +273,22 @@ impl Leadership {
         term.followers = followers.iter().map(|follower| follower.id).collect();
     }
 
+    fn measure_load(&mut self, facts: &Facts<'_>) {
+        let mut sends_snapshot = false;
+        let mut bytes = 0;
+        facts.raw.with_progress(|id, progress| {
+            if facts.peers.is_active(id) {
+                sends_snapshot |= progress.state == ProgressState::Snapshot;
+                bytes += progress.inflights.bytes();
+            }
+        });
+        self.term.sends_snapshot = sends_snapshot;
+        if sends_snapshot || bytes > LIGHT_LOAD_BYTES_MAX {
+            // The next tick can be late.
+            self.links.loaded_until = facts.now + 2 * self.heartbeat_interval;
+        }
+    }
+
     fn prevents(&self, obstacle: Obstacle, reason: Reason, now: Duration) -> bool {
         match obstacle {
             Obstacle::Flag => !self.is_enabled,
@@ -316,6 +341,14 @@ impl Leadership {
         other.standing.unwrap_or(Standing { is_fit: true, ..self.own }).advantage_over(self.own)
     }
 
+    /// Only a fault of this member justifies the loss of a snapshot transfer.
+    fn is_better(&self, other: &Candidate) -> bool {
+        self.advantage(other).is_some_and(|advantage| match advantage {
+            Advantage::Fit | Advantage::ReachesMore => true,
+            Advantage::Priority | Advantage::Nearer => !self.term.sends_snapshot,
+        })
+    }
+
     fn is_steady(&self, id: u64, now: Duration) -> bool {
         self.term.reports.get(&id).is_none_or(|report| now >= report.steady_from)
     }
@@ -342,9 +375,10 @@ impl Leadership {
 
     /// Leader and followers count their peers by the same probes. Otherwise each leader could look worse than its followers.
     fn measure_standing(&mut self, facts: &Facts<'_>, others: &[Candidate]) {
-        let mut times = Vec::from_iter(
-            others.iter().filter_map(|other| self.links.round_trip(other.id, facts.now)),
-        );
+        let mut times = Vec::from_iter(others.iter().filter_map(|other| match facts.state.leads {
+            true => self.links.round_trip_without_load(other.id, facts.now),
+            false => self.links.round_trip(other.id, facts.now),
+        }));
         times.sort_unstable();
         let quorum_time =
             others.len().div_ceil(2).checked_sub(1).and_then(|position| times.get(position));

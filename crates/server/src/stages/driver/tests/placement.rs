@@ -10,6 +10,8 @@ enum Link {
     Millis(u64),
     Cut,
     DropsEntries,
+    /// The transfer of a snapshot never ends.
+    DropsSnapshots,
     /// Only the probes pass.
     DropsRaft,
     /// The member at one end runs etcd.
@@ -58,7 +60,11 @@ impl Three {
 
     /// Each member proposes an entry each second. `link` receives the second, the sender and the receiver.
     fn run(&mut self, seconds: u64, link: impl Fn(u64, u64, u64) -> Link) {
-        for _ in 0..10 * seconds {
+        self.run_ticks(10 * seconds, link);
+    }
+
+    fn run_ticks(&mut self, ticks: u64, link: impl Fn(u64, u64, u64) -> Link) {
+        for _ in 0..ticks {
             self.now += TICK;
             let (second, mut inputs) = (self.now.as_secs(), VecDeque::new());
             for id in 1..=3 {
@@ -71,8 +77,8 @@ impl Three {
                 for peer in (1..=3).filter(|peer| *peer != id && second % 4 == 1) {
                     let millis = match link(second, id, peer) {
                         Link::Millis(millis) => millis,
-                        Link::DropsEntries | Link::DropsRaft | Link::DropsHints => 1,
                         Link::Cut => continue,
+                        _ => 1,
                     };
                     inputs.push_back((
                         id,
@@ -95,6 +101,7 @@ impl Three {
                             false
                         }
                         Link::DropsEntries => message.r#type() == MessageType::MsgApp,
+                        Link::DropsSnapshots => message.r#type() == MessageType::MsgSnap,
                     };
                     inputs
                         .extend((!is_lost).then(|| (message.to(), Input::Step(Box::new(message)))));
@@ -191,6 +198,35 @@ fn occasional_slow_syncs_do_not_keep_a_distant_leader_but_slow_disks_do() {
         }
         assert_eq!(three.leader() == 1, stays);
     }
+}
+
+#[test]
+fn probes_that_wait_for_the_entries_of_the_leader_cause_no_transfer() {
+    for (bytes, stays) in [(1 << 10, false), (1 << 20, true)] {
+        let mut three = Three::start([0; 3]);
+        for _ in 0..30 {
+            // The appends stay in flight during the tick that precedes the probes.
+            three.run_ticks(9, only_at(1, Link::Millis(200)));
+            let data = vec![0; bytes].into();
+            settle(&mut three.drivers[0], Input::ProposeAsLeader { id: 1, data });
+            three.run_ticks(1, only_at(1, Link::Millis(200)));
+        }
+        three.run(30, |_, _, _| FAST);
+        assert_eq!(three.transfers.is_empty(), stays, "{bytes} bytes");
+    }
+}
+
+#[test]
+fn a_preferred_member_waits_for_the_end_of_a_snapshot() {
+    let mut three = Three::start([0, 5, 0]);
+    three.run(2, only_at(3, Link::DropsEntries));
+    let mut snapshot = log_start(three.drivers[0].applied, vec![1, 2, 3], vec![]);
+    snapshot.metadata.as_mut().unwrap().term = Some(2);
+    settle(&mut three.drivers[0], Input::Compact { snapshot: Box::new(snapshot), keep: 0 });
+    three.run(60, only_at(3, Link::DropsSnapshots));
+    assert_eq!(three.leader(), 1);
+    three.run(15, only_at(3, Link::Cut));
+    assert_eq!(three.leader(), 2);
 }
 
 #[test]
