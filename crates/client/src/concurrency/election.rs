@@ -21,12 +21,11 @@ use std::pin::pin;
 /// election already, the key's value is replaced. Returns the entry in the queue, and the header of the response that
 /// created or found the key.
 ///
-/// The wait ends when all older keys are deleted. It does not check that the candidate's own key still exists.
-///
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
 /// - [`Error::Gone`] if the caller cancels the wait through `canceled`.
+/// - [`Error::SessionExpired`] if the candidate's key is deleted during the wait, as at the end of its lease.
 /// - [`Error::NotLeader`] if the lease's existing key is deleted before its value is replaced.
 /// - [`Error::LostWatch`], and the errors of the store.
 pub async fn campaign<S: Store>(
@@ -178,7 +177,7 @@ impl Session {
     /// Waits until this session is the leader of the election with this name. Observers then see `value`. Dropping the
     /// future ends the candidacy.
     ///
-    /// As in etcd, the wait does not detect that another client has deleted the candidate's key. So add
+    /// The leadership can end at any time with its lease. So add
     /// `Leadership::held_condition` to each transaction that requires the leadership.
     ///
     /// # Errors

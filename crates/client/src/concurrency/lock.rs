@@ -40,7 +40,7 @@ pub(super) async fn wait_or_leave<S: Store>(
     entry: QueueEntry,
     canceled: impl Future<Output = CancelReason> + Send,
 ) -> Result<(QueueEntry, Option<ResponseHeader>)> {
-    match wait_until_first(store, prefix, &entry, canceled).await {
+    match wait(store, prefix, &entry, &mut pin!(canceled)).await {
         Ok(header) => Ok((entry, header)),
         Err(error) => {
             if !matches!(error, Error::SessionExpired) {
@@ -52,18 +52,6 @@ pub(super) async fn wait_or_leave<S: Store>(
             Err(error)
         }
     }
-}
-
-async fn wait_until_first<S: Store>(
-    store: &S,
-    prefix: &[u8],
-    entry: &QueueEntry,
-    canceled: impl Future<Output = CancelReason> + Send,
-) -> Result<Option<ResponseHeader>> {
-    let (header, has_entry) = wait(store, prefix, entry, &mut pin!(canceled)).await?;
-    // The lease may have been revoked during the wait, which deletes the key. Another call of the same session can also
-    // delete the key, and create it again at the end of the queue.
-    if has_entry { Ok(header) } else { Err(Error::SessionExpired) }
 }
 
 impl Session {

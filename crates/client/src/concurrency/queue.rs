@@ -95,17 +95,18 @@ pub(super) async fn enter<S: Store>(
     Ok(EnterResult { entry, header: response.header, existing_value, is_first })
 }
 
-/// Waits until the queue has no key that is older than `entry`. Returns the header of that state, and whether `entry`
-/// exists in it. Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
+/// Waits until the queue has no key that is older than `entry`. Returns the header of that state.
+/// Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
 /// a key does not wake all waiting clients.
 ///
-/// Fails with `Error::Gone`, which means that the caller has stopped waiting, if `canceled` completes first.
+/// Fails with `Error::Gone`, which means that the caller has stopped waiting, if `canceled` completes first. Fails with
+/// `Error::SessionExpired` if `entry` does not exist in that state.
 pub(super) async fn wait<S: Store>(
     store: &S,
     prefix: &[u8],
     entry: &QueueEntry,
     canceled: &mut (impl Future<Output = CancelReason> + Send + Unpin),
-) -> Result<(Option<ResponseHeader>, bool)> {
+) -> Result<Option<ResponseHeader>> {
     loop {
         // The read is linearizable. A member that lags could otherwise grant a lock whose lease has expired.
         let ranges = [youngest(prefix, entry.revision - 1), get(entry.key.clone())];
@@ -113,10 +114,9 @@ pub(super) async fn wait<S: Store>(
         let response = store.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
         let Some(previous) = range_result(&response, 0)?.first() else {
             let own = range_result(&response, 1)?.first();
-            return Ok((
-                response.header,
-                own.is_some_and(|kv| kv.create_revision == entry.revision),
-            ));
+            // Another call of the same session can delete the key, and create it again at the end of the queue.
+            let has_entry = own.is_some_and(|kv| kv.create_revision == entry.revision);
+            return if has_entry { Ok(response.header) } else { Err(Error::SessionExpired) };
         };
         let deletion = wait_for_deletion(store, previous.key.clone(), revision(response.header));
         tokio::select! {

@@ -71,26 +71,28 @@ impl DoubleBarrier {
 
     /// Waits until `count` programs have entered. After an error, it can be called again.
     ///
-    /// The wait does not end if the session expires. This program then no longer counts, but the call still returns
-    /// `Ok` when other programs open the barrier.
+    /// The wait does not end if the session expires. This program then no longer counts, and the call fails
+    /// when other programs open the barrier.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if `count` other programs have entered already, [`Error::LeaseLost`] if the session expires
-    /// between the creation of this program's key and the start of the wait, and the errors of the store.
+    /// [`Error::Invalid`] if `count` other programs have entered already, [`Error::LeaseLost`] if the session has
+    /// expired, and the errors of the store.
     pub async fn enter(&mut self) -> Result<()> {
         self.left_at = None;
         let (own_key, own_revision) = self.create_own_key().await?;
         let entered = self.entered().await?.kvs;
         let index = entered.iter().position(|kv| *kv.key == own_key[..]);
-        match index {
-            None => return Err(Error::LeaseLost(self.session.lease())),
+        let has_key = || Compare::create_revision(&*own_key).equal(own_revision);
+        let has_lease = match index {
+            None => false,
             Some(index) if index >= self.count => {
-                self.client().delete(own_key).await?;
+                self.client().delete(&*own_key).await?;
                 self.own_key = None;
                 return Err(Error::Invalid("too many clients".to_owned()));
             }
             Some(index) if index + 1 == self.count => {
-                self.client().put(self.name_with("/ready"), "").await?;
+                let ready = Put::new(self.name_with("/ready"), "");
+                self.client().txn().when(has_key()).then(ready).await?.succeeded
             }
             Some(_) => {
                 let ready = self.name_with("/ready");
@@ -110,7 +112,12 @@ impl DoubleBarrier {
                     )
                     .await?;
                 }
+                // Without the read, the transaction would be serializable.
+                self.client().txn().when(has_key()).then(Get::new(ready)).await?.succeeded
             }
+        };
+        if !has_lease {
+            return Err(Error::LeaseLost(self.session.lease()));
         }
         self.has_entered = true;
         Ok(())
@@ -198,6 +205,20 @@ mod tests {
         let entered = timeout(millis(1000), async { tokio::join!(first.enter(), second.enter()) });
         let (one, two) = entered.await.expect("both programs have entered");
         assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_program_whose_lease_has_ended_does_not_pass_with_the_others() {
+        let server = FakeServer::default();
+        let client = connect(&server);
+        let mut expired = barrier(&client).await;
+        let lease = expired.session.lease();
+        let mut waiting = Box::pin(expired.enter());
+        timeout(millis(100), &mut waiting).await.expect_err("the other program is missing");
+        server.expire(lease);
+        let enter = async || barrier(&client).await.enter().await;
+        let entered = tokio::join!(waiting, enter(), enter());
+        assert!(matches!(entered, (Err(Error::LeaseLost(_)), Ok(()), Ok(()))), "{entered:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@ use futures_util::stream::{self, Stream};
 use std::future::Future;
 
 /// Creates the key of a candidate, and waits until all older keys of the election are deleted. The candidate is then
-/// the leader, unless its own key was deleted during the wait; this function does not check that. If the lease already
+/// the leader. Unlike in etcd, the call fails if its own key was deleted during the wait. If the lease already
 /// has a key in this election, that key is used, and gets the value of the request. If the lease is 0, a new one is
 /// granted.
 ///

@@ -170,3 +170,14 @@ async fn an_observer_receives_leaders_and_values() {
     assert_eq!(received.recv().await, None);
     observing.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_candidate_whose_lease_has_ended_does_not_win() {
+    let store = FakeStore::new(&[1, 2]);
+    elect(&store, 1, "v").await;
+    let (second, _cancel_second) = start(&store, 2);
+    store.wait_for_idle_watches(1).await;
+    store.revoke(2);
+    store.revoke(1);
+    assert!(matches!(second.await.unwrap(), Err(client::concurrency::Error::SessionExpired)));
+}
