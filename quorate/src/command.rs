@@ -37,6 +37,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
         return Some(check::run(args));
     }
     let (program, settings) = if belongs_to(PROXY) {
+        log::use_queues();
         // The proxy runs until it is stopped, and its log is its only output. So show info lines on a terminal too.
         (PROXY, Settings { is_verbose: true, ..Settings::default() })
     } else if belongs_to(OFFLINE) {

@@ -50,6 +50,12 @@ const FAILED: u8 = 1;
 const START_FAILED_MESSAGE: &str = "failed to start the server";
 
 fn main() -> ExitCode {
+    let code = run_program();
+    log::flush();
+    code
+}
+
+fn run_program() -> ExitCode {
     // The name under which the executable was started can select another program: the container's entry point
     // (`container::run`), or a tool such as `etcdctl` (`names::run`).
     if let Some(code) = system::run_priority_trial().or_else(container::run).or_else(names::run) {
@@ -79,6 +85,7 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
         Err(error) => return exit_with_flag_error(redacted_args, &error),
     };
     let checked = check_log(&raw).and_then(|log_settings| {
+        log::use_queues();
         log::configure(&log_settings).map_err(|text| ConfigError {
             flag: Flag::LogOutputs,
             text,
@@ -105,6 +112,7 @@ fn run_server(redacted_args: &[String], action: Result<Action, FlagError>) -> Ex
     });
     match result {
         Ok(StopReason::Signal(signal)) => {
+            log::flush();
             // This call returns only if the process has PID 1, as in a container.
             system::exit_with_signal(signal);
             ExitCode::SUCCESS
@@ -273,6 +281,7 @@ pub fn version() -> String {
 }
 
 fn print_to_stderr(text: &str) {
+    log::flush();
     // An error cannot be reported without stderr.
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

@@ -3,7 +3,7 @@
 //! Compat: as in etcd, `GODEBUG=http2debug=2` enables these log lines. They have Go's format, not that of the other log
 //! lines: each is plain text on stderr, and ends with one header field.
 
-use super::output::Sink;
+use super::output::{Sink, Text, Writer};
 use chrono::Local;
 use std::ffi::OsStr;
 
@@ -18,7 +18,7 @@ fn has_http2debug(godebug: &OsStr) -> bool {
 
 pub(super) fn write(message: &str) {
     let now = Local::now().format("%Y/%m/%d %H:%M:%S");
-    Sink::Stderr.write(format!("{now} {message}\n").as_bytes());
+    Writer::new(Sink::Stderr).send(Text::plain(format!("{now} {message}\n")));
 }
 
 #[cfg(test)]

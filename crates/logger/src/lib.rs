@@ -12,6 +12,7 @@
 //! Invariants:
 //!
 //! - A line is written in one piece.
+//! - After `use_queues`, an output that hangs blocks neither a caller nor another output (`queue.rs`).
 //! - The keys `level`, `ts`, `caller` and `msg` come first, and are never empty.
 //! - Field names are in kebab-case.
 //! - No line contains user information from URLs.
@@ -23,6 +24,7 @@ mod headers;
 mod journal;
 mod line;
 mod output;
+mod queue;
 mod readable;
 mod rotate;
 mod user_info;
@@ -31,6 +33,10 @@ mod warnings;
 pub use go::error_text;
 pub use line::timestamp_of;
 pub use output::Output;
+#[doc(hidden)]
+pub use output::use_queues;
+#[doc(hidden)]
+pub use queue::{dropped_lines, flush};
 pub use rotate::{RotatingFile, Rotation};
 pub use user_info::{HIDDEN, hide_user_info_ignoring_quotes, without_user_info};
 #[doc(hidden)]
@@ -231,6 +237,7 @@ pub const DEFAULT_SETTINGS_TARGET: &str = "quorate::defaults";
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         write_panic(panic);
+        flush();
         std::process::abort();
     }));
 }

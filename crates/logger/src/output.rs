@@ -1,13 +1,27 @@
 //! Opens the outputs of the log, and writes lines to them.
 
 use super::line::Line;
+use super::queue::Queue;
 use super::rotate::RotatingFile;
-use super::{Format, Settings, journal, readable};
+use super::{Format, Settings, Severity, journal, readable};
 use chrono::{DateTime, FixedOffset, Local};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
-use std::io::{IsTerminal as _, Write as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The pause before another attempt to write to a full pipe that does not block.
+const FULL_PIPE_PAUSE: Duration = Duration::from_millis(5);
+
+/// Set once outputs have queues. Standard error keeps its queue when the settings change, so that its lines stay in order.
+static STDERR_QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+
+/// Gives a queue to standard error, and to each output that is opened later. Call [`crate::flush`] before the exit.
+pub fn use_queues() {
+    STDERR_QUEUE.get_or_init(|| Queue::start(Sink::Stderr));
+}
 
 /// An output of the log.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,8 +51,48 @@ enum Style {
 
 /// An open output, and the style of the lines in it.
 pub(super) struct OpenOutput {
-    sink: Sink,
+    writer: Writer,
     style: Style,
+}
+
+/// A formatted line, with the fields that the journal needs.
+pub(super) struct Text {
+    pub text: String,
+    level: Severity,
+    caller: String,
+}
+
+impl Text {
+    pub(super) fn plain(text: String) -> Self {
+        Self { text, level: Severity::Info, caller: String::new() }
+    }
+}
+
+/// The way by which lines reach a sink.
+pub(super) enum Writer {
+    Direct(Sink),
+    Queued(Arc<Queue>),
+}
+
+impl Writer {
+    pub(super) fn new(sink: Sink) -> Self {
+        match (STDERR_QUEUE.get(), sink) {
+            (None, sink) => Self::Direct(sink),
+            (Some(queue), Sink::Stderr) => Self::Queued(Arc::clone(queue)),
+            (Some(_), sink) => Self::Queued(Queue::start(sink)),
+        }
+    }
+
+    /// Writes a line, or queues it. Returns the queue if the caller may wait for it.
+    pub(super) fn send(&self, line: Text) -> Option<&Queue> {
+        match self {
+            Self::Direct(sink) => {
+                sink.write(&line);
+                None
+            }
+            Self::Queued(queue) => queue.push(line).then_some(queue),
+        }
+    }
 }
 
 /// Writes a line to all outputs. A lock ensures that all outputs receive concurrent lines in the same order. An output
@@ -49,16 +103,12 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     let now = Local::now().fixed_offset();
     let texts: Vec<Option<String>> = outputs.iter().map(|output| output.text(line, &now)).collect();
     // Nothing must panic while this lock is held: the panic handler also writes a line, and would wait for it.
-    let _order = ORDER.lock();
-    for (output, text) in outputs.iter().zip(texts) {
-        match (&output.sink, text) {
-            (_, None) => {}
-            // The condition of this arm sends the line. If that fails, the next arm writes the line to stderr.
-            (Sink::Journal(socket), Some(text))
-                if journal::send(socket, line.level, &line.caller, &text).is_ok() => {}
-            (sink, Some(text)) => sink.write(text.as_bytes()),
-        }
-    }
+    let order = ORDER.lock();
+    let queues = Vec::from_iter(outputs.iter().zip(texts).filter_map(|(output, text)| {
+        output.writer.send(Text { text: text?, level: line.level, caller: line.caller.clone() })
+    }));
+    drop(order);
+    queues.into_iter().for_each(Queue::wait);
 }
 
 impl OpenOutput {
@@ -80,7 +130,7 @@ impl OpenOutput {
     /// message for the user at a terminal, such as "stopping". Other outputs receive the same event as log lines.
     pub(super) fn write_notice(&self, notice: &str) {
         if matches!(self.style, Style::Readable { .. }) {
-            self.sink.write((readable::plain(notice) + "\n").as_bytes());
+            self.writer.send(Text::plain(readable::plain(notice) + "\n"));
         }
     }
 }
@@ -97,32 +147,48 @@ pub(super) enum Sink {
 
 impl Sink {
     /// Writes a line in one piece. Errors are ignored, as they could not be logged either.
-    pub(super) fn write(&self, line: &[u8]) {
+    pub(super) fn write(&self, Text { text, level, caller }: &Text) {
+        let line = text.as_bytes();
         let written = match self {
-            // Compat: if the journal is unavailable, its lines go to stderr. `log` calls this for the journal only
-            // after sending has failed.
-            Self::Stderr | Self::Journal(_) => std::io::stderr().lock().write_all(line),
-            Self::Stdout => {
-                let mut stdout = std::io::stdout().lock();
-                stdout.write_all(line).and_then(|()| stdout.flush())
-            }
+            Self::Stderr => write_all(io::stderr().lock(), line),
+            // Compat: if the journal is unavailable, its lines go to stderr.
+            Self::Journal(socket) => journal::send(socket, *level, caller, text)
+                .or_else(|_| write_all(io::stderr().lock(), line)),
+            Self::Stdout => write_all(io::stdout().lock(), line),
             // A single call in append mode writes at the end of the file, even if another process also writes to it.
-            Self::File(file) => (&*file).write_all(line),
+            Self::File(file) => write_all(file, line),
             Self::RotatingFile(file) => file.lock().write(line),
         };
         drop(written);
     }
 }
 
+/// Like [`Write::write_all`], but also waits for a pipe that another process has made non-blocking.
+#[expect(clippy::disallowed_methods, reason = "the standard library cannot wait for a full pipe")]
+fn write_all(mut out: impl Write, mut rest: &[u8]) -> io::Result<()> {
+    while !rest.is_empty() {
+        match out.write(rest) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(written) => rest = &rest[written..],
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                std::thread::sleep(FULL_PIPE_PAUSE)
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    out.flush()
+}
+
 /// Returns the output that is used until the settings are known.
 pub(super) fn initial(format: Format) -> OpenOutput {
-    OpenOutput { style: style(&Sink::Stderr, format, false), sink: Sink::Stderr }
+    OpenOutput { style: style(&Sink::Stderr, format, false), writer: Writer::new(Sink::Stderr) }
 }
 
 fn style(sink: &Sink, format: Format, is_verbose: bool) -> Style {
     let is_terminal = match sink {
-        Sink::Stderr => std::io::stderr().is_terminal(),
-        Sink::Stdout => std::io::stdout().is_terminal(),
+        Sink::Stderr => io::stderr().is_terminal(),
+        Sink::Stdout => io::stdout().is_terminal(),
         Sink::Journal(_) | Sink::File(_) | Sink::RotatingFile(_) => false,
     };
     match format {
@@ -163,8 +229,10 @@ pub(super) fn open(settings: &Settings) -> Result<Vec<OpenOutput>, String> {
             Ok(Sink::RotatingFile(Mutex::new(rotating)))
         }
     };
-    let open_output =
-        |sink| OpenOutput { style: style(&sink, settings.format, settings.is_verbose), sink };
+    let open_output = |sink| OpenOutput {
+        style: style(&sink, settings.format, settings.is_verbose),
+        writer: Writer::new(sink),
+    };
     outputs.into_iter().map(|output| open(output).map(open_output)).collect()
 }
 
@@ -179,7 +247,7 @@ fn open_file(path: &Path) -> Result<File, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Rotation, Severity, State};
+    use crate::{Rotation, State};
     use std::os::unix::net::UnixDatagram;
 
     #[test]
@@ -197,9 +265,15 @@ mod tests {
         let outputs =
             open(&settings_with(vec![Output::Journal])).unwrap_or_else(|error| panic!("{error}"));
         assert!(
-            matches!(&outputs[0].sink, Sink::Journal(path) if path == Path::new(journal::SOCKET))
+            matches!(&outputs[0].writer, Writer::Direct(Sink::Journal(path)) if path == Path::new(journal::SOCKET))
         );
-        log(&[OpenOutput { sink: Sink::Journal(path), style: Style::Plain(Format::Json) }], &line);
+        log(
+            &[OpenOutput {
+                writer: Writer::new(Sink::Journal(path)),
+                style: Style::Plain(Format::Json),
+            }],
+            &line,
+        );
         let mut entry = [0; 1000];
         let length = receiver.recv(&mut entry).expect("the journal receives an entry");
         let entry = String::from_utf8_lossy(&entry[..length]);
@@ -215,7 +289,8 @@ mod tests {
         {
             let style = Style::Readable { is_verbose: true };
             let sink = Sink::File(open_file(&path).expect("the file can be opened"));
-            let state = State { level, outputs: vec![OpenOutput { sink, style }] };
+            let state =
+                State { level, outputs: vec![OpenOutput { writer: Writer::new(sink), style }] };
             state.write_notice("notice");
             for (level, message) in [(Severity::Info, "info"), (Severity::Error, "error")] {
                 let caller = "server/start.rs:9".to_owned();
@@ -258,7 +333,7 @@ mod tests {
         for line in ["one\n", "two\n"] {
             let outputs = vec![Output::File(path.clone()), Output::File(path.clone())];
             let outputs = open(&settings_with(outputs)).unwrap_or_else(|error| panic!("{error}"));
-            outputs.iter().for_each(|output| output.sink.write(line.as_bytes()));
+            outputs.iter().for_each(|output| _ = output.writer.send(Text::plain(line.to_owned())));
         }
         assert_eq!(std::fs::read_to_string(&path).expect("the log file is readable"), "one\ntwo\n");
         let outputs = vec![Output::Stderr, Output::File("/dev/null".into())];

@@ -26,7 +26,7 @@ fn notify_ready_at(socket: Option<OsString>) {
 }
 
 /// Sends a message to the socket. Does nothing without a socket.
-fn notify(socket: Option<OsString>, message: &[u8]) -> io::Result<()> {
+fn notify(socket: Option<OsString>, message: &'static [u8]) -> io::Result<()> {
     let Some(path) = socket.filter(|path| !path.is_empty()) else { return Ok(()) };
     let bytes = path.as_encoded_bytes();
     // The name of an abstract socket starts with `@`.
@@ -35,12 +35,39 @@ fn notify(socket: Option<OsString>, message: &[u8]) -> io::Result<()> {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(&path)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(message, &address).map(drop)
+    let sender = UnixDatagram::unbound()?;
+    sender.set_nonblocking(true)?;
+    match sender.send_to_addr(message, &address) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            // The receiver hangs. It still needs the message when it continues, and the caller must not wait for that.
+            sender.set_nonblocking(false)?;
+            let thread = std::thread::Builder::new().name("notify".to_owned());
+            thread.spawn(move || sender.send_to_addr(message, &address)).map(drop)
+        }
+        sent => sent.map(drop),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_receiver_that_hangs_gets_the_message_later() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        let receiver = UnixDatagram::bind(&path).unwrap();
+        let fill = || {
+            let sender = UnixDatagram::unbound().unwrap();
+            sender.set_nonblocking(true).unwrap();
+            sender.send_to(b"other", &path).ok()
+        };
+        let waiting = std::iter::from_fn(fill).count();
+        notify(Some(path.into()), b"READY=1").unwrap();
+        let mut message = [0; 7];
+        (0..=waiting).for_each(|_| _ = receiver.recv(&mut message).unwrap());
+        assert_eq!(&message, b"READY=1");
+    }
     use testkit::Logs;
     use tracing::Level;
 

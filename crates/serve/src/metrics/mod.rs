@@ -153,6 +153,8 @@ impl Metrics {
         page.family("quorate_certificate_expiry_timestamp_seconds", "gauge", help, |family| {
             expiries.iter().for_each(|(holder, time)| family.sample(&[("holder", holder)], *time));
         });
+        let help = "Log lines that were dropped while their reader was stuck.";
+        page.counter("quorate_log_dropped_lines_total", help, crate::log::dropped_lines());
         if let Some(audit) = self.audit.get() {
             // This metric does not exist in etcd.
             let help = "Lines that are missing in the audit log because it could not be written.";
