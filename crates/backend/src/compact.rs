@@ -34,7 +34,7 @@ mod copy;
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameBuilder, RaftPosition};
-use crate::segment::{HEAD_BYTES, Name, StoreFile};
+use crate::segment::{HEAD_BYTES, Name, StoreFile, remove_unused};
 use crate::shared::{MovedOffsets, Shared, Slot};
 use crate::{Error, IndexedRecord, Options, Result, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,6 +146,8 @@ pub struct Compactor {
     thorough: bool,
     /// The damaged files whose rewrite has failed. They are tried again when `blocked_at` changes.
     blocked: BTreeSet<Name>,
+    /// The replaced files that could not be removed. Each later rewrite tries again.
+    unremoved: Vec<PathBuf>,
     /// [`Liveness::compacted_to`] and [`Shared::repair_progress`] when the last rewrite was selected.
     blocked_at: (i64, u64),
     /// The store's index when it was opened. It includes the compactions whose index [`Liveness`] does not know.
@@ -201,6 +203,7 @@ impl Compactor {
         let (steps_to_skip, thorough, failure) = (0, false, None);
         Self {
             blocked: BTreeSet::new(),
+            unremoved: Vec::new(),
             blocked_at: (0, 0),
             opened_index: shared.synced_index(),
             fs,
@@ -443,7 +446,7 @@ impl Compactor {
     }
 
     /// Finishes a rewrite: completes and syncs the new file, makes readers use it, and removes the old files.
-    fn finish(&self, mut rewrite: Rewrite) -> Attempt<Step> {
+    fn finish(&mut self, mut rewrite: Rewrite) -> Attempt<Step> {
         rewrite.write_frame()?;
         let footer = rewrite.footer.finish(rewrite.position, rewrite.written);
         footer.write(&*rewrite.file, rewrite.name.first).map_err(Failure::NewFile)?;
@@ -474,14 +477,9 @@ impl Compactor {
         segment.add_unused(
             unused.sum::<u64>().saturating_sub(dropped_bytes + rewrite.kept_tombstone_bytes),
         );
-        for input in &rewrite.inputs {
-            match self.fs.remove(&input.path) {
-                // A file that was deleted by mistake stays readable while it is open.
-                Err(error) if error.is_not_found() => {}
-                removed => removed?,
-            }
-            input.discard();
-        }
+        self.unremoved.extend(rewrite.inputs.iter().map(|input| input.path.clone()));
+        self.unremoved.retain(|path| !remove_unused(&*self.fs, path));
+        rewrite.inputs.iter().for_each(|input| input.discard());
         crate::owner::update_labels(&*self.fs, &self.dir);
         self.fs.sync_dir(&self.dir)?;
         let before = rewrite.inputs.iter().map(|input| input.frames_end()).sum();

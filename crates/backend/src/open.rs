@@ -24,7 +24,7 @@ use crate::frame::{FrameKind, FrameRef, FrameScan, RaftPosition, ScanResult};
 use crate::owner::{set_foreign_aside, update_labels};
 use crate::record::Kind;
 use crate::restore::Restored;
-use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile};
+use crate::segment::{HEAD_BYTES, HeadState, Name, StoreFile, remove_unused};
 use crate::shared::{Shared, Slot};
 use crate::store::{Resume, Store};
 use crate::{Buckets, Error, Options, Reader, Result, Revision};
@@ -113,7 +113,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     // Remove the files that a rewrite has replaced. This is done only now, after the files that replace them were
     // opened without an error.
     for name in &replaced {
-        fs.remove(&name.path(dir))?;
+        remove_unused(&*fs, &name.path(dir));
     }
     if !replaced.is_empty() {
         fs.sync_dir(dir)?;
@@ -154,7 +154,7 @@ pub(crate) fn list_all(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)
     let mut names = Vec::new();
     for name in fs.read_dir(dir)? {
         if name.ends_with(".tmp") {
-            fs.remove(&dir.join(&name))?;
+            remove_unused(fs, &dir.join(&name));
         }
         names.extend(Name::parse(&name));
     }

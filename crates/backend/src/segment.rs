@@ -319,6 +319,16 @@ impl Drop for StoreFile {
     }
 }
 
+/// Removes a file that a start ignores. Returns false if the file remains, which only costs its space.
+pub(crate) fn remove_unused(fs: &dyn Fs, path: &Path) -> bool {
+    // A file that was deleted by mistake stays readable while it is open, so it can be missing here.
+    let Some(error) = fs.remove(path).err().filter(|error| !error.is_not_found()) else {
+        return true;
+    };
+    tracing::warn!(error = go::error_text(&error), "failed to remove unused files");
+    false
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -230,6 +230,8 @@ flags! {
         "Preference for this member as leader (not in etcd)";
     LeaderPlacement: Switch, "leader-placement" = "true",
         "Pass the leadership to a better member (not in etcd)";
+    CloseWhenCutOff: Switch, "close-when-cut-off" = "true",
+        "Close client connections while cut off (not in etcd)";
     HoldClusterVersion: Switch, "hold-cluster-version" = "false",
         "Keep the cluster version from rising (not in etcd)";
     PreVote: Switch, "pre-vote" = "true",

@@ -37,7 +37,7 @@ const APPLIED: &str = "\
     discovery-endpoints discovery-token discovery-dial-timeout discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout \
     discovery-insecure-transport discovery-insecure-skip-tls-verify discovery-cert discovery-key \
     discovery-cacert discovery-user discovery-password bcrypt-cost auth-token auth-token-ttl auth-recheck-watches root-password-file repair \
-    compact-near-quota leader-priority leader-placement memory-budget backup-to backup-interval backup-retention backup-public-key-file \
+    compact-near-quota leader-priority leader-placement close-when-cut-off memory-budget backup-to backup-interval backup-retention backup-public-key-file \
     listen-console-urls console-hosts console-allow-without-auth version";
 
 /// Flags that are accepted, but have no effect. A note reports the reason.

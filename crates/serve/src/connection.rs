@@ -270,7 +270,10 @@ impl Api {
         let connection = Arc::clone(&router.caller.connection);
         let dismissal = async move {
             if let Some(grpc) = &self.grpc {
-                grpc.resources.sending_on.dismissed(&connection.sent_on).await;
+                grpc.resources
+                    .sending_on
+                    .dismissed(grpc.resources.server(), &connection.sent_on)
+                    .await;
                 drop(dismiss);
             }
             // Open calls, such as watches, continue.

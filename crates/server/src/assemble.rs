@@ -67,7 +67,7 @@ pub(crate) fn assemble<P: Peers>(
     }
     let peers = connect(&shared);
     add_members(&peers, &shared, &booted.remotes);
-    let Booted { mut raw, wal, snapshotter, restored, .. } = booted;
+    let Booted { raw, wal, snapshotter, restored, .. } = booted;
     let mvcc = restored.machine.mvcc();
     let (watches, changes, hub) = watches::stage(&shared, mvcc.revision(), mvcc.compact_revision());
     let mut log = LogStage {
@@ -77,6 +77,8 @@ pub(crate) fn assemble<P: Peers>(
         results: results.clone(),
         nudge: log_nudge,
         recorded_index: 0,
+        file: Arc::clone(&shared.life.log_file),
+        has_failed: false,
     };
     log.publish_end();
     let event_handler =
@@ -93,9 +95,6 @@ pub(crate) fn assemble<P: Peers>(
     let durable = Arc::new(AtomicU64::new(booted.durable));
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.open(restored.flusher, restored.compactor);
-    raw.storage_mut()
-        .allow_spilling(Arc::clone(&shared.dirs.history_fs), shared.dirs.spilled_log());
-    raw.storage_mut().log_directory.clone_from(&shared.config.wal_dir);
     let driver =
         Driver::new(shared.id, raw, booted.applied, &shared.config).with_options(shared.options());
     let output_handler =

@@ -9,13 +9,13 @@
 use crate::Fatal;
 use bytes::Bytes;
 use prost::Message as _;
-use raft::{MemoryStorage, Storage, StorageError};
+use raft::{MemoryStorage, RawNode, Storage, StorageError};
 use raftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use vfs::{File, Fs, OpenMode};
 
@@ -157,40 +157,74 @@ impl LogStorage {
         index: u64,
         chunk_bytes: u64,
     ) -> io::Result<()> {
-        let Some((fs, usual)) = &self.place else { return Ok(()) };
-        let path = &match (&self.spilled, directory.zip(usual.file_name())) {
+        while let Ok(first) = self.memory.first_index()
+            && first <= index
+            && self.place.is_some()
+        {
+            let start = (first - 1, self.memory.term(first - 1).map_err(io::Error::other)?);
+            let entries =
+                self.memory.entries(first, index + 1, chunk_bytes).map_err(io::Error::other)?;
+            let last_index = self.file_with_room(directory.as_deref(), start)?.push(&entries)?;
+            self.memory.compact(last_index).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// `directory` and `start` apply only to a new file.
+    fn file_with_room(
+        &mut self,
+        directory: Option<&Path>,
+        start: (u64, u64),
+    ) -> io::Result<&mut Spilled> {
+        let (fs, usual) = self.place.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let path = match (&self.spilled, directory.zip(usual.file_name())) {
             (Some(spilled), _) => spilled.path.clone(),
             (None, Some((directory, name))) => directory.join(name),
             (None, None) => usual.clone(),
         };
-        while let Ok(first) = self.memory.first_index()
-            && first <= index
-        {
-            let file_bytes = self.spilled.as_ref().map_or(0, |spilled| spilled.file_bytes);
-            let free_bytes = path.parent().and_then(|folder| fs.free_bytes(folder));
-            if free_bytes.is_some_and(|free| free < file_bytes + SPILL_FREE_BYTES_MIN.get()) {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            let spilled = match &mut self.spilled {
-                Some(spilled) => spilled,
-                None => {
-                    let start = (first - 1, self.memory.term(first - 1).map_err(io::Error::other)?);
-                    let file = fs.open(path, OpenMode::Truncate).map_err(io::Error::other)?;
-                    fs.remove(path).map_err(io::Error::other)?;
-                    self.spilled.insert(Spilled {
-                        file,
-                        path: path.clone(),
-                        file_bytes,
-                        start,
-                        chunks: VecDeque::new(),
-                    })
-                }
-            };
-            let entries = self.memory.entries(first, index + 1, chunk_bytes);
-            let last_index = spilled.push(&entries.map_err(io::Error::other)?)?;
-            self.memory.compact(last_index).map_err(io::Error::other)?;
+        let file_bytes = self.spilled.as_ref().map_or(0, |spilled| spilled.file_bytes);
+        let free_bytes = path.parent().and_then(|folder| fs.free_bytes(folder));
+        if free_bytes.is_some_and(|free| free < file_bytes + SPILL_FREE_BYTES_MIN.get()) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
-        Ok(())
+        match &mut self.spilled {
+            Some(spilled) => Ok(spilled),
+            none => {
+                let file = fs.open(&path, OpenMode::Truncate).map_err(io::Error::other)?;
+                fs.remove(&path).map_err(io::Error::other)?;
+                Ok(none.insert(Spilled { file, path, file_bytes, start, chunks: VecDeque::new() }))
+            }
+        }
+    }
+
+    /// The [`wal::Spill`] of a start. The storage is valid again after [`LogStorage::end_replay`].
+    pub(crate) fn spill_replayed(&mut self, entries: &[Entry]) -> bool {
+        let previous = entries[0].index() - 1;
+        self.truncate_spilled(previous);
+        let directory = self.log_directory.clone();
+        self.file_with_room(directory.as_deref(), (previous, 0))
+            .and_then(|file| file.push(entries))
+            .is_ok()
+    }
+
+    /// Replaces the entries in memory up to `last`, which can lack their data, with the spilled ones.
+    pub(crate) fn end_replay(&mut self, last: u64) {
+        self.truncate_spilled(last);
+        if let Some(Spilled { start: (index, term), .. }) = &mut self.spilled {
+            *term = self.memory.term(*index).expect("the memory has all entries after the store");
+        }
+        // Fails if no entry lacks its data.
+        let _ = self.memory.compact(last);
+    }
+
+    fn truncate_spilled(&mut self, last: u64) {
+        self.spilled.take_if(|spilled| last <= spilled.start.0);
+        if let Some(Spilled { chunks, .. }) = &mut self.spilled {
+            chunks.truncate(chunks.partition_point(|chunk| chunk.last_index < last) + 1);
+            if let Some(chunk) = chunks.back_mut() {
+                chunk.last_index = chunk.last_index.min(last);
+            }
+        }
     }
 
     fn spilled_chunk(&self, index: u64) -> Option<(&Spilled, &Chunk)> {
@@ -198,6 +232,18 @@ impl LogStorage {
         let position = spilled.chunks.partition_point(|chunk| chunk.last_index < index);
         Some((spilled, spilled.chunks.get(position)?))
     }
+}
+
+/// Returns the whole log in parts, so that the spilled entries are never in memory together.
+pub(crate) fn batches(raw: &RawNode<LogStorage>) -> impl Iterator<Item = Vec<Entry>> {
+    std::iter::successors(Some(raw.all_entries()), |batch| {
+        Some(raw.entries_from(batch.last()?.index() + 1, u64::MAX))
+    })
+}
+
+/// Returns the membership changes in the log.
+pub(crate) fn changes(raw: &RawNode<LogStorage>) -> Vec<Entry> {
+    batches(raw).flatten().filter(|entry| entry.r#type() != EntryType::EntryNormal).collect()
 }
 
 impl Spilled {
@@ -279,7 +325,7 @@ impl Storage for LogStorage {
         })?;
         let mut size = 0;
         entries.retain(|entry| {
-            let is_requested = (low..high).contains(&entry.index());
+            let is_requested = (low..high.min(chunk.last_index + 1)).contains(&entry.index());
             size += if is_requested { entry.encoded_len() as u64 } else { 0 };
             is_requested && (size <= size_max || entry.index() == low)
         });
@@ -387,6 +433,22 @@ mod tests {
                 }
             }
             assert_eq!(disk.read_dir("/".as_ref()).unwrap(), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn a_replay_can_repeat_entries_and_end_within_a_chunk() {
+        let (mut log, model) = example(&MemFs::new(), &mut Rng::new(1));
+        for (low, high) in [(8, 14), (14, 21), (10, 14), (14, 21)] {
+            assert!(log.spill_replayed(&model.entries(low, high, u64::MAX).unwrap()));
+        }
+        log.end_replay(17);
+        assert_eq!((log.first_index().unwrap(), log.term(7).unwrap()), (8, 2));
+        for (low, high) in [(8, 10), (10, 14), (14, 18), (18, 30)] {
+            assert_eq!(
+                log.entries(low, 30, u64::MAX).unwrap(),
+                model.entries(low, high, u64::MAX).unwrap()
+            );
         }
     }
 

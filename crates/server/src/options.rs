@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub struct Options {
     /// Keeps this member from passing its leadership to one that can lead better.
     pub keeps_leadership: bool,
+    /// Keeps this member from closing the connections of clients while it is cut off.
+    pub keeps_connections: bool,
     /// Among members that are fit and equally well connected, the one with the highest priority leads.
     pub leader_priority: u16,
     /// Keeps the cluster version from rising while this member runs.

@@ -8,6 +8,7 @@ pub(crate) mod deferred_reads;
 mod history;
 pub(crate) mod ids;
 pub(crate) mod lease_audit;
+pub(crate) mod log_file;
 pub(crate) mod permitted_promotions;
 pub(crate) mod rejected_requests;
 mod removal;
@@ -35,13 +36,14 @@ use ids::IdGenerator;
 use lease::Expiry;
 use lease_audit::LeaseAudit;
 use lineage::Guard;
+use log_file::LogFile;
 use member::Cluster;
 use parking_lot::RwLock;
 use permitted_promotions::PermittedPromotions;
 use raft::RawNode;
 use rejected_requests::RejectedRequests;
 use removal::Removal;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -109,6 +111,8 @@ pub(crate) struct Life {
     pub ready: watch::Sender<bool>,
     /// Becomes true when the member stops.
     pub stopping: watch::Sender<bool>,
+    /// The service also ends if this file is deleted.
+    pub log_file: Arc<LogFile>,
 }
 
 /// The input queues of the stages.
@@ -158,6 +162,8 @@ pub(crate) struct Snapshots {
     pub applied_bytes_at_last: AtomicU64,
     /// Notifies the task for snapshots when the next snapshot is due.
     pub next_due: Notify,
+    /// Notifies that task of an old store, which may remain to be removed.
+    pub store_replaced: Notify,
     /// Each transfer to this member holds a clone.
     pub receiving: Arc<()>,
 }
@@ -210,6 +216,11 @@ pub(crate) struct PublishedRaftState {
     pub can_serve: AtomicBool,
     pub is_cut_off: AtomicBool,
     pub is_behind: AtomicBool,
+    pub knows_no_majority: AtomicBool,
+    /// A [`Phase`].
+    phase: AtomicU8,
+    /// Whether the log is deleted, and no peer confirms a quorum.
+    pub may_have_last_copy: AtomicBool,
     pub has_backlog: AtomicBool,
     pub waits_for_progress: AtomicBool,
     /// Notified when one of these flags changes.
@@ -222,7 +233,42 @@ pub(crate) struct PublishedRaftState {
     pub gave_way: Mutex<Option<(Duration, String)>>,
 }
 
+/// The states in which a member's data can be outdated for long. Most members enter none of them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Phase {
+    /// The member accepts clients, although it has not caught up since its start.
+    StartedAlone = 1,
+    CaughtUp,
+    /// The member takes no part in its cluster any more (`repair/deleted_log.rs`).
+    LogDeleted,
+}
+
 impl PublishedRaftState {
+    /// Has no effect in a later phase.
+    pub(crate) fn enter(&self, phase: Phase) {
+        self.phase.fetch_max(phase as u8, Ordering::AcqRel);
+        self.service_changed.notify_waiters();
+    }
+
+    pub(crate) fn is_in(&self, phase: Phase) -> bool {
+        self.phase.load(Ordering::Acquire) == phase as u8
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_in(Phase::StartedAlone) || self.is_in(Phase::LogDeleted)
+    }
+
+    /// Waits until a condition on the flags or the phase holds.
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        loop {
+            let changed = self.service_changed.notified();
+            if condition() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Returns the initial state: the commit index from the log, and defaults in all other fields.
     pub(crate) fn of(raw: &RawNode<LogStorage>) -> Self {
         let committed = AtomicU64::new(raw.basic_status().hard_state.commit());
@@ -237,6 +283,7 @@ impl PublishedRaftState {
             (&self.is_cut_off, state.is_cut_off),
             (&self.can_serve, can_serve),
             (&self.is_behind, state.is_behind),
+            (&self.knows_no_majority, state.knows_no_majority),
             (&self.has_backlog, state.has_backlog),
             (&self.waits_for_progress, state.waits_for_progress),
         ] {

@@ -25,7 +25,7 @@ use crate::stages::snapshot::SnapshotTask;
 use crate::stages::threads::{self, FailureReporter};
 use crate::sync::lock;
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Repairs, Server, boot, leases, repair, tasks, watches};
+use crate::{Config, Fatal, Repairs, Server, boot, leases, log_storage, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
 use peer::FallbackHandler;
 use std::sync::Arc;
@@ -133,7 +133,9 @@ impl Server {
         let clock = Clock::Since(Instant::now());
         let restored_alarms = tasks::space::restored_alarms(&opened.booted.restored.machine);
         let joined_version = opened.joined_version;
-        let joining_log = opened.may_join_older_etcd().then(|| opened.booted.raw.all_entries());
+        let joining_log = opened
+            .may_join_older_etcd()
+            .then(|| Vec::from_iter(log_storage::batches(&opened.booted.raw).flatten()));
         let gate = joining_log.map(|entries| (options.clone(), entries));
         let raft_thread = RaftThread::start();
         let process = Process { config, options, metrics, clock, started_unix_millis: unix_millis };
@@ -190,7 +192,12 @@ impl Server {
         };
         let mut spawner = Spawner { server: &server, reporter, tasks: JoinSet::new() };
         spawner.run(|server| tasks::publish::run(server, joined_version, root_password));
-        spawner.run(|_| snapshots.run());
+        spawner.run(async |server| {
+            tokio::select! {
+                () = snapshots.run() => {}
+                () = server.log_deleted() => {}
+            }
+        });
         spawner.run(keep_times);
         if FirstStart::of(&shared.config) == FirstStart::Search {
             spawner.run(tasks::promotion::promote_itself);

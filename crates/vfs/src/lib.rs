@@ -163,6 +163,12 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Starts to read a range into the system's cache, and does not wait. Errors are left to the later read.
     fn prefetch(&self, _offset: u64, _len: u64) {}
 
+    /// Returns true only if the file is certain to have no name, so that its content ends with its last handle.
+    #[doc(hidden)]
+    fn is_unlinked(&self) -> bool {
+        false
+    }
+
     /// Advises the system to drop the synced content from its cache.
     #[doc(hidden)]
     fn evict(&self) {}

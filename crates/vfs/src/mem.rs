@@ -136,6 +136,12 @@ impl MemFs {
         self.lock().full = full;
     }
 
+    /// Sets whether removals fail, as those of open files do on a network file system.
+    #[doc(hidden)]
+    pub fn set_removals_fail(&self, fail: bool) {
+        self.lock().removals_fail = fail;
+    }
+
     /// Makes all later attempts to lock a file fail, as on a network file system without locks.
     pub fn fail_locks(&self) {
         self.lock().supports_locks = false;
@@ -180,6 +186,7 @@ impl MemFs {
             operations,
             fault,
             supports_locks,
+            removals_fail: false,
             full,
             recording,
             failing_reads: 0,
@@ -318,6 +325,9 @@ impl MemFs {
     fn unlink(&self, path: &Path, expects_dir: bool) -> Result<()> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Remove, path, kind.into());
         let mut disk = self.lock();
+        if disk.removals_fail && disk.find(path).is_some() {
+            return Err(failed(io::ErrorKind::ResourceBusy));
+        }
         let (dir, name) = disk.parent_and_name(path).map_err(failed)?;
         let id = disk.dir(dir).live.get(&name).copied();
         match id.map(|id| matches!(disk.nodes[&id], Node::Dir(_))) {

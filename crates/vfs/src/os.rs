@@ -12,6 +12,7 @@ mod direct;
 mod free;
 #[cfg(target_os = "linux")]
 mod linux;
+mod unlinked;
 
 #[cfg(target_os = "linux")]
 use linux as system;
@@ -247,6 +248,10 @@ impl File for OsFile {
 
     fn is_cached(&self, offset: u64) -> bool {
         system::is_cached(&self.file, offset)
+    }
+
+    fn is_unlinked(&self) -> bool {
+        unlinked::is_unlinked(&self.file).unwrap_or(false)
     }
 
     fn evict(&self) {

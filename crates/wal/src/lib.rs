@@ -41,6 +41,8 @@ pub use remains::{Remains, is_from_restore, replace, set_aside};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
 #[doc(hidden)]
+pub use replay::Spill;
+#[doc(hidden)]
 pub use tail::Tail;
 #[doc(hidden)]
 pub use wal::scrub::{WrittenEnd, WrittenSegment};

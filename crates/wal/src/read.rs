@@ -162,7 +162,8 @@ pub fn purge(fs: &dyn Fs, dir: &Path, max: usize) -> Result<Vec<PathBuf>> {
 }
 
 fn open_for_read(fs: &dyn Fs, dir: &Path, names: Vec<Name>) -> Result<Vec<Segment>> {
-    let open = |name: Name| Ok(Segment { name, file: fs.open(&name.path(dir), OpenMode::Read)? });
+    let open =
+        |name: Name| Ok(Segment { name, file: fs.open(&name.path(dir), OpenMode::Read)?.into() });
     names.into_iter().map(open).collect()
 }
 

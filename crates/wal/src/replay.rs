@@ -33,13 +33,19 @@ pub struct Contents {
 limits::limit! {
     /// Maximum number of bytes of entry data that a starting member keeps in memory, for followers that lack these
     /// entries. Above the limit, the data of the oldest applied entries is dropped, and a follower that needs them
-    /// receives a snapshot. Entries that are not applied always keep their data.
+    /// receives a snapshot. Entries that are not applied keep their data, unless the caller takes it over.
     pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, random_min 1;
     /// Entries with up to this number of bytes keep their data regardless of `REPLAYED_BYTES_MAX`. Entries that set a
     /// member's attributes or the cluster version are smaller, and the import of an etcd directory reads them.
     /// Configuration changes keep their data at any size.
     pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, random_min 2048;
 }
+
+/// Approximate size of the entries for one call of a [`Spill`].
+const SPILL_BYTES: usize = 512 << 10;
+
+/// Takes over committed entries of one term, in place of any earlier ones from their index on. Returns false if it cannot.
+pub type Spill<'a> = dyn FnMut(&[Entry]) -> bool + 'a;
 
 /// Collects the contents of a log from a [`Scan`].
 #[derive(Debug)]
@@ -103,8 +109,49 @@ impl Replay {
     /// Errors of the scan, and corruption that is visible only across records. After an error, [`Replay::finish`]
     /// returns the contents that were read before the error.
     pub(crate) fn read(&mut self, scan: &mut Scan<'_>) -> Result<()> {
+        self.read_and_spill(scan, &mut |_| false)
+    }
+
+    /// Like [`Replay::read`]. Above `REPLAYED_BYTES_MAX`, unapplied entries go to `spill`, and normal ones lose their data.
+    pub(crate) fn read_and_spill(
+        &mut self,
+        scan: &mut Scan<'_>,
+        spill: &mut Spill<'_>,
+    ) -> Result<()> {
         self.keeps_entries = true;
-        self.read_with(scan, Self::add_entry)
+        let mut can_spill = true;
+        self.read_with(scan, |replay, entry, scan| {
+            replay.add_entry(entry, scan)?;
+            can_spill = can_spill && replay.spill_oldest(spill);
+            Ok(())
+        })
+    }
+
+    /// Returns false if `spill` has failed.
+    fn spill_oldest(&mut self, spill: &mut Spill<'_>) -> bool {
+        let commit = self.contents.hard_state.commit();
+        while self.data_bytes > REPLAYED_BYTES_MAX.get() && self.data_missing_to < commit {
+            let first = self.count_maybe_without_data();
+            let entries = &mut self.contents.entries[first..];
+            let mut bytes = 0;
+            let fits = |entry: &&Entry| {
+                let has_room = bytes < SPILL_BYTES;
+                bytes += entry.data().len();
+                has_room && entry.index() <= commit && entry.term() == entries[0].term()
+            };
+            let count = entries.iter().take_while(fits).count();
+            if !spill(&entries[..count]) {
+                return false;
+            }
+            for entry in &mut entries[..count] {
+                self.data_missing_to = entry.index();
+                self.data_bytes -= entry.data().len() as u64;
+                if entry.r#type() == EntryType::EntryNormal {
+                    entry.data = None;
+                }
+            }
+        }
+        true
     }
 
     /// Like [`Replay::read`], but neither keeps entries nor checks their order.
@@ -115,7 +162,7 @@ impl Replay {
     fn read_with(
         &mut self,
         scan: &mut Scan<'_>,
-        add_entry: fn(&mut Self, Entry, &Scan<'_>) -> Result<()>,
+        mut add_entry: impl FnMut(&mut Self, Entry, &Scan<'_>) -> Result<()>,
     ) -> Result<()> {
         while let Some(record) = scan.next_record()? {
             match record {

@@ -8,6 +8,7 @@ use crate::scan::Source;
 use crate::{Error, Result};
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use vfs::{File, Fs, OpenMode};
 
 /// The name of a segment. Names sort in the order of the log.
@@ -45,7 +46,7 @@ impl fmt::Display for Name {
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub name: Name,
-    pub file: Box<dyn File>,
+    pub file: Arc<dyn File>,
 }
 
 /// Locks the file of a segment, which is at `path`.

@@ -125,7 +125,7 @@ impl Wal {
             last_index: 0,
             last_term: 0,
             encoder: Encoder::new(0),
-            segments: vec![Segment { name, file }],
+            segments: vec![Segment { name, file: file.into() }],
             offset: 0,
             prepared: None,
             prepared_count: 1, // The first segment has used the name `0.tmp`.
@@ -170,7 +170,7 @@ impl Wal {
             let path = name.path(dir);
             let file = fs.open(&path, OpenMode::Write)?;
             segment::lock(&*file, &path)?;
-            segments.push(Segment { name, file });
+            segments.push(Segment { name, file: file.into() });
         }
         Ok(Locked { fs, dir: dir.to_owned(), start: start.clone(), segments, synced: 0 })
     }
@@ -459,7 +459,7 @@ impl Wal {
         self.sync_tail()?;
         let Prepared { path, file } = self.prepared.take().expect("prepared just above");
         let name = Name { seq: self.tail().name.seq + 1, index: self.last_index + 1 };
-        self.segments.push(Segment { name, file });
+        self.segments.push(Segment { name, file: file.into() });
         (self.offset, self.prepare_retry_offset) = (0, 0);
         self.encoder.push_crc();
         self.encoder.push_metadata(&self.metadata);

@@ -26,6 +26,7 @@ const URL_FLAGS: [Flag; 6] = [
 pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
     let mut options = Options::default();
     options.keeps_leadership = !raw.is_on(Flag::LeaderPlacement);
+    options.keeps_connections = !raw.is_on(Flag::CloseWhenCutOff);
     options.leader_priority = convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?;
     options.holds_cluster_version = raw.is_on(Flag::HoldClusterVersion);
     options.enables_v2 = raw.enables_v2;

@@ -174,6 +174,7 @@ impl Caller {
                 () = cut_off, if moves_renewals => api::Error::TimeoutDueToConnectionLost,
                 () = connection.draining() => api::Error::Stopped,
                 () = server.stopping() => api::Error::Stopped,
+                () = server.log_deleted() => api::Error::Stopped,
                 () = server.fell_behind(), if needs_leader && !moves_renewals => api::Error::NoLeader,
                 () = server.leader_lost(), if needs_leader => api::Error::NoLeader,
             }

@@ -1,6 +1,7 @@
 //! The state of a client connection, which all its calls share.
 
 use crate::audit::AuditedClient;
+use crate::call::watch_attempts::WatchAttempts;
 use crate::overload::account::{Account, Sender};
 use server::Identity;
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ pub struct Connection {
     pub(crate) half_closed: Notify,
     /// Notified when a call is sent on to another member.
     pub(crate) sent_on: Notify,
+    pub(crate) watch_attempts: WatchAttempts,
     /// Becomes true when the port of the connection is closed, because the member is about to stop.
     draining: Option<watch::Receiver<bool>>,
     origin: Origin,

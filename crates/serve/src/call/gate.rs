@@ -89,8 +89,9 @@ impl Gate {
             started: None,
             span: None,
         };
-        if !self.resources.server().can_serve() && !record.lacks_leader && method.is_unary() {
-            record.repeating_client = metadata.repeating_client();
+        if !self.resources.server().can_serve() {
+            record.repeating_client =
+                metadata.repeating_client().filter(|client| self.may_redirect(&record, *client));
         }
         // Calls that require a leader, such as the Go client's renewals, must also leave through a balancer.
         if needs_leader
@@ -105,6 +106,23 @@ impl Gate {
             record.span = counter.span(method, address, || metadata.trace_parent());
         }
         record
+    }
+
+    /// Returns true if a call should try another member, provided that its request needs a leader.
+    fn may_redirect(&self, record: &CallRecord, client: RepeatingClient) -> bool {
+        let server = self.resources.server();
+        // Compat: no call reaches a member of etcd that has not caught up, so none fails there for lack of a leader.
+        if server.is_outdated() {
+            return record.method.is_unary() || record.method.has_request_stream();
+        }
+        let is_lost_watch = || {
+            record.method == Method::Watch
+                && client != RepeatingClient::Quorate
+                && server.is_cut_off()
+                && server.may_others_serve()
+                && self.client.connection.watch_attempts.may_have_other_endpoint()
+        };
+        !record.lacks_leader && (record.method.is_unary() || is_lost_watch())
     }
 
     /// The credentials are also read while authentication is disabled, because it can be enabled during the call.
@@ -231,18 +249,28 @@ impl OpenCall {
     /// Runs [`Gate::enter`]. A call that requires a leader first waits for a running election.
     pub(crate) async fn enter(&mut self, request: Request<'_>) -> Result<Entered<'_>, Status> {
         let (server, method) = (self.gate.resources.server(), self.record.method);
-        if self.record.lacks_leader {
-            server.wait_for_election().await;
-            self.record.lacks_leader = !server.has_leader();
-        }
         if let Some(client) = self.record.repeating_client.filter(|_| !server.is_learner()) {
             // The client may have logged in at another member.
             let lacks_login =
                 || server.identify_now(&self.gate.caller(&self.record).credentials).is_none();
-            if (sending_on::needs_leader(method) && !request.is_serializable()) || lacks_login() {
-                let pause = self.gate.resources.sending_on.pause(client, request.key());
-                client.wait_for_service(server, &self.gate.client.connection, pause).await?;
+            if (sending_on::needs_leader(method, server) && !request.is_serializable(method))
+                || lacks_login()
+            {
+                let connection = &self.gate.client.connection;
+                if method.is_unary() {
+                    let pause = self.gate.resources.sending_on.pause(client, request.key());
+                    client.wait_for_service(server, connection, pause).await?;
+                } else {
+                    // Clients open a stream again only after `Unavailable`, and do not count these attempts.
+                    let served =
+                        client.wait_for_service(server, connection, sending_on::PAUSE).await;
+                    served.map_err(|_| api::Error::TimeoutDueToConnectionLost)?;
+                }
             }
+        }
+        if self.record.lacks_leader {
+            server.wait_for_election().await;
+            self.record.lacks_leader = !server.has_leader();
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);
@@ -410,8 +438,9 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn is_serializable(self) -> bool {
+    fn is_serializable(self, method: Method) -> bool {
         match self {
+            Self::Other(message) => sending_on::is_serializable_message(method, message),
             Self::Range(range) => range.serializable,
             Self::Txn(txn) => sending_on::is_serializable(txn),
             _ => false,

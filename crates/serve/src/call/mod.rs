@@ -15,6 +15,7 @@ pub(crate) mod slow_requests;
 pub(crate) mod stats;
 pub(crate) mod usage_periods;
 pub(crate) mod usage_requests;
+mod watch_attempts;
 pub(crate) mod watch_counter;
 pub(crate) mod watched_ranges;
 pub(crate) mod write_record;

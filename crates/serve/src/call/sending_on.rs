@@ -11,9 +11,11 @@
 use crate::call::connection::Connection;
 use crate::methods::{Load, Method};
 use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::{RequestOp, TxnRequest};
+use api::etcdserverpb::{MemberListRequest, RequestOp, TxnRequest};
+use api::quoratepb::{HistoryRequest, ListRequest};
 use grpc::{Code, Status};
 use parking_lot::Mutex;
+use prost::Message as _;
 use server::Server;
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -80,11 +82,18 @@ impl SendingOn {
     }
 
     /// Waits until a new connection should end, so that a balancer can choose another member for its client.
-    pub(crate) async fn dismissed(&self, sent_on: &tokio::sync::Notify) {
+    ///
+    /// Without a quorum, the balancer may pass no new connection, and the client would wait longer after each attempt.
+    pub(crate) async fn dismissed(&self, server: &Server, sent_on: &tokio::sync::Notify) {
         let opened_at = Instant::now();
-        sent_on.notified().await;
-        while !self.dismisses(opened_at.elapsed()) {
+        loop {
             sent_on.notified().await;
+            if !server.options().keeps_connections
+                && server.may_others_serve()
+                && self.dismisses(opened_at.elapsed())
+            {
+                return;
+            }
         }
     }
 
@@ -151,17 +160,34 @@ impl RepeatingClient {
     }
 }
 
-/// Returns true for the unary methods that wait for a leader, unless their request is serializable. Changes of the members
-/// and of the leader are left out: an operator sends them to a certain member, and needs its own error.
-pub(crate) fn needs_leader(method: Method) -> bool {
-    use Method::{
-        Campaign, Downgrade, Leader, LeaseTimeToLive, Lock, MemberAdd, MemberPromote, MemberRemove,
-        MemberUpdate, MoveLeader, Proclaim, Resign, Unlock,
-    };
+/// Returns true for the methods that wait for a leader, unless their request is serializable.
+pub(crate) fn needs_leader(method: Method, server: &Server) -> bool {
     match method {
-        Downgrade | MemberAdd | MemberPromote | MemberRemove | MemberUpdate | MoveLeader => false,
-        Campaign | Leader | LeaseTimeToLive | Lock | Proclaim | Resign | Unlock => true,
-        _ => method.is_key_request() || method.load() == Load::Write,
+        Method::MoveLeader | Method::PastTimes => false,
+        Method::Authenticate => !server.may_have_last_copy(),
+        // An operator sends changes to a certain member, and needs its own error. The list of leases needs no quorum.
+        Method::Downgrade
+        | Method::MemberAdd
+        | Method::MemberPromote
+        | Method::MemberRemove
+        | Method::MemberUpdate
+        | Method::LeaseLeases => server.is_outdated(),
+        Method::Alarm | Method::AuthStatus | Method::MemberList => true,
+        _ => matches!(method.load(), Load::Read | Load::Write | Load::CountedLater),
+    }
+}
+
+/// Returns true if an encoded request accepts the member's own data.
+pub(crate) fn is_serializable_message(method: Method, message: &[u8]) -> bool {
+    match method {
+        Method::MemberList => {
+            MemberListRequest::decode(message).is_ok_and(|list| !list.linearizable)
+        }
+        Method::ExploreList => ListRequest::decode(message).is_ok_and(|list| list.serializable),
+        Method::ExploreHistory => {
+            HistoryRequest::decode(message).is_ok_and(|history| history.serializable)
+        }
+        _ => false,
     }
 }
 

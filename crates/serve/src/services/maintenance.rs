@@ -53,8 +53,11 @@ pub(crate) fn own_status(server: &Server) -> StatusResponse {
     let target = server.cluster().downgrade().target.map(|version| version.to_string());
     let downgrade =
         DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() };
+    let mut header = server.headers().at(server.revision());
+    // A recovery compares the true terms of outdated members.
+    header.raft_term = member_status.term;
     StatusResponse {
-        header: Some(server.headers().at(server.revision())),
+        header: Some(header),
         version: VERSION.to_owned(),
         db_size: signed(member_status.size_bytes),
         leader: member_status.lead,

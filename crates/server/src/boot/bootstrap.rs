@@ -16,9 +16,9 @@ use crate::boot::restored;
 use crate::boot::without_log;
 use crate::booted::Booted;
 use crate::data_dir::Dirs;
-use crate::data_dir::install;
 use crate::data_dir::log::{self, log_behind_store_error, only_member};
 use crate::data_dir::store::{self, restore};
+use crate::data_dir::{install, log_failed_cleanup};
 use crate::log_storage::LogStorage;
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::Intent;
@@ -26,7 +26,7 @@ use crate::membership::join::JoinedCluster;
 use crate::{Config, Fatal};
 use apply::{RestoredMachine, StateMachine};
 use prost::Message as _;
-use raft::RawNode;
+use raft::{MemoryStorage, RawNode};
 use raftpb::wal::Metadata;
 use raftpb::{Entry, HardState};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ fn create(config: &Config, dirs: &Dirs, metadata: Metadata) -> Result<Booted, Fa
     Ok(Booted {
         id,
         cluster_id: metadata.cluster_id(),
-        raw: RawNode::new(raft_config(config, id, 0), LogStorage::new())?,
+        raw: RawNode::new(raft_config(config, id, 0), empty_storage(config, dirs))?,
         wal: WalStage::new(wal),
         snapshotter,
         dirs: dirs.clone(),
@@ -80,12 +80,19 @@ fn create(config: &Config, dirs: &Dirs, metadata: Metadata) -> Result<Booted, Fa
     })
 }
 
+fn empty_storage(config: &Config, dirs: &Dirs) -> LogStorage {
+    let mut storage = LogStorage::new();
+    storage.allow_spilling(Arc::clone(&dirs.history_fs), dirs.spilled_log());
+    storage.log_directory.clone_from(&config.wal_dir);
+    storage
+}
+
 fn prepare(dirs: &Dirs) -> Result<Snapshotter, Fatal> {
     for dir in [&dirs.snap, &dirs.store] {
         dirs.fs.create_dir_all(dir).map_err(Fatal::disk(dir))?;
     }
     let snapshotter = dirs.snapshotter();
-    snapshotter.remove_leftovers()?;
+    log_failed_cleanup(snapshotter.remove_leftovers().map_err(Fatal::from));
     Ok(snapshotter)
 }
 
@@ -123,8 +130,10 @@ pub(super) struct Files {
     start: log::Start,
     wal: Wal,
     contents: wal::Contents,
-    /// To save memory, the entries in `contents` up to this index can lack their data. The store has applied them.
+    /// To save memory, the entries in `contents` up to this index can lack their data. The store has applied them, or
+    /// `storage` has spilled them.
     data_missing_to: u64,
+    storage: LogStorage,
     pub metadata: Metadata,
     pub restored: RestoredMachine,
 }
@@ -211,17 +220,26 @@ impl Files {
             wal,
             contents,
             data_missing_to,
+            mut storage,
             metadata,
             restored,
         } = self;
         let (id, cluster_id) = (metadata.node_id(), metadata.cluster_id());
         // Raft must not send entries without their data to a follower, so its log starts after them.
-        let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start };
-        let mut storage = LogStorage::new();
+        let data_missing_to = if has_hard_state { data_missing_to.min(log_end) } else { start };
+        let raft_applied = data_missing_to.min(restored.machine.consistent_index().max(start));
         if start > 0 {
-            storage.apply_snapshot(snapshot).map_err(Fatal::lost(&dirs.wal))?;
+            MemoryStorage::apply_snapshot(&mut storage, snapshot)
+                .map_err(Fatal::lost(&dirs.wal))?;
         }
-        fill_storage(&mut storage, &contents, &restored.machine, start, raft_applied);
+        fill_storage(
+            &mut storage,
+            &contents,
+            &restored.machine,
+            start,
+            raft_applied,
+            data_missing_to,
+        );
         // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
         etcd_directory::rename_imported(dirs, &restored.machine, log_end);
         let mut raw = RawNode::new(raft_config(config, id, raft_applied), storage)?;
@@ -265,8 +283,11 @@ fn open_log_and_store(config: &Config, dirs: &Dirs, index_max: u64) -> Result<Fi
     let store_index = store.store.consistent_index();
     let newer = etcd_directory::find_newer(dirs, store_index, start.index())?;
     let store_end = newer.as_ref().map_or(store_index, |database| database.index);
+    let mut storage = empty_storage(config, dirs);
+    // An import reads the data of the entries.
+    let spill = &mut |entries: &[Entry]| newer.is_none() && storage.spill_replayed(entries);
     let (wal, contents, data_missing_to) =
-        log::read(dirs, start, locked.synced_to(store_index), store_end)?;
+        log::read(dirs, start, locked.synced_to(store_index), store_end, spill)?;
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
         store = etcd_directory::import(dirs, store, &database, snapshot, &contents.entries)?;
@@ -290,7 +311,7 @@ fn open_log_and_store(config: &Config, dirs: &Dirs, index_max: u64) -> Result<Fi
         machine.mark_permissions_checked();
         machine.commit_local_changes();
     }
-    Ok(Files { start: log_start, wal, contents, data_missing_to, metadata, restored })
+    Ok(Files { start: log_start, wal, contents, data_missing_to, storage, metadata, restored })
 }
 
 /// Adds the content of the log to raft's storage, which has the snapshot at index `start`. Raft passes the entries
@@ -301,6 +322,7 @@ fn fill_storage(
     machine: &StateMachine,
     start: u64,
     applied: u64,
+    data_missing_to: u64,
 ) {
     let cluster = machine.cluster();
     // The store can have a newer membership than raft's applied index. This is safe, because the apply stage skips the
@@ -327,8 +349,10 @@ fn fill_storage(
         let data = member::v2_store_json(cluster).into();
         let conf_state = Some(cluster.conf_state());
         storage.create_snapshot(applied, conf_state, data).expect("`applied` is after `start`");
-        storage.compact(applied);
-        hard_state.commit = Some(hard_state.commit().max(applied));
+    }
+    storage.end_replay(data_missing_to);
+    if data_missing_to > start {
+        hard_state.commit = Some(hard_state.commit().max(data_missing_to));
     }
     storage.set_hard_state(hard_state);
 }

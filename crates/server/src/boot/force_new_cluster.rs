@@ -114,10 +114,13 @@ fn advance_commit_while_in_every_quorum(
 }
 
 /// Returns the members that the last entries of a log remove.
-pub(crate) fn removed_members(entries: &[Entry]) -> Vec<u64> {
-    let last =
-        entries.iter().rev().take_while(|entry| entry.r#type() == EntryType::EntryConfChange);
-    let changes = last.filter_map(|entry| ConfChange::decode(entry.data()).ok());
+pub(crate) fn removed_members(changes: &[Entry], last_index: u64) -> Vec<u64> {
+    let last = changes
+        .iter()
+        .rev()
+        .zip((1..=last_index).rev())
+        .take_while(|(entry, index)| entry.index() == *index);
+    let changes = last.filter_map(|(entry, _)| ConfChange::decode(entry.data()).ok());
     changes
         .filter(|change| change.r#type() == ConfChangeType::ConfChangeRemoveNode)
         .map(|change| change.node_id())

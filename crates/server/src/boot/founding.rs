@@ -1,6 +1,6 @@
 //! [`Founding`]: the data with which members create a cluster after all of them have replied that they have none.
 
-use crate::data_dir::{Dirs, Layout, remove_dir};
+use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
 use crate::offline::{self, ProgressFilter, Restore};
 use crate::{Config, Fatal, Options};
 use backup::{Catalog, REVISION_MARGIN, Target};
@@ -84,7 +84,8 @@ impl Founding {
             .rename(&Layout::new(&unfinished, None).member, &dirs.member)
             .map_err(Fatal::disk(&dirs.member))?;
         tracing::info!(path = %snapshot.display(), revision = restored.revision, "restored the initial snapshot");
-        remove_dir(&*dirs.fs, &unfinished)
+        log_failed_cleanup(remove_dir(&*dirs.fs, &unfinished));
+        Ok(())
     }
 }
 

@@ -31,7 +31,10 @@ pub(super) fn for_start(
     if !intent.is_forced() {
         Start { config }.check_directory(&record, machine.cluster())?;
     } else if booted.durable > 0 {
-        record.force(raw.last_index(), force_new_cluster::removed_members(&raw.all_entries()));
+        record.force(
+            raw.last_index(),
+            force_new_cluster::removed_members(&crate::log_storage::changes(raw), raw.last_index()),
+        );
     }
     if is_copy && !(record.history.is_copy && is_alone) {
         record.separate_copy();

@@ -150,6 +150,11 @@ pub(crate) enum Wait {
          that fails, use `quorateutl salvage`"
     )]
     LastCopy,
+    #[error(
+        "the other members serve: save a backup from them, stop this member, and replace it with `etcdctl member remove` \
+         and `etcdctl member add`"
+    )]
+    Replacement,
     #[error("this member must restart, and {0:?} is not healthy: start it")]
     UnhealthyPeer(String),
     /// An obstacle of a start, or an error of the disk.

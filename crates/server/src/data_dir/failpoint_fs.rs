@@ -160,6 +160,10 @@ impl File for FailpointFile {
         self.file.try_lock()
     }
 
+    fn is_unlinked(&self) -> bool {
+        self.file.is_unlinked()
+    }
+
     fn evict(&self) {
         self.file.evict();
     }

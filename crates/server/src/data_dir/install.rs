@@ -21,8 +21,8 @@
 
 use crate::Fatal;
 use crate::data_dir::Dirs;
+use crate::data_dir::log_failed_cleanup;
 use crate::data_dir::received_stores;
-use crate::data_dir::remove_dir;
 use crate::data_dir::store::{self, OldStore};
 use crate::metrics::Metrics;
 use backend::Opened;
@@ -113,10 +113,10 @@ pub(crate) fn complete_replacement(
 ) -> Result<Opened, Fatal> {
     let index = snapshot.index();
     // `opened` holds the lock, so no other process receives a store.
-    received_stores::remove_leftovers(dirs)?;
+    log_failed_cleanup(received_stores::remove_leftovers(dirs));
     if opened.store.consistent_index() >= index {
-        remove_dir(&*dirs.fs, &dirs.new_store())?;
-        remove_dir(&*dirs.fs, &dirs.old_store())?;
+        log_failed_cleanup(store::discard(dirs, &dirs.new_store()));
+        log_failed_cleanup(store::remove_old(dirs));
         remove_databases(dirs, snapshotter, opened.store.consistent_index());
         return Ok(opened);
     }

@@ -125,7 +125,7 @@ pub(crate) fn open(
     applied: u64,
 ) -> Result<(Wal, wal::Contents), Fatal> {
     let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
-    let (wal, contents, _) = read(dirs, start, locked, applied)?;
+    let (wal, contents, _) = read(dirs, start, locked, applied, &mut |_| false)?;
     Ok((wal, contents))
 }
 
@@ -135,13 +135,14 @@ pub(crate) fn read(
     start: &raftpb::wal::Snapshot,
     locked: wal::Locked,
     applied: u64,
+    spill: &mut wal::Spill<'_>,
 ) -> Result<(Wal, wal::Contents, u64), Fatal> {
-    match locked.read(dirs.wal_options, applied) {
+    match locked.read_and_spill(dirs.wal_options, applied, spill) {
         Err(error @ wal::Error::Torn { .. }) => {
             warn!(error = go::error_text(&error), "repairing the end of the log");
             wal::repair(&*dirs.fs, &dirs.wal)?;
             let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
-            Ok(locked.read(dirs.wal_options, applied)?)
+            Ok(locked.read_and_spill(dirs.wal_options, applied, spill)?)
         }
         opened => Ok(opened?),
     }

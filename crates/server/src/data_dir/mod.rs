@@ -102,5 +102,12 @@ pub(crate) fn remove_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Fatal> {
     }
 }
 
+/// Unused files only take space, so a failure to remove them stops nothing.
+pub(crate) fn log_failed_cleanup(removed: Result<(), Fatal>) {
+    if let Err(error) = removed {
+        tracing::warn!(error = go::error_text(&error), "failed to remove unused files");
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Opens, receives and replaces the store.
 
-use super::{Dirs, remove_dir};
+use super::{Dirs, log_failed_cleanup, remove_dir};
 use crate::{Config, Fatal};
 use apply::stream::Head;
 use apply::{RestoredMachine, Settings, StateMachine};
@@ -25,7 +25,7 @@ pub(crate) fn open(dirs: &Dirs) -> Result<Opened, Fatal> {
 
 /// Creates an empty `store.new`.
 pub(crate) fn create_new(dirs: &Dirs) -> Result<Opened, Fatal> {
-    remove_dir(&*dirs.fs, &dirs.new_store())?;
+    discard(dirs, &dirs.new_store())?;
     Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.new_store(), dirs.store_options)?)
 }
 
@@ -71,14 +71,15 @@ pub(crate) fn receive(
 ) -> io::Result<()> {
     let stream = &mut *apply::stream::recognize(stream)?.1;
     let head = Head::read(stream)?;
-    remove_dir(&*dirs.fs, into).map_err(io::Error::other)?;
+    discard(dirs, into).map_err(io::Error::other)?;
     check(&head).map_err(io::Error::other)?;
     // With `store_fs`, an error would count as a failure of the member's own store.
     let store = backend::open(Arc::clone(&dirs.snap_fs), into, dirs.store_options);
     head.import(stream, store.map_err(io::Error::other)?)
 }
 
-/// Replaces the store by the one in `new`, or by none. Neither may be open. The caller must be able to get all data of
+/// Replaces the store by the one in `new`, or by none. Only readers may have the old one open.
+/// The caller must be able to get all data of
 /// the old store back, because a crash can leave the member without a store.
 pub(crate) fn replace(dirs: &Dirs, new: Option<&Path>, old: OldStore) -> Result<(), Fatal> {
     // `Fs::rename` also syncs the directory, so each rename is durable when it returns.
@@ -88,12 +89,33 @@ pub(crate) fn replace(dirs: &Dirs, new: Option<&Path>, old: OldStore) -> Result<
         OldStore::Keep => dirs.damaged_store(),
     };
     if dirs.has_store() {
-        remove_dir(&*dirs.fs, &aside)?;
+        discard(dirs, &aside)?;
         rename(&dirs.store, &aside)?;
     } else {
         // An interrupted replacement may have set the old store aside, and an empty one must not take its place.
-        remove_dir(&*dirs.fs, &dirs.store)?;
+        discard(dirs, &dirs.store)?;
     }
     new.map_or(Ok(()), |new| rename(new, &dirs.store))?;
-    remove_dir(&*dirs.fs, &dirs.old_store())
+    log_failed_cleanup(remove_old(dirs));
+    Ok(())
+}
+
+/// Frees the name of a store. If the store cannot be removed, as on NFS while a file is open, it is left to [`remove_old`].
+pub(crate) fn discard(dirs: &Dirs, store: &Path) -> Result<(), Fatal> {
+    remove_dir(&*dirs.fs, store).or_else(|error| {
+        let aside = vfs::unused_name(&*dirs.fs, &dirs.old_store());
+        aside.and_then(|aside| dirs.fs.rename(store, &aside)).map_err(|_| error)
+    })
+}
+
+/// Removes the stores that were replaced or discarded.
+pub(crate) fn remove_old(dirs: &Dirs) -> Result<(), Fatal> {
+    let mut removed = Ok(());
+    for name in dirs.fs.read_dir(&dirs.member).map_err(Fatal::disk(&dirs.member))? {
+        let numbered = name.split_once('-').filter(|(_, number)| number.parse::<u16>().is_ok());
+        if dirs.old_store().ends_with(numbered.map_or(&*name, |(stem, _)| stem)) {
+            removed = removed.and(remove_dir(&*dirs.fs, &dirs.member.join(name)));
+        }
+    }
+    removed
 }

@@ -9,7 +9,7 @@ use raftpb::wal::Metadata;
 use raftpb::{Entry, HardState};
 use std::path::Path;
 use std::sync::Arc;
-use vfs::MemFs;
+use vfs::{Fs as _, MemFs};
 
 fn config() -> Config {
     Config { data_dir: "/data".into(), ..Config::default() }
@@ -126,4 +126,23 @@ fn a_restart_of_the_log_keeps_the_vote_and_the_last_entry() {
             "{end:?}"
         );
     });
+}
+
+#[test]
+fn a_replacement_succeeds_although_old_stores_cannot_be_removed() {
+    let (fs, _) = stopped(2);
+    let dirs = dirs(&fs);
+    fs.set_removals_fail(true);
+    for puts in [5, 7, 9] {
+        let (peer, stream) = stopped(puts);
+        store::receive(&dirs, &dirs.new_store(), &mut &stream[..], |_| Ok(())).unwrap();
+        store::replace(&dirs, Some(&dirs.new_store()), OldStore::Delete).unwrap();
+        assert_eq!(index_of(&fs, &dirs.store), index_of(&peer, &dirs.store));
+    }
+    fs.set_removals_fail(false);
+    fs.create_dir_all(&dirs.member.join("store.old-of-the-operator")).unwrap();
+    store::remove_old(&dirs).unwrap();
+    let mut names = fs.read_dir(&dirs.member).unwrap();
+    names.retain(|name| name.starts_with("store"));
+    assert_eq!(names, ["store", "store.old-of-the-operator"]);
 }

@@ -1,7 +1,7 @@
 //! Passes the driver's inputs and outputs through the member's [`Guard`].
 
 use crate::Config;
-use crate::log_storage::LogStorage;
+use crate::log_storage::{LogStorage, batches};
 use crate::queues::driver::{Input, Outbox};
 use crate::shared::Shared;
 use lineage::{Guard, LogState, Position, Progress, Record};
@@ -27,7 +27,7 @@ impl Gate {
             committed: Position::default(),
         };
         let mut guard = Guard::new(record, gate.log_state(raw), config.election_timeout());
-        record_entries(&mut guard, raw, &raw.all_entries());
+        batches(raw).for_each(|batch| record_entries(&mut guard, raw, &batch));
         (gate, guard)
     }
 

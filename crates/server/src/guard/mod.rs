@@ -65,6 +65,9 @@ impl Shared {
     /// join its cluster again. Blocks.
     pub(crate) fn close_directory(&self) {
         self.history.close();
+        if self.life.log_file.is_deleted() {
+            return;
+        }
         let (record, exit) = self.history.update(|guard| (guard.record().clone(), guard.exit()));
         // A member without peers has nothing that its log cannot supply again. Tests of other programs delete its
         // directory while it stops, and fail if a new file appears.

@@ -233,6 +233,10 @@ impl File for MeasuredFile {
         self.file.try_lock()
     }
 
+    fn is_unlinked(&self) -> bool {
+        self.file.is_unlinked()
+    }
+
     fn evict(&self) {
         self.file.evict();
     }

@@ -94,12 +94,8 @@ impl Shared {
 
     /// Reports to the driver that the peer port of another member is closed, so that its process has probably exited.
     pub(crate) fn report_exited(&self, id: u64) {
-        // After this report, the driver may start an election. Without pre-votes, a wrong report
-        // would end the term of a working leader.
-        if self.config.pre_vote {
-            // If the queue is full, the report is lost. The transport repeats it.
-            let _ = self.queues.driver.try_send(Input::PeerExited(id));
-        }
+        // If the queue is full, the report is lost. The transport repeats it.
+        let _ = self.queues.driver.try_send(Input::PeerExited(id));
     }
 }
 

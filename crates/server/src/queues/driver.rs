@@ -133,6 +133,8 @@ pub(crate) struct RaftState {
     pub waits_since: Option<Duration>,
     /// Whether it is cut off although the leader is known to serve.
     pub is_behind: bool,
+    /// Whether the peers have shown that no majority serves.
+    pub knows_no_majority: bool,
     pub has_backlog: bool,
     /// Whether this leader keeps the leadership because the last handover has not helped yet.
     pub waits_for_progress: bool,

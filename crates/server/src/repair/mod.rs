@@ -1,5 +1,6 @@
 //! Finds damage in a member's files, and repairs it (`docs/repairs.md`).
 
+mod deleted_log;
 pub(crate) mod from_peers;
 pub(crate) mod journal;
 pub(crate) mod new_id;
@@ -17,7 +18,8 @@ use crate::spawner::Spawner;
 pub(crate) fn spawn(spawner: &mut Spawner<'_>) {
     spawner.run(|server| scrub::run(server.shared));
     spawner.run(records::run);
-    spawner.supervise("repair", async |server| Err(running::run(server).await));
+    spawner.run(deleted_log::run);
+    spawner.supervise("repair", running::run);
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(60);
 /// Time after which a member restarts for damage that its start could not repair.
 const RESTART_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Reacts to findings. Returns the error with which the member must stop.
-pub(crate) async fn run(server: Server) -> Fatal {
+/// Reacts to findings, as long as the member has its log. Returns the error with which the member must stop.
+pub(crate) async fn run(server: Server) -> Result<(), Fatal> {
     let work = async {
         tokio::join!(
             save_findings(&server),
@@ -36,10 +36,11 @@ pub(crate) async fn run(server: Server) -> Fatal {
     };
     tokio::select! {
         () = work => {}
+        () = server.log_deleted() => return Ok(()),
         () = server.repairs().wait_for(|status| status.damage.contains_key(&Part::State)) => {}
     }
     let reason = server.repairs().status().damage.remove(&Part::State).unwrap_or_default();
-    Fatal::Lost { path: server.shared.dirs.store.clone(), reason }
+    Err(Fatal::Lost { path: server.shared.dirs.store.clone(), reason })
 }
 
 async fn save_findings(server: &Server) {
@@ -97,18 +98,23 @@ async fn request_restart(server: &Server) {
 }
 
 async fn are_others_healthy(server: &Server) -> bool {
-    let (cluster, timeout) = (server.cluster(), server.config().request_timeout());
+    let cluster = server.cluster();
     for voter in cluster.voters().filter(|voter| voter.id != server.id()) {
-        let mut is_healthy = false;
-        for url in &voter.peer_urls {
-            is_healthy = is_healthy || confirm_quorum(&server.dialer, url, timeout).await.is_some();
-        }
-        if !is_healthy {
+        if !confirms_quorum(server, voter).await {
             server.repairs().waits(Wait::UnhealthyPeer(voter.name.clone()));
             return false;
         }
     }
     true
+}
+
+pub(super) async fn confirms_quorum(server: &Server, peer: &member::Member) -> bool {
+    for url in &peer.peer_urls {
+        if confirm_quorum(&server.dialer, url, server.config().request_timeout()).await.is_some() {
+            return true;
+        }
+    }
+    false
 }
 
 async fn complete_new_id(server: &Server) {

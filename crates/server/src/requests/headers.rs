@@ -7,6 +7,9 @@ use api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// A term before that of any leader. Clients such as Patroni recognize old data only by its term, and ignore the term 0.
+const OUTDATED_TERM: u64 = 1;
+
 /// Creates response headers on any thread. Clones are cheap.
 #[derive(Debug, Clone)]
 pub struct Headers {
@@ -23,7 +26,11 @@ impl Headers {
             cluster_id: self.cluster_id,
             member_id: self.member_id,
             revision,
-            raft_term: self.raft.term.load(Ordering::Relaxed),
+            raft_term: if self.raft.is_outdated() {
+                OUTDATED_TERM
+            } else {
+                self.raft.term.load(Ordering::Relaxed)
+            },
         }
     }
 }

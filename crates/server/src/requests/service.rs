@@ -1,8 +1,9 @@
 //! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
 
 use crate::Server;
+use crate::shared::Phase;
 use crate::sync::lock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A member is not ready after this many election timeouts without progress. A disk that is only slow needs fewer.
@@ -13,33 +14,63 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn can_serve(&self) -> bool {
-        self.shared.raft.can_serve.load(Ordering::Acquire)
+        self.shared.raft.can_serve.load(Ordering::Acquire) && !self.is_outdated()
     }
 
     /// Waits until [`Server::can_serve`] is true.
     #[doc(hidden)]
     pub async fn serving(&self) {
-        self.wait_until_set(&self.shared.raft.can_serve).await;
+        self.shared.raft.wait_until(|| self.can_serve()).await;
     }
 
     /// Waits until clients should use another member: for three election timeouts, this one has had no leader that hears
     /// it, or has applied none of the committed entries.
     #[doc(hidden)]
     pub async fn cut_off(&self) {
-        self.wait_until_set(&self.shared.raft.is_cut_off).await;
+        self.shared.raft.wait_until(|| self.is_cut_off()).await;
     }
 
     /// Returns true if [`Server::cut_off`] would return at once.
     #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.shared.raft.is_cut_off.load(Ordering::Acquire)
+        self.shared.raft.is_cut_off.load(Ordering::Acquire) || self.is_outdated()
+    }
+
+    /// Returns true if this member has not caught up since its start, or its log is deleted. It is then also cut off.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.shared.raft.is_outdated()
+    }
+
+    /// Returns false if the peers have shown that no majority serves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_others_serve(&self) -> bool {
+        match self.shared.raft.is_in(Phase::LogDeleted) {
+            true => !self.may_have_last_copy(),
+            false => !self.shared.raft.knows_no_majority.load(Ordering::Acquire),
+        }
+    }
+
+    /// Returns true if the log is deleted, and no peer confirms a quorum.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_last_copy(&self) -> bool {
+        self.shared.raft.may_have_last_copy.load(Ordering::Acquire)
+    }
+
+    /// Waits until this member applies no further entries, because its log is deleted.
+    #[doc(hidden)]
+    pub async fn log_deleted(&self) {
+        self.shared.raft.wait_until(|| self.shared.raft.is_in(Phase::LogDeleted)).await;
     }
 
     /// Waits until this member is cut off although the leader is known to serve.
     #[doc(hidden)]
     pub async fn fell_behind(&self) {
-        self.wait_until_set(&self.shared.raft.is_behind).await;
+        self.shared.raft.wait_until(|| self.shared.raft.is_behind.load(Ordering::Acquire)).await;
     }
 
     /// Describes a long stall, or the known cause for which this member is cut off. A missing quorum is neither.
@@ -87,15 +118,5 @@ impl Server {
     pub fn gave_way(&self) -> Option<(Duration, String)> {
         let (time, reason) = lock(&self.shared.raft.gave_way).clone()?;
         Some((self.shared.now().saturating_sub(time), reason))
-    }
-
-    async fn wait_until_set(&self, flag: &AtomicBool) {
-        loop {
-            let changed = self.shared.raft.service_changed.notified();
-            if flag.load(Ordering::Acquire) {
-                return;
-            }
-            changed.await;
-        }
     }
 }

@@ -4,6 +4,7 @@ use crate::membership::join::was_active;
 use crate::metrics::Metrics;
 use crate::queues::inputs::ApplyRequest;
 use crate::requests::catch_up::catch_up;
+use crate::shared::Phase;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
@@ -258,7 +259,9 @@ impl Server {
         let caught_up = async {
             // The sender lives as long as this handle.
             drop(applied.wait_for(served_before).await);
-            catch_up(shared).await;
+            if !catch_up(shared).await {
+                shared.raft.enter(Phase::StartedAlone);
+            }
         };
         tokio::select! {
             biased;

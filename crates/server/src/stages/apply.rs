@@ -464,6 +464,7 @@ impl<O: EventHandler> ApplyStage<O> {
         failpoint::hit("applyAfterOpenSnapshot");
         install::remove_databases(dirs, &self.snapshotter, index);
         self.shared.snapshots.installed.store(index, Ordering::Release);
+        self.shared.snapshots.store_replaced.notify_one();
         self.term = term;
         self.shared.expiry().load(self.machine.lessor().list());
         self.shared.lease_audit.forget_creators();

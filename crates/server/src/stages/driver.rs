@@ -59,7 +59,7 @@ use self::read_index::ReadIndex;
 use self::removal_sync::RemovalSync;
 use self::service::Service;
 use self::waiting_request::{Transfer, WaitingRequest};
-use crate::log_storage::LogStorage;
+use crate::log_storage::{self, LogStorage};
 use crate::stages::log_retention::LogRetention;
 use crate::{Config, Error};
 use apply::Reply;
@@ -137,7 +137,7 @@ impl Driver {
         let appends = AppendQueue::new(raw.basic_status().hard_state, APPENDS_MAX.get());
         let log_retention = LogRetention::new(raw.election_ticks(), config.memory_budget);
         let peer_activity = PeerActivity::new(raw.election_ticks());
-        let removal_sync = RemovalSync::new(&raw.all_entries(), applied);
+        let removal_sync = RemovalSync::new(&log_storage::changes(&raw), applied);
         let ack_coalescing = AckCoalescing::new(raw.election_ticks());
         let service = Service::new(raw.election_ticks());
         let mut driver = Self {
@@ -284,6 +284,7 @@ impl Driver {
                 .into_iter()
                 .chain(self.service.entries_wait_since)
                 .min(),
+            knows_no_majority: self.service.knows_no_majority,
             is_behind: self.service.is_behind(),
             has_backlog: self.backlog.exists,
             waits_for_progress: self.lead == self.id && self.leadership.waits_for_progress(),
@@ -322,6 +323,7 @@ impl Driver {
             Input::Step(message) => {
                 self.log_retention.message_received(message.from(), self.ticks);
                 self.peer_activity.message_received(message.from(), self.ticks);
+                self.service.message_received(&message, self.ticks);
                 let committed = self.raw.basic_status().hard_state.commit();
                 let has_sent_hints =
                     self.lost_proposals.checks_terms == (message.from(), message.term());
@@ -349,7 +351,10 @@ impl Driver {
                 );
             }
             Input::Unreachable(id) => self.raw.report_unreachable(id),
-            Input::PeerExited(id) => self.fast_election.peer_exited(&mut self.raw, id),
+            Input::PeerExited(id) => {
+                self.service.found_leaderless(id, self.ticks);
+                self.fast_election.peer_exited(&mut self.raw, id);
+            }
             Input::SnapshotSent { to, status } => {
                 self.log_retention.transfer_ended(to, self.ticks);
                 self.raw.report_snapshot(to, status);

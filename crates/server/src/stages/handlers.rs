@@ -4,7 +4,7 @@
 use crate::guard::gate::Gate;
 use crate::queues::driver::Condition;
 use crate::queues::driver::{Input, Outbox, RaftState};
-use crate::shared::Shared;
+use crate::shared::{Phase, Shared};
 use crate::stages::apply::EventHandler;
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::OutputHandler;
@@ -63,6 +63,14 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
     }
 
     fn step(&mut self, driver: &mut Driver, inputs: &mut Vec<Input>, out: &mut Outbox) {
+        if self.shared.raft.is_in(Phase::LogDeleted) {
+            inputs
+                .retain(|input| matches!(input, Input::Status { .. } | Input::LogPositions { .. }));
+            driver.raw.step_down();
+            driver.raw.forget_leader();
+            driver.step(inputs, out);
+            return out.to_peers.clear();
+        }
         self.gate.before_step(&self.shared, &driver.raw, inputs);
         // Only a tick or a message ends the wait for a leader.
         if inputs.iter().any(|input| matches!(input, Input::Tick | Input::Step(_))) {

@@ -5,6 +5,7 @@ use crate::metrics::Metrics;
 use crate::queues::driver::Input;
 use crate::queues::inputs::{Results, WalSnapshot};
 use crate::queues::wakeup::WakingSender;
+use crate::shared::log_file::LogFile;
 use crate::stages::driver::must_sync;
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::snapshot::save_snap;
@@ -25,15 +26,29 @@ pub(crate) struct LogStage {
     pub snapshotter: Snapshotter,
     pub metrics: Arc<Metrics>,
     pub results: Results,
+    pub file: Arc<LogFile>,
     /// Wakes the log's thread to preallocate the next segment, which it does in [`WalStage::idle`].
     pub nudge: WakingSender<()>,
     /// The index of the last snapshot that [`LogStage::record`] has recorded, or 0. An append that was already waiting
     /// can have a lower commit index. The log must not save that one: a restart would ignore the snapshot.
     pub recorded_index: u64,
+    /// Whether an append has failed in a deleted log. No later one may be acknowledged.
+    pub has_failed: bool,
 }
 
 impl Stage for LogStage {
     fn run(&mut self, messages: Vec<Message>) -> Result<(), Fatal> {
+        let written = self.write(messages);
+        self.has_failed |= written.is_err();
+        self.file.unless_deleted(written)
+    }
+}
+
+impl LogStage {
+    fn write(&mut self, messages: Vec<Message>) -> Result<(), Fatal> {
+        if self.has_failed {
+            return Ok(());
+        }
         let (mut group, mut finished) = (Vec::with_capacity(messages.len()), Vec::new());
         for message in messages {
             if let Some(snapshot) = &message.snapshot {
@@ -63,12 +78,10 @@ impl Stage for LogStage {
         }
         Ok(())
     }
-}
 
-impl LogStage {
     /// Starts a new segment if the log is damaged. It repeats the vote and the last index, which the damage may hide.
     pub(crate) fn end_damaged_segment(&mut self, repairs: &Repairs) -> Result<(), Fatal> {
-        if repairs.has(DamagedPart::Log) {
+        if !self.file.is_deleted() && repairs.has(DamagedPart::Log) {
             self.stage.wal_mut().cut()?;
         }
         Ok(())
@@ -77,6 +90,7 @@ impl LogStage {
     /// Lets the scrubber check the records that are written so far.
     pub(crate) fn publish_end(&mut self) {
         *self.metrics.scrub.log_end.lock() = Some(self.stage.wal_mut().written_end());
+        self.file.set(self.stage.wal_mut().current_file());
     }
 
     /// Records a snapshot that this member has made.
@@ -109,6 +123,7 @@ pub(crate) fn run(
     let mut group_commit = GroupCommitDelay::default();
     let count_entries = |append: &Message| append.entries.len();
     let mut messages: Vec<Message> = Vec::new();
+    let file = Arc::clone(&lock(log).file);
     loop {
         match appends.try_recv() {
             Ok(append) => messages.push(append),
@@ -116,11 +131,11 @@ pub(crate) fn run(
             Err(_) => {}
         }
         if let Ok(snapshot) = snapshots.try_recv() {
-            lock(log).record(snapshot)?;
+            file.unless_deleted(lock(log).record(snapshot))?;
         } else if messages.is_empty() {
             // Waiting appends have priority over the preallocation of a segment.
             if nudges.try_recv().is_ok() {
-                lock(log).stage.idle()?;
+                file.unless_deleted(lock(log).stage.idle().map_err(Fatal::from))?;
             } else {
                 parker.park();
             }
@@ -205,6 +220,8 @@ mod tests {
         let wal = wal::Wal::create(Arc::clone(&fs), WAL_DIR.as_ref(), b"m", options).unwrap();
         let (results_tx, results) = Results::channel(Arc::default());
         let log = LogStage {
+            file: Arc::default(),
+            has_failed: false,
             stage: WalStage::new(wal),
             snapshotter: Snapshotter::new(fs, snap_dir),
             metrics: Arc::default(),

@@ -6,6 +6,7 @@
 
 use crate::Fatal;
 use crate::backup::continuous;
+use crate::data_dir::{log_failed_cleanup, received_stores, store};
 use crate::metrics::Metrics;
 use crate::peer_messages::is_decided;
 use crate::queues::driver::Input;
@@ -23,6 +24,9 @@ use wal::snap::Snapshotter;
 
 /// Time before the store is checked again, if it has not reached the snapshot's index.
 const RETRY: Duration = Duration::from_millis(50);
+
+/// Time after which a failed removal of files is repeated. It doubles with each failure.
+const PURGE_RETRY: Duration = Duration::from_secs(2);
 
 /// Approximate maximum of the entries before a snapshot whose files stay despite `--max-wals`.
 const LOCKED_LOG_BYTES: u64 = 32 << 20;
@@ -141,19 +145,20 @@ impl SnapshotWriter {
     /// Removes files that are no longer needed.
     pub(crate) fn purge(&self) -> Result<(), Fatal> {
         let (dirs, config) = (&self.shared.dirs, &self.shared.config);
-        self.snapshotter.purge(config.max_snapshots)?;
         // A database that a leader sent for an index below this member's last snapshot is no longer needed, because the
         // store already contains that state.
         let last = self.shared.snapshots.last_index.load(Ordering::Relaxed);
-        self.snapshotter.release_snap_dbs(last)?;
-        crate::data_dir::received_stores::remove_before(dirs, last)?;
-        wal::purge(
-            &*dirs.fs,
-            &dirs.wal,
-            config.max_wals.max(continuous::log_files_for_backup(&self.shared)),
-        )?;
+        let log_files = config.max_wals.max(continuous::log_files_for_backup(&self.shared));
+        // One file that cannot be removed must not let the others fill the disk.
+        let removals = [
+            self.snapshotter.purge(config.max_snapshots).map_err(Fatal::from),
+            self.snapshotter.release_snap_dbs(last).map_err(Fatal::from),
+            received_stores::remove_before(dirs, last),
+            store::remove_old(dirs),
+            wal::purge(&*dirs.fs, &dirs.wal, log_files).map(drop).map_err(Fatal::from),
+        ];
         crate::repair::rewind::keep_possible(&self.shared);
-        Ok(())
+        removals.into_iter().collect()
     }
 }
 
@@ -182,12 +187,24 @@ impl SnapshotTask {
     /// Makes a snapshot whenever one is due. Never returns: the member aborts this task when it stops.
     pub(crate) async fn run(self) {
         let shared = &self.snapshot_writer.shared;
-        // The member may have stopped after it had written a snapshot, and before it removed older files.
-        self.purge().await;
+        let mut retry = PURGE_RETRY;
         loop {
-            while !is_due(shared, shared.applied_index()) {
-                shared.snapshots.next_due.notified().await;
+            let due = async {
+                while !is_due(shared, shared.applied_index()) {
+                    shared.snapshots.next_due.notified().await;
+                }
+            };
+            // The member may have stopped after it had written a snapshot, and before it removed older files.
+            let is_clean = self.purge().await;
+            tokio::select! {
+                () = due => {}
+                () = shared.snapshots.store_replaced.notified() => continue,
+                () = tokio::time::sleep(retry), if !is_clean => {
+                    retry *= 2;
+                    continue;
+                }
             }
+            retry = PURGE_RETRY;
             if let Err(error) = self.make().await {
                 // This error does not stop the member. Its only effect is that old entries or
                 // files stay until a later attempt succeeds.
@@ -197,16 +214,16 @@ impl SnapshotTask {
         }
     }
 
-    async fn purge(&self) {
+    /// Returns false after a failure.
+    async fn purge(&self) -> bool {
         let snapshot_writer = self.snapshot_writer.clone();
-        if let Err(error) = run_blocking(move || snapshot_writer.purge()).await {
-            // The remaining files only use disk space, and the next snapshot tries to remove them again.
-            let error = go::error_text(&error);
-            tracing::error!(error, "failed to remove unused files");
-        }
+        let removed = run_blocking(move || snapshot_writer.purge()).await;
+        let is_clean = removed.is_ok();
+        log_failed_cleanup(removed);
+        is_clean
     }
 
-    /// Makes a snapshot, and then removes the entries and files that it replaces. Its requests ignore the limits of
+    /// Makes a snapshot, and then removes the entries that it replaces. Its requests ignore the limits of
     /// the queues, because the log must also be shortened while clients keep these full.
     async fn make(&self) -> Result<(), Fatal> {
         let (reply, state) = oneshot::channel();
@@ -229,7 +246,6 @@ impl SnapshotTask {
         self.wal.try_send(request).map_err(Fatal::ended("wal"))?;
         recorded.await.map_err(Fatal::ended("wal"))?;
         self.snapshot_writer.finish(saved);
-        self.purge().await;
         Ok(())
     }
 }

@@ -10,7 +10,7 @@
 use crate::Fatal;
 use crate::queues::inputs::{ApplyRequest, Replacing, StoreRequest};
 use crate::queues::wakeup::{WakingSender, receive_unless};
-use crate::shared::Shared;
+use crate::shared::{Phase, Shared};
 use crate::sync::{Parker, Receiver, bounded};
 use backend::{Compactor, Flusher, Step};
 use crossbeam_channel::RecvTimeoutError;
@@ -234,7 +234,12 @@ pub(crate) fn run(
         // If the apply stage found the channel full, it sent no notification for its records. The fence ensures that
         // this step finds them.
         fence(Ordering::SeqCst);
+        let is_last_step = stage.shared.raft.is_in(Phase::LogDeleted);
         stage.write()?;
+        if is_last_step {
+            // An operator can put other data at the same path.
+            return stage.sync().map(drop);
+        }
         match request {
             Ok(StoreRequest::Sync(reply)) => {
                 // The receiver may have been dropped.

@@ -56,8 +56,10 @@ pub(crate) fn start(
         apply::run(&apply, &applies, &apply_requests, &apply_nudges, &apply_parker)
     });
     let StageReceivers { store_requests, store_nudges, store_parker, .. } = receivers;
-    let store_thread = reporter
-        .thread("store", move || store::run(store, &store_requests, &store_nudges, &store_parker));
+    let log_file = Arc::clone(&reporter.shared.life.log_file);
+    let store_thread = reporter.thread("store", move || {
+        log_file.unless_deleted(store::run(store, &store_requests, &store_nudges, &store_parker))
+    });
     [wal_thread, apply_thread, store_thread]
 }
 

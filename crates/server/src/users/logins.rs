@@ -21,8 +21,11 @@ impl Server {
     /// [`api::Error::AuthNotEnabled`], `AuthFailed`, `NoPasswordUser`, `TooManyRequests`, and the
     /// errors of [`Server::propose`].
     pub async fn log_in(&self, name: &str, password: String) -> Result<String, Error> {
-        self.linearizable().await?;
         let password: Arc<str> = password.into();
+        if self.may_have_last_copy() {
+            return self.log_in_locally(name, &password).await;
+        }
+        self.linearizable().await?;
         loop {
             let auth = self.auth();
             let revision = auth.revision();
@@ -47,6 +50,17 @@ impl Server {
                 return Ok(token);
             }
         }
+    }
+
+    /// Returns a token with which an operator can save a backup without a log. No other member accepts it, because the
+    /// password may have changed there.
+    async fn log_in_locally(&self, name: &str, password: &Arc<str>) -> Result<String, Error> {
+        self.check_password(self.auth(), name, password).await?;
+        let letters =
+            tokens::random_letters().map_err(|error| Error::Other(go::error_text(&error)))?;
+        let token = letters + super::LOCAL_TOKEN_SUFFIX;
+        self.shared.users.tokens.assign(&token, name, self.shared.now());
+        Ok(token)
     }
 
     /// Issues a token through the log, so that every member knows it.

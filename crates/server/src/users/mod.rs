@@ -20,6 +20,9 @@ pub(crate) use root_password::RootPassword;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+/// The end of a token that was issued without the log. No entry has this index.
+const LOCAL_TOKEN_SUFFIX: &str = ".0";
+
 /// The credentials of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
@@ -200,7 +203,9 @@ pub(crate) fn identify_now(
         let revision = if username.is_some() { shared.auth().revision() } else { 0 };
         return Some(Ok(Identity { username, revision, auth_was_enabled: true }));
     };
-    let user_and_revision = match &shared.config.auth_token {
+    let is_local = token.ends_with(LOCAL_TOKEN_SUFFIX);
+    let kind = if is_local { &AuthToken::Simple } else { &shared.config.auth_token };
+    let user_and_revision = match kind {
         AuthToken::Simple => {
             // Read the revision before looking up the token. If users or roles change between the two steps,
             // later checks notice the outdated revision.

@@ -28,6 +28,7 @@ pub(super) struct Disk {
     pub(super) fault: Fault,
     /// Whether the file system supports locks. If not, all attempts to lock a file fail.
     pub(super) supports_locks: bool,
+    pub(super) removals_fail: bool,
     /// Whether operations that need more space fail.
     pub(super) full: bool,
     /// The number of next reads that fail.

@@ -3,7 +3,7 @@
 use super::{LOG_REMAINS_BYTES, Options, Wal, reserve};
 use crate::record::Encoder;
 use crate::repair::keep_copy;
-use crate::replay::Replay;
+use crate::replay::{Replay, Spill};
 use crate::scan::Scan;
 use crate::segment::{self, Segment};
 use crate::{Contents, Error, Result};
@@ -38,10 +38,21 @@ impl Locked {
     /// # Errors
     /// The same as [`Wal::open`], except [`Error::Locked`].
     pub fn read(self, options: Options, applied: u64) -> Result<(Wal, Contents, u64)> {
+        self.read_and_spill(options, applied, &mut |_| false)
+    }
+
+    /// Like [`Locked::read`]. Entries after `applied` can lose their data too, once `spill` has taken them over.
+    #[doc(hidden)]
+    pub fn read_and_spill(
+        self,
+        options: Options,
+        applied: u64,
+        spill: &mut Spill<'_>,
+    ) -> Result<(Wal, Contents, u64)> {
         let Self { fs, dir, start, segments, synced } = self;
         let mut scan = Scan::new(segment::sources(&dir, &segments))?;
         let mut replay = Replay::new(&start).applied(applied);
-        let read = replay.read(&mut scan);
+        let read = replay.read_and_spill(&mut scan, spill);
         let tail = &segments[segments.len() - 1];
         let is_cut = match &read {
             Ok(()) => has_trailing_data(&*tail.file, scan.offset())?,

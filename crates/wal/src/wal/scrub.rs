@@ -8,6 +8,7 @@ use crate::segment::{self, Name};
 use crate::{Error, Result};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use vfs::{File, Fs};
 
 /// The end of the written records. The bytes before it do not change while the log is open.
@@ -31,6 +32,13 @@ pub struct WrittenSegment {
 }
 
 impl Wal {
+    /// Returns the file to which the log appends.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn current_file(&self) -> Weak<dyn File> {
+        Arc::downgrade(&self.tail().file)
+    }
+
     /// Returns the end of the written records. The log must not have failed.
     #[doc(hidden)]
     #[must_use]

@@ -21,7 +21,7 @@ async fn health(member: &Server, service: &str) -> ServingStatus {
     HealthClient::new(member.channel()).check(request).await.expect("it runs").into_inner().status()
 }
 
-async fn wait_for_readiness(member: &Server, status: ServingStatus) {
+pub(crate) async fn wait_for_readiness(member: &Server, status: ServingStatus) {
     let deadline = Instant::now() + TIMEOUT;
     while health(member, "readiness").await != status {
         assert!(Instant::now() < deadline, "{}", member.log());
@@ -122,7 +122,7 @@ async fn a_member_that_gets_no_entries_keeps_renewals_until_they_fail() {
 }
 
 /// Returns a URL that passes connections to the members in turn, and the number of these connections.
-async fn balancer(cluster: &Cluster, first: usize) -> (String, Arc<AtomicUsize>) {
+pub(crate) async fn balancer(cluster: &Cluster, first: usize) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let (url, count) = (
         format!("http://{}", listener.local_addr().expect("it is bound")),

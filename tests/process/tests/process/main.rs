@@ -45,6 +45,7 @@ mod released;
 mod restore;
 mod root_password;
 mod salvage;
+mod service;
 mod settings;
 mod stopping;
 mod terminal;

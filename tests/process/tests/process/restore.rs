@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 /// Runs a command line in the server's folder, and returns its standard error.
-fn run(server: &Server, line: &str) -> String {
+pub(crate) fn run(server: &Server, line: &str) -> String {
     let (name, args) = line.split_once(' ').expect("the line has arguments");
     let mut command = Command::new(subject().path);
     command.arg0(name).args(args.split(' ')).current_dir(server.folder());

@@ -22,6 +22,7 @@ use testkit::Logs;
 use tracing::Level;
 use vfs::{Fs, MemFs, OpenMode};
 
+mod after_a_fault;
 mod copied_database;
 mod removed_members;
 mod returned_log;

@@ -119,7 +119,9 @@ impl FastElection {
     /// Handles the report that the peer port of a member is closed.
     pub(super) fn peer_exited(&mut self, raw: &mut Node, id: u64) {
         let basic = raw.basic_status();
-        if basic.soft_state.lead == id
+        // Without pre-votes, a wrong report would end the term of a working leader.
+        if raw.has_pre_vote()
+            && basic.soft_state.lead == id
             && id != self.id
             && basic.hard_state.term() != self.false_alarm_term
         {

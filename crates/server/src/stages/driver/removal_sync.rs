@@ -29,7 +29,7 @@ pub(super) struct RemovalSync {
 }
 
 impl RemovalSync {
-    /// `entries` is the log at the start. Its commit index may be unsynced if the previous process was killed.
+    /// `entries` has the changes in the log at the start. Its commit index may be unsynced if the previous process was killed.
     pub(super) fn new(entries: &[Entry], applied: u64) -> Self {
         let mut removals = Self::default();
         removals.add_entries(&entries[entries.partition_point(|entry| entry.index() <= applied)..]);

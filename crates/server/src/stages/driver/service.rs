@@ -1,7 +1,9 @@
 //! Notices that this member cannot serve its clients, although it runs.
 
 use super::hints::LeaderHint;
-use crate::queues::driver::RaftState;
+use crate::queues::driver::{Node, RaftState};
+use raftpb::{Message, MessageType};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A member is cut off after this many election timeouts. A lower limit would move clients in an ordinary election.
@@ -19,6 +21,10 @@ pub(super) struct Service {
     applied_at: u64,
     /// The ticks of the first and the last heartbeat in a row whose leader served.
     leader_served: Option<(u64, u64)>,
+    /// The members that have recently had no leader or a closed peer port, each with the tick of the last sign.
+    leaderless: BTreeMap<u64, u64>,
+    /// Whether the remaining voters are no majority. Silent ones may serve.
+    pub knows_no_majority: bool,
     /// No entry was applied since this time, although some wait.
     pub entries_wait_since: Option<Duration>,
 }
@@ -41,6 +47,33 @@ impl Service {
         self.committed = self.committed.max(hint.map_or(0, |hint| hint.committed));
         let first = self.leader_served.map_or(tick, |(first, _)| first);
         self.leader_served = hint.filter(|hint| hint.serves).map(|_| (first, tick));
+    }
+
+    pub(super) fn found_leaderless(&mut self, member: u64, tick: u64) {
+        self.leaderless.insert(member, tick);
+    }
+
+    /// A member takes part in elections only while it has no leader. This also holds for members of etcd.
+    pub(super) fn message_received(&mut self, message: &Message, tick: u64) {
+        use MessageType::{MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
+        if matches!(message.r#type(), MsgPreVote | MsgPreVoteResp | MsgVote | MsgVoteResp)
+            && !message.reject()
+        {
+            self.found_leaderless(message.from(), tick);
+        }
+    }
+
+    /// Signs outlast an election, so that a member keeps its clients while it catches up with the new leader.
+    pub(super) fn count_leaderless(&mut self, raw: &Node, tick: u64) {
+        let basic = raw.basic_status();
+        if basic.soft_state.lead == raft::NONE {
+            self.found_leaderless(basic.id, tick);
+        }
+        self.leaderless.retain(|_, found_at| tick <= *found_at + self.limit);
+        self.knows_no_majority = !self.leaderless.is_empty() && !self.is_behind() && {
+            let voters = raw.status().config.voters.ids();
+            voters.iter().filter(|id| !self.leaderless.contains_key(id)).count() <= voters.len() / 2
+        };
     }
 
     pub(super) fn applied_entries(&mut self, tick: u64) {

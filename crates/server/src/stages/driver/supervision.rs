@@ -18,6 +18,7 @@ impl Driver {
         out.to_peers.extend(self.ack_coalescing.tick(self.backlog.is_full));
         self.check_leadership(out);
         self.service.tick(self.ticks, state, self.applied);
+        self.service.count_leaderless(&self.raw, self.ticks);
         self.appends.flush_commit();
         self.drop_expired(out);
         if let Some(context) = self.read_index.tick(self.now) {

@@ -80,3 +80,33 @@ fn a_member_that_finds_a_leader_again_stays_cut_off_while_it_lacks_entries() {
         assert_eq!(driver.raft_state().is_cut_off, is_cut_off, "{committed}");
     }
 }
+
+#[test]
+fn only_refusals_and_elections_show_that_no_majority_serves() {
+    let from_second = |kind: MessageType, reject| {
+        let message = Message {
+            r#type: Some(kind.into()),
+            from: Some(2),
+            reject: Some(reject),
+            ..<_>::default()
+        };
+        Input::Step(Box::new(Message { term: Some(1), ..message }))
+    };
+    let knows_after = |inputs: &dyn Fn() -> Vec<Input>| {
+        let mut driver = follower_of_third();
+        for input in (0..50).flat_map(|_| inputs().into_iter().chain([Input::Tick])) {
+            settle(&mut driver, input);
+        }
+        let state = driver.raft_state();
+        assert!(state.is_cut_off);
+        (0..50).for_each(|_| drop(settle(&mut driver, Input::Tick)));
+        assert!(!driver.raft_state().knows_no_majority, "old signs prove nothing");
+        state.knows_no_majority
+    };
+    assert!(!knows_after(&Vec::new));
+    assert!(knows_after(&|| vec![Input::PeerExited(2)]));
+    assert!(knows_after(&|| vec![from_second(MessageType::MsgPreVote, false)]));
+    assert!(!knows_after(&|| vec![from_second(MessageType::MsgPreVoteResp, true)]));
+    // This member applies nothing, but it forms a majority with its leader.
+    assert!(!knows_after(&|| vec![Input::PeerExited(2), heartbeat_with_hint(true, 9)]));
+}

@@ -1,0 +1,76 @@
+//! The reaction of a running member to the deletion of its log.
+//!
+//! Writes to the open file still succeed, but the next start would lack them. So the member stops acknowledging, leading and
+//! voting. It does not exit, because its open files may be the last copy of the data.
+
+use super::running::confirms_quorum;
+use crate::damage::finding::{Cause, Finding, Part, Wait};
+use crate::peer_messages::join_all_small::join_all_small;
+use crate::queues::driver::Input;
+use crate::shared::Phase;
+use crate::{RepairMode, Server};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// The same command may have deleted the logs of the peers. Members of etcd exit up to 30 s later.
+const PEERS_NOTICE_TIME: Duration = Duration::from_secs(45);
+
+pub(super) async fn run(server: Server) {
+    while !is_deleted(&server).await {
+        sleep(CHECK_PERIOD).await;
+    }
+    withdraw(&server).await;
+    let found_at = Instant::now();
+    let config = server.config();
+    let can_rejoin = config.auto_join && config.repair == RepairMode::All;
+    loop {
+        let cluster = server.cluster();
+        let others = cluster.voters().filter(|voter| voter.id != server.id());
+        let confirmed = join_all_small(others.map(|voter| confirms_quorum(&server, voter))).await;
+        let has_quorum = confirmed.contains(&true);
+        server.shared.raft.may_have_last_copy.store(!has_quorum, Ordering::Release);
+        if !has_quorum {
+            server.repairs().waits(Wait::LastCopy);
+        } else if !can_rejoin {
+            server.repairs().waits(Wait::Replacement);
+        } else if found_at.elapsed() > PEERS_NOTICE_TIME {
+            return server.repairs().request_restart();
+        }
+        sleep(CHECK_PERIOD).await;
+    }
+}
+
+async fn is_deleted(server: &Server) -> bool {
+    let shared = Arc::clone(&server.shared);
+    let check = spawn_blocking(move || {
+        // A stop must wait for the check, whose handle keeps the log locked.
+        let is_deleted =
+            shared.history.while_open(|| shared.life.log_file.is_deleted()) == Some(true);
+        if is_deleted {
+            // An operator can put other data at the same path.
+            shared.history.close();
+        }
+        is_deleted
+    });
+    check.await.unwrap_or_default()
+}
+
+async fn withdraw(server: &Server) {
+    let shared = &server.shared;
+    let text = format!(
+        "the log in {} was deleted, so this member accepts no writes and does not vote",
+        shared.dirs.wal.display()
+    );
+    shared.repairs.report(Finding::new(Part::Promises, Cause::Missing, text));
+    server.transfer_leadership_before_stop().await;
+    // This comes first, so that the last step of the store has all acknowledged writes.
+    shared.waiters.close(shared.now());
+    shared.raft.enter(Phase::LogDeleted);
+    // Wakes an idle driver. One with a full queue is awake.
+    let _ = server.send_to_driver(Input::Tick);
+}
