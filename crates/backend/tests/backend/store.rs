@@ -226,38 +226,29 @@ fn a_compaction_is_repeated_if_its_file_cannot_be_written() {
 
 #[test]
 fn old_files_that_a_compaction_cannot_remove_are_removed_at_the_next_start() {
-    for nth in 1..100 {
-        let fs = MemFs::new();
-        let mut store = StoreWithModel::new(reopen(&fs).unwrap());
-        let mut random = Rng::new(5);
-        while store.opened.reader.usage().files < 6 {
-            store.commit(&mut random);
-            store.flush();
-        }
-        store.compact();
-        fs.fail_nth(nth);
-        let result = loop {
-            match store.opened.compactor.step(&&store.model, 100) {
-                Ok(Step::Working) => {}
-                result => break result,
-            }
-        };
-        if !matches!(&result, Err(Error::Disk(error)) if error.operation == Operation::Remove) {
-            continue;
-        }
-        // Readers already use the new file.
-        store.check_open();
-        let StoreWithModel { opened, model, .. } = store;
-        drop(opened);
+    let fs = MemFs::new();
+    let mut store = StoreWithModel::new(reopen(&fs).unwrap());
+    let mut random = Rng::new(5);
+    while store.opened.reader.usage().files < 6 {
+        store.commit(&mut random);
+        store.flush();
+    }
+    store.compact();
+    fs.set_removals_fail(true);
+    while store.opened.compactor.step(&&store.model, 100).unwrap() == Step::Working {}
+    // Readers already use the new file.
+    store.check_open();
+    let StoreWithModel { opened, model, .. } = store;
+    drop(opened);
+    for removals_fail in [true, false] {
+        fs.set_removals_fail(removals_fail);
         let mut again = reopen(&fs).unwrap();
         let found = read_all(&mut again).unwrap();
         assert_eq!(matches_model(&model, &found), Some(model.states.len() - 1));
         let names = fs.read_dir(Path::new(DIR)).unwrap();
         let files = names.iter().filter(|name| name.ends_with(".seg")).count();
-        assert_eq!(files as u64, again.reader.usage().files);
-        return;
+        assert_eq!(files as u64 > again.reader.usage().files, removals_fail);
     }
-    panic!("no removal failed");
 }
 
 #[test]

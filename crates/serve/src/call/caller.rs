@@ -154,7 +154,7 @@ impl Caller {
     /// Returns the error that ends a call without an end of its own, such as a watch, when the client should move to
     /// another member: this member is about to stop, or the call requires a leader and there has been none for three
     /// election timeouts (etcd `v3rpc/interceptor.go: monitorLeader`), or this member has fallen behind it.
-    pub(crate) fn interrupted(&self, server: &Server) -> BoxFuture<'static, api::Error> {
+    pub(crate) fn interrupted(&self, server: &Server) -> BoxFuture<'static, Status> {
         let (server, connection) = (server.clone(), Arc::clone(&self.connection));
         let Self { needs_leader, moves_renewals, .. } = *self;
         Box::pin(async move {
@@ -171,24 +171,24 @@ impl Caller {
             };
             tokio::select! {
                 // After `NoLeader`, the Go client would give up the leases that require a leader.
-                () = cut_off, if moves_renewals => api::Error::TimeoutDueToConnectionLost,
-                () = connection.draining() => api::Error::Stopped,
-                () = server.stopping() => api::Error::Stopped,
-                () = server.log_deleted() => api::Error::Stopped,
-                () = server.fell_behind(), if needs_leader && !moves_renewals => api::Error::NoLeader,
-                () = server.leader_lost(), if needs_leader => api::Error::NoLeader,
+                () = cut_off, if moves_renewals => sending_on::stream_redirect(),
+                () = connection.draining() => api::Error::Stopped.into(),
+                () = server.stopping() => api::Error::Stopped.into(),
+                () = server.log_deleted() => api::Error::Stopped.into(),
+                () = server.fell_behind(), if needs_leader && !moves_renewals => api::Error::NoLeader.into(),
+                () = server.leader_lost(), if needs_leader => api::Error::NoLeader.into(),
             }
         })
     }
 
     /// Waits until this member is cut off and an election timeout has passed. The error makes the client try another member.
     /// Call it only while a renewal waits, because the next member may not serve at all.
-    pub(crate) async fn renewal_overdue(&self, server: &Server) -> api::Error {
+    pub(crate) async fn renewal_overdue(&self, server: &Server) -> Status {
         let due = tokio::time::Instant::now() + server.config().election_timeout();
         server.cut_off().await;
         tokio::time::sleep_until(due).await;
         self.connection.sent_on.notify_one();
-        api::Error::TimeoutDueToConnectionLost
+        sending_on::stream_redirect()
     }
 
     /// Records in the audit log that a watcher was created, or was rejected with `error`.

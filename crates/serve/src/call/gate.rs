@@ -53,6 +53,8 @@ pub(crate) struct CallRecord {
     lacks_leader: bool,
     /// Set if the member cannot serve the call now, and its client would try another member.
     repeating_client: Option<RepeatingClient>,
+    /// The call is a watch, which would send the writes that this member has missed as new events.
+    awaits_catch_up: bool,
     version: VersionId,
     /// Set while the metrics count the call as running.
     started: Option<StartedCall>,
@@ -85,11 +87,14 @@ impl Gate {
             caller: self.caller_of(method, metadata),
             lacks_leader: needs_leader && !self.resources.server().has_leader(),
             repeating_client: None,
+            awaits_catch_up: false,
             version: VersionId::UNKNOWN,
             started: None,
             span: None,
         };
         if !self.resources.server().can_serve() {
+            record.awaits_catch_up =
+                method == Method::Watch && self.resources.server().is_outdated();
             record.repeating_client =
                 metadata.repeating_client().filter(|client| self.may_redirect(&record, *client));
         }
@@ -219,7 +224,7 @@ impl CallRecord {
 
     /// Returns true if the call may have to wait before it enters, which only an [`OpenCall`] can do.
     pub(crate) fn must_wait(&self) -> bool {
-        self.lacks_leader || self.repeating_client.is_some()
+        self.lacks_leader || self.repeating_client.is_some() || self.awaits_catch_up
     }
 }
 
@@ -261,16 +266,22 @@ impl OpenCall {
                     let pause = self.gate.resources.sending_on.pause(client, request.key());
                     client.wait_for_service(server, connection, pause).await?;
                 } else {
-                    // Clients open a stream again only after `Unavailable`, and do not count these attempts.
+                    // Clients do not count the attempts of a stream.
                     let served =
                         client.wait_for_service(server, connection, sending_on::PAUSE).await;
-                    served.map_err(|_| api::Error::TimeoutDueToConnectionLost)?;
+                    served.map_err(|_| sending_on::stream_redirect())?;
                 }
             }
         }
         if self.record.lacks_leader {
             server.wait_for_election().await;
             self.record.lacks_leader = !server.has_leader();
+        }
+        if self.record.awaits_catch_up && !self.record.lacks_leader && !server.is_learner() {
+            tokio::select! {
+                () = server.serving() => {}
+                status = self.gate.caller(&self.record).interrupted(server) => return Err(status),
+            }
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);

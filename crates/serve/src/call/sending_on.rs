@@ -160,6 +160,12 @@ impl RepeatingClient {
     }
 }
 
+/// Returns the status after which clients open a stream at their next endpoint. Compat: after any error text that the Go client
+/// knows, its `KeepAliveOnce` would fail instead.
+pub(crate) fn stream_redirect() -> Status {
+    Status::new(Code::Unavailable, "the member is cut off from its cluster")
+}
+
 /// Returns true for the methods that wait for a leader, unless their request is serializable.
 pub(crate) fn needs_leader(method: Method, server: &Server) -> bool {
     match method {

@@ -94,9 +94,9 @@ impl<M: StreamMethod, S: ResponseSink> Session<M, S> {
             Monitor::spawn(async move {
                 let error = tokio::select! {
                     error = interrupted => error,
-                    error = method.run() => error,
+                    error = method.run() => error.into(),
                 };
-                sink.end(error.into());
+                sink.end(error);
             })
         };
         Self { method, sink, queue: None, has_failed: false, monitor: Some(monitor) }

@@ -69,5 +69,5 @@ pub(crate) async fn watch(
     // The stream ends when the member stops.
     let interrupted = call.caller().interrupted(call.server()).shared();
     let responses = stream::iter([first]).chain(changes.take_until(interrupted.clone())).map(Ok);
-    Ok(responses.chain(stream::once(async { Err(interrupted.await.into()) })).boxed())
+    Ok(responses.chain(stream::once(async { Err(interrupted.await) })).boxed())
 }

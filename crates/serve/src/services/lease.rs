@@ -252,7 +252,7 @@ impl StreamMethod for KeepAlive {
         tokio::select! {
             biased;
             result = renew_all(server, caller, &ids, respond) => result,
-            error = caller.renewal_overdue(server), if caller.moves_renewals => Err(error.into()),
+            error = caller.renewal_overdue(server), if caller.moves_renewals => Err(error),
         }
     }
 

@@ -332,7 +332,7 @@ mod tests {
         let (store, wal) = (task_channels.store, task_channels.wal);
         let logs = Logs::record("quorate_server");
         SnapshotTask { snapshot_writer, store, wal }.purge().await;
-        let lines = logs.take(Level::ERROR);
+        let lines = logs.take(Level::WARN);
         assert!(
             matches!(&lines[..], [line] if line.starts_with("failed to remove unused files")),
             "{lines:?}"

@@ -118,7 +118,8 @@ async fn a_member_that_gets_no_entries_keeps_renewals_until_they_fail() {
     delay_renewals(TIMEOUT);
     send();
     let error = responses.message().await.unwrap_err();
-    assert_eq!(error.message(), api::Error::TimeoutDueToConnectionLost.to_string());
+    assert_eq!(error.code(), tonic::Code::Unavailable);
+    assert!(error.message().contains("cut off"), "{error}");
 }
 
 /// Returns a URL that passes connections to the members in turn, and the number of these connections.

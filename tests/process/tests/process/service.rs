@@ -8,7 +8,7 @@ use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use api::healthpb::health_check_response::ServingStatus;
-use client::Config;
+use client::{Config, Kv as _};
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -103,7 +103,17 @@ async fn a_member_that_has_not_caught_up_redirects_clients_and_marks_its_data() 
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
+    let mut plain = WatchClient::new(cluster.members[alone].channel());
+    let create = WatchCreateRequest { start_revision: 0, ..create };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut created = std::pin::pin!(async {
+        plain.watch(futures_util::stream::iter([create])).await?.into_inner().message().await
+    });
+    timeout(Duration::from_secs(1), &mut created).await.unwrap_err();
+
     cluster.clear_faults();
+    let created = timeout(TIMEOUT, created).await.unwrap().unwrap().unwrap();
+    assert_eq!(created.header.unwrap().revision, current.revision);
     wait_for_readiness(&cluster.members[alone], ServingStatus::Serving).await;
     let new = only.get("key").serializable().await.unwrap();
     assert_eq!(new.kvs[0].value, "new");

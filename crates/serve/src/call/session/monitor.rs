@@ -61,7 +61,7 @@ impl<S: ResponseSink> SharedMonitor<S> {
         let (interrupted, monitored) =
             (call.caller().interrupted(call.server()), Arc::clone(&streams));
         let monitor = Monitor::spawn(async move {
-            let status = grpc::Status::from(interrupted.await);
+            let status = interrupted.await;
             let open = monitored.lock().take().unwrap_or_default();
             open.values().for_each(|sink| sink.end(status.clone()));
         });
