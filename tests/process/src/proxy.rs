@@ -9,8 +9,10 @@
 //! time, also for open connections. A black hole delays data and does not lose it: the data is forwarded when the fault
 //! ends, like TCP retransmissions.
 //!
-//! To recognize requests and responses, the proxy assumes that each of them starts at the start of a read.
+//! To recognize requests and responses, the proxy assumes that each of them starts at the start of a read, which
+//! contains its whole head.
 
+use crate::relay::{Chunk, Direction, Pipe, Policy, Relay};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -18,11 +20,8 @@ use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 
 /// A fault of a connection. "Inbound" is the direction from the client of the connection to the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,23 +76,18 @@ type RequestGroup = (Option<u64>, RequestKind, u16);
 /// The proxy. All connections are closed when it is dropped.
 #[derive(Debug)]
 pub struct Proxy {
-    address: SocketAddr,
+    relay: Relay,
     shared: Arc<Shared>,
-    accepting: JoinHandle<()>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     target: Mutex<String>,
     rules: watch::Sender<Vec<Rule>>,
     connections: Mutex<Vec<Weak<Connection>>>,
     requests: Mutex<BTreeMap<RequestGroup, u64>>,
     interrupted_requests: AtomicU64,
-    accepted_connections: AtomicU64,
 }
-
-/// The size of a read.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// The maximum size of the first request's head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -104,39 +98,23 @@ impl Proxy {
     /// # Panics
     /// If no port is free.
     pub async fn start(target: &str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("a bound socket has an address");
-        let shared = Arc::new(Shared {
-            target: Mutex::new(target.to_owned()),
-            rules: watch::Sender::new(Vec::new()),
-            connections: Mutex::default(),
-            requests: Mutex::default(),
-            interrupted_requests: AtomicU64::new(0),
-            accepted_connections: AtomicU64::new(0),
-        });
-        let accepting = tokio::spawn(accept(listener, shared.clone()));
-        Self { address, shared, accepting }
-    }
-
-    /// Like [`Proxy::start`], for callers that are not asynchronous.
-    ///
-    /// # Panics
-    /// As [`Proxy::start`].
-    #[must_use]
-    pub fn start_on(runtime: &Handle, target: &str) -> Self {
-        runtime.block_on(Self::start(target))
+        let shared =
+            Arc::new(Shared { target: Mutex::new(target.to_owned()), ..Shared::default() });
+        let state = Arc::clone(&shared);
+        let relay = Relay::start(move |client, _| Connection::new(&state).forward(client)).await;
+        Self { relay, shared }
     }
 
     /// Returns the URL of the proxy.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("http://{}", self.address())
     }
 
     /// Returns the address of the proxy.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.relay.address()
     }
 
     /// Forwards new connections to another target.
@@ -187,33 +165,7 @@ impl Proxy {
     /// Returns the number of accepted connections.
     #[must_use]
     pub fn accepted_connections(&self) -> u64 {
-        self.shared.accepted_connections.load(Ordering::Relaxed)
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
-async fn accept(listener: TcpListener, shared: Arc<Shared>) {
-    let mut forwarding = JoinSet::new();
-    // If accepting fails, the proxy stops, and the test fails.
-    while let Ok((client, _)) = listener.accept().await {
-        while forwarding.try_join_next().is_some() {}
-        shared.accepted_connections.fetch_add(1, Ordering::Relaxed);
-        let connection = Arc::new(Connection {
-            shared: shared.clone(),
-            sockets: Mutex::new(Some(Vec::new())),
-            from: Mutex::default(),
-            last_request: Mutex::default(),
-        });
-        let mut connections = lock(&shared.connections);
-        connections.retain(|connection| connection.strong_count() > 0);
-        connections.push(Arc::downgrade(&connection));
-        drop(connections);
-        forwarding.spawn(async move { connection.forward(client).await });
+        self.relay.accepted_connections()
     }
 }
 
@@ -237,47 +189,65 @@ struct Request {
     bytes: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
-    ToTarget,
-    ToClient,
+/// Applies the rules to one direction of a connection.
+struct RulePolicy {
+    connection: Arc<Connection>,
+    direction: Direction,
+}
+
+impl Policy for RulePolicy {
+    async fn apply(&mut self, chunk: &mut Chunk) {
+        if chunk.is_last {
+            return;
+        }
+        if self.direction == Direction::ToServer {
+            self.connection.track_request(&chunk.bytes);
+        }
+        if !self.connection.wait_until_allowed(self.direction, chunk.bytes.len()).await {
+            chunk.bytes.clear();
+            chunk.is_last = true;
+        } else if self.direction == Direction::ToClient {
+            // Count the response before the client can react to it.
+            self.connection.count_response(&chunk.bytes);
+        }
+    }
 }
 
 impl Connection {
+    /// Adds a connection to the proxy's list.
+    fn new(shared: &Arc<Shared>) -> Arc<Self> {
+        let connection = Arc::new(Self {
+            shared: Arc::clone(shared),
+            sockets: Mutex::new(Some(Vec::new())),
+            from: Mutex::default(),
+            last_request: Mutex::default(),
+        });
+        let mut connections = lock(&shared.connections);
+        connections.retain(|connection| connection.strong_count() > 0);
+        connections.push(Arc::downgrade(&connection));
+        connection
+    }
+
     /// Forwards data until one side closes the connection or a fault does.
-    async fn forward(&self, mut client: TcpStream) -> Option<()> {
+    async fn forward(self: Arc<Self>, client: TcpStream) -> Option<()> {
         self.add_socket(&client).ok()?;
         // `Proxy::set_rules` closes only the connections in the list. It may have set these rules before this
         // connection was added.
         if self.fault(&self.shared.rules.borrow()) == Some(Fault::Cut) {
             return None;
         }
-        let head = read_head(&mut client).await?;
-        self.track_request(&head);
+        let mut head = vec![0; HEAD_BYTES_MAX];
+        let length = client.peek(&mut head).await.ok()?;
+        self.track_request(&head[..length]);
         let target = lock(&self.shared.target).clone();
         if self.fault(&self.shared.rules.borrow()) == Some(Fault::Cut) {
             return None;
         }
-        let mut server = TcpStream::connect(target).await.ok()?;
-        self.add_socket(&server).ok()?;
-        // Avoid delays by the kernel, so that only the injected ones remain.
-        client.set_nodelay(true).ok()?;
-        server.set_nodelay(true).ok()?;
-        let (mut from_client, mut to_client) = client.split();
-        let (mut from_server, mut to_server) = server.split();
-        let inbound = async {
-            if self.wait_until_allowed(Direction::ToTarget, head.len()).await
-                && to_server.write_all(&head).await.is_ok()
-            {
-                self.copy(Direction::ToTarget, &mut from_client, &mut to_server).await;
-            }
-        };
-        let outbound = self.copy(Direction::ToClient, &mut from_server, &mut to_client);
-        // If one side closes its direction, close the whole connection, as usual for HTTP/1.1 between members.
-        tokio::select! {
-            () = inbound => {}
-            () = outbound => {}
-        }
+        let mut pipes = Pipe::connect(client, target).await.ok()?;
+        self.add_socket(pipes[0].receiver()).ok()?;
+        let policies = Direction::BOTH
+            .map(|direction| RulePolicy { connection: Arc::clone(&self), direction });
+        Pipe::carry_both(&mut pipes, policies).await;
         None
     }
 
@@ -324,7 +294,7 @@ impl Connection {
                 }
                 Some(Fault::Cut) => return false,
                 Some(Fault::CutAfter(bytes_max)) => {
-                    let is_too_long = direction == Direction::ToTarget
+                    let is_too_long = direction == Direction::ToServer
                         && lock(&self.last_request)
                             .is_some_and(|request| request.bytes > bytes_max);
                     let interrupted = &self.shared.interrupted_requests;
@@ -333,7 +303,7 @@ impl Connection {
                 }
                 Some(Fault::BlackHole) => true,
                 Some(Fault::DropLargePackets) => bytes > 1400,
-                Some(Fault::BlockInbound) => direction == Direction::ToTarget,
+                Some(Fault::BlockInbound) => direction == Direction::ToServer,
                 Some(Fault::BlockOutbound) => direction == Direction::ToClient,
             };
             if !is_blocked {
@@ -341,35 +311,6 @@ impl Connection {
             }
             if rules.changed().await.is_err() {
                 return false;
-            }
-        }
-    }
-
-    /// Forwards data in one direction until a side closes the connection or a fault does.
-    async fn copy(
-        &self,
-        direction: Direction,
-        from: &mut (impl AsyncRead + Unpin),
-        to: &mut (impl AsyncWrite + Unpin),
-    ) {
-        let mut buffer = vec![0; BUFFER_BYTES];
-        loop {
-            let read = match from.read(&mut buffer).await {
-                Ok(0) | Err(_) => return,
-                Ok(read) => read,
-            };
-            if direction == Direction::ToTarget {
-                self.track_request(&buffer[..read]);
-            }
-            if !self.wait_until_allowed(direction, read).await {
-                return;
-            }
-            // Count the response before the client can react to it.
-            if direction == Direction::ToClient {
-                self.count_response(&buffer[..read]);
-            }
-            if to.write_all(&buffer[..read]).await.is_err() {
-                return;
             }
         }
     }
@@ -399,17 +340,6 @@ impl Connection {
             *lock(&self.shared.requests).entry(group).or_default() += 1;
         }
     }
-}
-
-/// Reads the head of the first request, and the data received with it.
-async fn read_head(client: &mut TcpStream) -> Option<Vec<u8>> {
-    let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        if head.len() > HEAD_BYTES_MAX || client.read_buf(&mut head).await.ok()? == 0 {
-            return None;
-        }
-    }
-    Some(head)
 }
 
 /// Returns the kind of a request if the data is its start.

@@ -4,21 +4,19 @@
 //! the middle of a message, or stay open without any response. The faults of a connection depend on the seed, the
 //! number of earlier connections, and the number of forwarded bytes, not on the speed of the machine.
 
-use crate::Relay;
+use crate::relay::{Chunk, Direction, Pipe, Policy, Relay};
 use std::net::SocketAddr;
 use std::time::Duration;
 use testkit::Rng;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 /// The proxy. All connections are closed when it is dropped.
 #[derive(Debug)]
 pub struct UnreliableProxy {
-    address: SocketAddr,
+    relay: Relay,
     is_repaired: watch::Sender<bool>,
-    accepting: JoinHandle<()>,
 }
 
 /// The faults of one connection.
@@ -36,15 +34,6 @@ struct Faults {
     /// How long the connection stays open after the proxy has stopped forwarding.
     open_after_end: Duration,
 }
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
-    ToServer,
-    ToClient,
-}
-
-/// The size of a read.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// The number of bytes after which reads are no longer split. Each piece costs a system call in every process on its
 /// way, so megabytes in tiny pieces would take minutes on a busy machine. Connections with an `end` forward less.
@@ -74,26 +63,18 @@ impl UnreliableProxy {
         server: SocketAddr,
         faults: impl Fn(u64) -> Faults + Send + 'static,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("a bound socket has an address");
         let (is_repaired, repaired) = watch::channel(false);
-        let accepting = tokio::spawn(async move {
-            let mut connections = JoinSet::new();
-            let mut accepted = 0;
-            while let Ok((client, _)) = listener.accept().await {
-                while connections.try_join_next().is_some() {}
-                accepted += 1;
-                let faults = if *repaired.borrow() { Faults::none() } else { faults(accepted) };
-                connections.spawn(forward(client, server, faults, repaired.clone()));
-            }
+        let relay = Relay::start(move |client, earlier| {
+            let faults = if *repaired.borrow() { Faults::none() } else { faults(earlier + 1) };
+            forward(client, server, faults, repaired.clone())
         });
-        Self { address, is_repaired, accepting }
+        Self { relay: relay.await, is_repaired }
     }
 
     /// Returns the host and port where the proxy listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.relay.address()
     }
 
     /// Removes all faults. Connections on which the proxy no longer forwards data are closed.
@@ -102,18 +83,12 @@ impl UnreliableProxy {
     }
 }
 
-impl Drop for UnreliableProxy {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
 impl Faults {
     fn none() -> Self {
         Self {
             seed: 0,
             delay_max: [0, 0],
-            piece_max: BUFFER_BYTES,
+            piece_max: usize::MAX,
             end: None,
             ends_after_read: false,
             open_after_end: Duration::ZERO,
@@ -129,7 +104,7 @@ impl Faults {
         Self {
             seed: rng.next_u64(),
             delay_max: [rng.pick(&[0, 0, 1, 6]), rng.pick(&[0, 1, 3, 12])],
-            piece_max: rng.pick(&[7, 60, 1000, BUFFER_BYTES, BUFFER_BYTES]),
+            piece_max: rng.pick(&[7, 60, 1000, usize::MAX, usize::MAX]),
             end: (!rng.one_in(8)).then_some(end),
             ends_after_read: rng.one_in(2),
             open_after_end: Duration::from_millis(rng.pick(&[0, 2, 10, 10, 150])),
@@ -143,12 +118,15 @@ async fn forward(
     faults: Faults,
     mut repaired: watch::Receiver<bool>,
 ) {
-    let Ok([mut sent, mut received]) = Relay::connect(client, server).await else { return };
-    let has_failed = tokio::select! {
-        failed = copy(Direction::ToServer, &mut sent, faults, &repaired) => failed,
-        failed = copy(Direction::ToClient, &mut received, faults, &repaired) => failed,
-    };
-    if has_failed {
+    let Ok(mut pipes) = Pipe::connect(client, server).await else { return };
+    let policies = Direction::BOTH.map(|direction| RandomPolicy {
+        direction,
+        faults,
+        rng: Rng::new(faults.seed ^ direction as u64),
+        forwarded: 0,
+        repaired: repaired.clone(),
+    });
+    if Pipe::carry_both(&mut pipes, policies).await {
         // The connection to the server stays open, too: the server may execute the request, and the response is lost.
         tokio::select! {
             () = sleep(faults.open_after_end) => {}
@@ -157,36 +135,34 @@ async fn forward(
     }
 }
 
-/// Forwards bytes in one direction. Returns true if a fault ended the connection.
-async fn copy(
+/// Applies the faults to one direction of a connection.
+struct RandomPolicy {
     direction: Direction,
-    relay: &mut Relay,
     faults: Faults,
-    repaired: &watch::Receiver<bool>,
-) -> bool {
-    let mut rng = Rng::new(faults.seed ^ direction as u64);
-    let mut forwarded = 0;
-    while let Some(bytes) = relay.receive(BUFFER_BYTES).await {
-        let delay = rng.below(faults.delay_max[direction as usize] + 1);
-        if delay > 0 && !*repaired.borrow() {
+    rng: Rng,
+    forwarded: usize,
+    repaired: watch::Receiver<bool>,
+}
+
+impl Policy for RandomPolicy {
+    async fn apply(&mut self, chunk: &mut Chunk) {
+        let delay = self.rng.below(self.faults.delay_max[self.direction as usize] + 1);
+        if delay > 0 && !*self.repaired.borrow() {
             sleep(Duration::from_millis(delay)).await;
         }
-        let remaining = match faults.end {
-            Some((end_direction, bytes)) if end_direction == direction && !*repaired.borrow() => {
-                bytes - forwarded
+        if let Some((direction, end)) = self.faults.end
+            && direction == self.direction
+            && self.forwarded + chunk.bytes.len() >= end
+            && !*self.repaired.borrow()
+        {
+            chunk.is_last = true;
+            if !self.faults.ends_after_read {
+                chunk.bytes.truncate(end - self.forwarded);
             }
-            _ => usize::MAX,
-        };
-        let is_end = bytes.len() >= remaining;
-        let read = if is_end && !faults.ends_after_read { remaining } else { bytes.len() };
-        let piece_max = if forwarded < SPLIT_BYTES { faults.piece_max } else { BUFFER_BYTES };
-        if !relay.send(&bytes[..read], piece_max).await {
-            return false;
         }
-        if is_end {
-            return true;
+        if self.forwarded < SPLIT_BYTES {
+            chunk.piece_bytes = self.faults.piece_max;
         }
-        forwarded += read;
+        self.forwarded += chunk.bytes.len();
     }
-    false
 }

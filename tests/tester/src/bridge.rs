@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser};
-use process::Relay;
+use process::relay::{Chunk, Pipe, Policy};
 use std::net::SocketAddr;
 use std::time::Duration;
 use testkit::Rng;
@@ -201,14 +201,14 @@ pub async fn forward(mut listener: TcpListener, target: &str, faults: &Faults) -
         let target = target.to_owned();
         // An unreachable target must not delay the next client.
         tokio::spawn(async move {
-            match Relay::connect(client, &target).await {
+            match Pipe::connect(client, &target).await {
                 Err(error) => println!(
                     "connection {number} from {from}: connecting to {target} failed: {error}"
                 ),
-                Ok(relays) => {
+                Ok(pipes) => {
                     let fault = fault.map_or("forwarded without a fault", Fault::description);
                     println!("connection {number} from {from}: {fault}");
-                    connection.forward(relays).await;
+                    connection.forward(pipes).await;
                 }
             }
         });
@@ -238,10 +238,11 @@ struct Connection {
 }
 
 impl Connection {
-    async fn forward(mut self, [mut to_server, to_client]: [Relay; 2]) {
+    async fn forward(mut self, [to_server, to_client]: [Pipe; 2]) {
         let fault = self.fault;
         let direction = |index: usize, rng: Rng, corrupts: Fault| Direction {
             delay: if fault == Some(Fault::Delay) { self.delays[index] } else { Duration::ZERO },
+            discards: fault == Some(Fault::Discard),
             corrupts: fault == Some(corrupts),
             closes: fault == Some(Fault::CloseAfterMessages),
             reorders: self.reorders,
@@ -251,8 +252,7 @@ impl Connection {
         let received = direction(1, Rng::new(self.rng.next_u64()), Fault::CorruptReceived);
         match fault {
             Some(Fault::Close) => {}
-            Some(Fault::Discard) => while to_server.receive(BUFFER_BYTES).await.is_some() {},
-            Some(Fault::OnlySend) => sent.forward(to_server).await,
+            Some(Fault::Discard | Fault::OnlySend) => sent.forward(to_server).await,
             Some(Fault::OnlyReceive) => received.forward(to_client).await,
             _ => {
                 let close_timer = async {
@@ -277,6 +277,7 @@ impl Connection {
 /// One direction of a connection.
 struct Direction {
     delay: Duration,
+    discards: bool,
     corrupts: bool,
     /// Whether the direction is closed after some messages.
     closes: bool,
@@ -285,25 +286,36 @@ struct Direction {
 }
 
 impl Direction {
-    /// Forwards data until the sender closes this direction.
-    async fn forward(mut self, mut relay: Relay) {
-        while !(self.closes && self.rng.one_in(10))
-            && let Some(mut bytes) = relay.receive(BUFFER_BYTES).await
-        {
-            if self.reorders {
-                sleep(Duration::from_millis(self.rng.below(COLLECT_MILLIS_MAX))).await;
-                relay.receive_more(&mut bytes, COLLECT_BYTES_MAX);
-            }
-            if self.corrupts {
-                let is_selected = |_: &&mut u8| self.rng.below(CORRUPTION_INTERVAL) == 0;
-                bytes.iter_mut().filter(is_selected).for_each(|byte| *byte = byte.wrapping_add(1));
-            }
-            if !self.delay.is_zero() {
-                sleep(self.delay).await;
-            }
-            if !relay.send(&bytes, if self.reorders { PIECE_BYTES } else { BUFFER_BYTES }).await {
-                return;
-            }
+    /// Forwards data until this direction ends, and then closes it.
+    async fn forward(self, mut pipe: Pipe) {
+        pipe.carry(self).await;
+    }
+}
+
+impl Policy for Direction {
+    fn chunk_bytes(&self) -> usize {
+        if self.reorders { COLLECT_BYTES_MAX } else { BUFFER_BYTES }
+    }
+
+    async fn apply(&mut self, chunk: &mut Chunk) {
+        chunk.is_last |= self.closes && self.rng.one_in(10);
+        if self.discards {
+            chunk.bytes.clear();
+        }
+        if self.reorders {
+            sleep(Duration::from_millis(self.rng.below(COLLECT_MILLIS_MAX))).await;
+            chunk.piece_bytes = PIECE_BYTES;
+        }
+        if self.corrupts {
+            let is_selected = |_: &&mut u8| self.rng.below(CORRUPTION_INTERVAL) == 0;
+            chunk
+                .bytes
+                .iter_mut()
+                .filter(is_selected)
+                .for_each(|byte| *byte = byte.wrapping_add(1));
+        }
+        if !self.delay.is_zero() {
+            sleep(self.delay).await;
         }
     }
 }

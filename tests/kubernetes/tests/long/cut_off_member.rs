@@ -1,13 +1,14 @@
 //! The controllers keep their leadership while a member reaches its clients, but not its peers.
 
-use process::{free_address, subject};
+use process::relay::{Pipe, Relay, Unchanged};
+use process::subject;
 use quorate_kubernetes::{ControlPlane, Store};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -23,27 +24,21 @@ fn has_socket(pid: u32, address: SocketAddr) -> bool {
         .any(|link| names.iter().any(|name| link.as_os_str() == &**name))
 }
 
-/// Forwards connections to a member. Once `is_cut` is set, those that `is_affected` selects by their source fall silent.
-async fn relay(
-    listener: TcpListener,
+/// Forwards a connection to a member. It falls silent once `is_cut` is set, if `is_affected` selects it by its source.
+async fn forward(
+    client: TcpStream,
     target: SocketAddr,
-    is_cut: watch::Receiver<bool>,
-    is_affected: impl Fn(SocketAddr) -> bool + Clone + Send + Sync + 'static,
-) {
-    while let Ok((mut client, source)) = listener.accept().await {
-        let Ok(mut member) = TcpStream::connect(target).await else { continue };
-        let (is_affected, mut is_cut) = (is_affected.clone(), is_cut.clone());
-        tokio::spawn(async move {
-            drop((client.set_nodelay(true), member.set_nodelay(true)));
-            let falls_silent =
-                async { is_cut.wait_for(|is_cut| *is_cut).await.is_ok() && is_affected(source) };
-            tokio::select! {
-                biased;
-                true = falls_silent => {}
-                _ = tokio::io::copy_bidirectional(&mut client, &mut member) => return,
-            }
-            std::future::pending::<()>().await;
-        });
+    mut is_cut: watch::Receiver<bool>,
+    is_affected: impl Fn(SocketAddr) -> bool,
+) -> std::io::Result<()> {
+    let source = client.peer_addr()?;
+    let mut pipes = Pipe::connect(client, target).await?;
+    let falls_silent =
+        async { is_cut.wait_for(|is_cut| *is_cut).await.is_ok() && is_affected(source) };
+    tokio::select! {
+        biased;
+        true = falls_silent => std::future::pending().await,
+        _ = Pipe::carry_both(&mut pipes, [Unchanged; 2]) => Ok(()),
     }
 }
 
@@ -55,22 +50,19 @@ async fn no_controller_loses_its_leadership_beside_a_member_that_is_cut_off() {
     };
     let (bad, pid, (cut, is_cut)) = (0, Arc::<AtomicU32>::default(), watch::channel(false));
     let listed = plane.store.query(0, &["member", "list"]);
+    let mut relays = Vec::new();
     for member in listed["members"].as_array().expect("the members are listed") {
-        let (address, is_bad, pid) =
-            (free_address(), member["name"] == format!("m{bad}"), Arc::clone(&pid));
+        let is_bad = member["name"] == format!("m{bad}");
+        let pid = Arc::clone(&pid);
         let target =
             member["peerURLs"][0].as_str().unwrap().replace("https://", "").parse().unwrap();
         let is_affected = move |source| is_bad || has_socket(pid.load(Relaxed), source);
-        tokio::spawn(relay(
-            TcpListener::bind(address).await.unwrap(),
-            target,
-            is_cut.clone(),
-            is_affected,
-        ));
-        let (id, url) = (
-            format!("{:x}", member["ID"].as_u64().unwrap()),
-            format!("--peer-urls=https://{address}"),
-        );
+        let is_cut = is_cut.clone();
+        let serve = move |client, _| forward(client, target, is_cut.clone(), is_affected.clone());
+        let relay = Relay::start(serve).await;
+        let id = format!("{:x}", member["ID"].as_u64().unwrap());
+        let url = format!("--peer-urls=https://{}", relay.address());
+        relays.push(relay);
         assert!(plane.store.query(0, &["member", "update", &id, &url]).is_object());
         sleep(Duration::from_secs(6)).await;
     }
