@@ -47,12 +47,8 @@ pub(crate) fn options(flags: &[&str]) -> Options {
     flags.iter().fold(Options::default(), |options, flag| options.flag(flag))
 }
 
-pub(crate) fn client_url(server: &Server) -> String {
+fn client_url(server: &Server) -> String {
     format!("http://{}", server.client_address())
-}
-
-pub(crate) fn gateway(server: &Server) -> Gateway {
-    Gateway::new(&client_url(server), REQUEST_TIMEOUT)
 }
 
 /// A running member, which is killed when this value is dropped.
@@ -68,7 +64,7 @@ impl Member {
     pub fn start(mut server: Server, data_dir: &Path) -> Self {
         server.set_data_dir(data_dir);
         server.restart();
-        Self { gateway: gateway(&server), server }
+        Self { gateway: Gateway::new(&client_url(&server), REQUEST_TIMEOUT), server }
     }
 
     /// Returns the URL for clients.

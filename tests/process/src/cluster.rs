@@ -6,17 +6,18 @@ use crate::{Options, Program, Server, TIMEOUT};
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{
-    HashKvRequest, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MoveLeaderRequest,
-    StatusRequest, StatusResponse,
+    HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
+    MoveLeaderRequest, StatusRequest, StatusResponse,
 };
 use std::time::Duration;
+use testkit::eventually;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 /// The interval at which members are polled.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
-/// The time limit for a membership change.
+/// The time limit for a membership change or a leadership transfer.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for a status request.
@@ -223,10 +224,18 @@ impl Cluster {
     /// # Panics
     /// If this takes longer than [`TIMEOUT`].
     pub async fn transfer_leadership(&self, target: usize) {
+        self.transfer_leadership_among(&Vec::from_iter(0..self.members.len()), target).await;
+    }
+
+    /// Like [`Cluster::transfer_leadership`], while only the members at these positions run.
+    ///
+    /// # Panics
+    /// As [`Cluster::transfer_leadership`].
+    pub async fn transfer_leadership_among(&self, indexes: &[usize], target: usize) {
         let deadline = Instant::now() + TIMEOUT;
         let mut error = None;
         while Instant::now() < deadline {
-            let leader = self.leader().await;
+            let leader = self.wait_for_leader_among(indexes).await;
             if leader == target {
                 return;
             }
@@ -234,9 +243,44 @@ impl Cluster {
             let Some(target_id) = response.map(|header| header.member_id) else { continue };
             // The request may fail: another member has become the leader, or the target lags.
             let mut client = MaintenanceClient::new(self.members[leader].channel());
-            error = client.move_leader(MoveLeaderRequest { target_id }).await.err();
+            error = client.move_leader(with_timeout(MoveLeaderRequest { target_id })).await.err();
         }
         panic!("member {target} does not become the leader: {error:?}");
+    }
+
+    /// Adds a learner at the last position of a cluster with proxies, and waits until it is ready.
+    ///
+    /// # Panics
+    /// If the cluster does not accept the learner, or it does not become ready.
+    pub async fn add_learner(&mut self, program: &Program, options: Options) {
+        let name = format!("m{}", self.members.len());
+        let mut learner = Server::prepare(program, Options { name, ..options });
+        let proxy = Proxy::start(&learner.peer_address().to_string()).await;
+        learner.set_advertised_peer_url(proxy.url());
+        learner.join(&initial_cluster(&self.members));
+        let mut client = ClusterClient::new(self.members[self.leader().await].channel());
+        let request = MemberAddRequest { peer_urls: vec![proxy.url()], is_learner: true };
+        // etcd rejects this until its members have been connected for five seconds.
+        let add = async || client.member_add(with_timeout(request.clone())).await;
+        let added = eventually("the learner is added", add).await.into_inner();
+        tokio::task::block_in_place(|| learner.restart());
+        self.ids.push(added.member.expect("the response has the member").id);
+        self.members.push(learner);
+        self.proxies.push(proxy);
+        self.faults.push(None);
+    }
+
+    /// Promotes a learner, and waits until it has applied its promotion.
+    ///
+    /// # Panics
+    /// If a step takes longer than [`TIMEOUT`].
+    pub async fn promote(&self, index: usize) {
+        let mut client = ClusterClient::new(self.members[self.leader().await].channel());
+        let request = MemberPromoteRequest { id: self.ids[index] };
+        let promote = async || client.member_promote(with_timeout(request)).await;
+        eventually("the learner is promoted", promote).await;
+        let is_voter = async || !wait_for_status(&self.members[index]).await.is_learner;
+        eventually("the member has applied its promotion", is_voter).await;
     }
 
     /// Replaces a member with a new one without data at the same address, like after the loss of a disk.
@@ -320,7 +364,7 @@ impl Cluster {
 }
 
 /// Returns a request with a time limit. Without one, etcd waits forever for a membership change that was lost with its
-/// leader.
+/// leader, and for a leadership transfer that raft has aborted.
 fn with_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(CHANGE_TIMEOUT);

@@ -3,18 +3,13 @@
 //!
 //! `QUORATE_LEARNER_SEED` sets the first seed of the random programs (default: 1).
 
-use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use api::etcdserverpb::{StatusRequest, StatusResponse};
 use differential::Load;
 use differential::generator::generate;
-use process::{Options, Server, subject};
+use process::{Cluster, Options, Program, Server, status, subject, wait_for_status};
 use quorate_interop::store::Database;
-use quorate_interop::{Cluster, VERSIONS, versions};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use testkit::until;
 use testkit::{figures, scale};
-use tonic::transport::Channel;
 
 /// The number of steps in a program.
 const PROGRAM_STEPS: usize = 250;
@@ -22,16 +17,12 @@ const PROGRAM_STEPS: usize = 250;
 /// The number of revisions between two comparisons of hashes.
 const HASH_EVERY: i64 = 1000;
 
-/// The number of etcd members.
+/// The number of etcd members, and the position of the learner.
 const SIZE: usize = 3;
 
 fn number(variable: &str, default: u64) -> u64 {
     let text = std::env::var(variable).ok();
     text.map_or(default, |text| text.parse().unwrap_or_else(|e| panic!("{variable}: {e}")))
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 /// Requests a member's hash from its peer port. Returns hash and compact revision.
@@ -56,14 +47,12 @@ fn hash_kv(peer: &str, revision: i64) -> Option<(i64, i64)> {
     Some((field("hash"), field("compact_revision")))
 }
 
-async fn status(channel: Channel) -> Option<StatusResponse> {
-    let mut client = MaintenanceClient::new(channel);
-    client.status(StatusRequest {}).await.ok().map(tonic::Response::into_inner)
+async fn leader_index(cluster: &Cluster) -> usize {
+    cluster.wait_for_leader_among(&Vec::from_iter(0..SIZE)).await
 }
 
 struct Fixture {
     cluster: Cluster,
-    learner: Server,
     load: Load,
     seed: u64,
     /// The revision of the last comparison of hashes, divided by [`HASH_EVERY`].
@@ -82,21 +71,21 @@ impl Fixture {
 
     /// Kills the leader, and restarts it as a follower.
     async fn change_leader(&mut self) {
-        let old = self.cluster.leader();
-        self.cluster.member(old).kill();
+        let old = leader_index(&self.cluster).await;
+        self.cluster.members[old].kill();
+        let new = self.cluster.wait_for_leader_among(&[(old + 1) % SIZE, (old + 2) % SIZE]).await;
         let (requests, rejected) = (self.load.requests, self.load.rejected);
-        self.load = Load::connect(self.leader()).await.unwrap();
+        self.load = Load::connect(self.cluster.members[new].channel()).await.unwrap();
         (self.load.requests, self.load.rejected) = (requests, rejected);
-        self.cluster.member(old).spawn();
+        self.cluster.members[old].spawn();
     }
 
     async fn applied_index(&self) -> u64 {
-        status(self.leader()).await.unwrap().raft_applied_index
+        wait_for_status(self.leader().await).await.raft_applied_index
     }
 
-    fn leader(&self) -> Channel {
-        let url = self.cluster.client_url(self.cluster.leader());
-        Channel::from_shared(url).unwrap().connect_lazy()
+    async fn leader(&self) -> &Server {
+        &self.cluster.members[leader_index(&self.cluster).await]
     }
 
     /// Waits until the learner has applied all entries of the leader.
@@ -104,7 +93,7 @@ impl Fixture {
         let expected = self.applied_index().await;
         let deadline = tokio::time::Instant::now() + testkit::TIMEOUT;
         loop {
-            let now = status(self.learner.channel()).await;
+            let now = status(&self.cluster.members[SIZE]).await;
             if now.as_ref().is_some_and(|now| now.raft_applied_index >= expected) {
                 return;
             }
@@ -112,7 +101,7 @@ impl Fixture {
             assert!(
                 !is_late,
                 "the learner has not applied {expected}: {now:?}\n{}",
-                self.learner.log()
+                self.cluster.members[SIZE].log()
             );
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
@@ -122,8 +111,8 @@ impl Fixture {
     async fn compare_hashes(&mut self) {
         self.wait_until_caught_up().await;
         let revision = self.load.revision();
-        let real = self.cluster.members()[self.cluster.leader()].peer_address().to_string();
-        let learner = self.learner.peer_address().to_string();
+        let real = self.leader().await.peer_address().to_string();
+        let learner = self.cluster.members[SIZE].peer_address().to_string();
         let deadline = tokio::time::Instant::now() + testkit::TIMEOUT;
         loop {
             let hashes = (hash_kv(&real, revision), hash_kv(&learner, revision));
@@ -152,92 +141,64 @@ impl Fixture {
     /// Asserts that all buckets are equal. Returns the number of items.
     async fn compare_buckets(&self) -> usize {
         self.wait_until_caught_up().await;
-        let reference = Database::fetch(self.leader()).await.unwrap();
-        let learner = Database::fetch(self.learner.channel()).await.unwrap();
+        let reference = Database::fetch(self.leader().await.channel()).await.unwrap();
+        let learner = Database::fetch(self.cluster.members[SIZE].channel()).await.unwrap();
         assert_eq!(reference.difference(&learner), None);
         learner.0.values().map(std::collections::BTreeMap::len).sum()
     }
 }
 
-#[test]
-fn a_learner_has_the_data_of_etcd_members() {
-    let version = VERSIONS[1];
-    if !versions().contains(&version) {
-        return;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_has_the_data_of_etcd_members() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let entries: u64 = scale::size(2500, 5000, 100_000);
     let seed = number("QUORATE_LEARNER_SEED", 1);
-    let flags = ["--snapshot-count=200", "--snapshot-catchup-entries=100", "--unsafe-no-fsync"];
-    let cluster = Cluster::start(version, SIZE, &flags);
-    let runtime = runtime();
-    // The cluster has its own runtime, which must not be dropped within an async context.
-    let fixture = runtime.block_on(async {
-        let url = cluster.client_url(cluster.leader());
-        let channel = Channel::from_shared(url).unwrap().connect_lazy();
-        let mut load = Load::connect(channel).await.unwrap();
-        // Fill the log until the members have compacted its start, so that the learner needs a snapshot.
-        let mut first = seed;
-        while applied_index(&cluster).await < 600 {
-            load.run(&generate(first, PROGRAM_STEPS)).await.unwrap();
-            first += 1;
-        }
-        let existing_members = cluster
-            .members()
-            .iter()
-            .map(|member| format!("{}={}", member.name(), member.peer_url()));
-        let existing_cluster = existing_members.collect::<Vec<_>>().join(",");
-        let options = Options { existing_cluster, ..Options::without_sync() };
-        let options = options.flag("--snapshot-count=300").flag("--snapshot-catchup-entries=50");
-        let learner = Server::prepare(&subject(), options);
-        let url = format!("http://{}", learner.peer_address());
-        // Members reject this until they have been connected for five seconds.
-        until("a learner is added", || cluster.gateway(cluster.leader()).add_learner(&url).ok());
-        let mut fixture =
-            Fixture { cluster, learner, load, seed: first, last_compared: 0, comparisons: 0 };
-        fixture.learner.restart();
-        fixture.compare_hashes().await;
+    let options =
+        Options::without_sync().flag("--snapshot-count=200").flag("--snapshot-catchup-entries=100");
+    let cluster = Cluster::start_with_proxies(&vec![etcd; SIZE], &options).await;
+    let load = Load::connect(cluster.members[cluster.leader().await].channel()).await.unwrap();
+    let mut fixture = Fixture { cluster, load, seed, last_compared: 0, comparisons: 0 };
+    // Fill the log until the members have compacted its start, so that the learner needs a snapshot.
+    while fixture.applied_index().await < 600 {
+        fixture.run_program().await;
+    }
+    let options =
+        Options::without_sync().flag("--snapshot-count=300").flag("--snapshot-catchup-entries=50");
+    fixture.cluster.add_learner(&subject(), options).await;
+    fixture.compare_hashes().await;
 
-        fixture.run_until(entries / 2).await;
-        fixture.learner.kill();
-        fixture.learner.restart();
-        fixture.run_until(entries / 4 * 3).await;
+    fixture.run_until(entries / 2).await;
+    fixture.cluster.members[SIZE].kill();
+    fixture.cluster.members[SIZE].restart();
+    fixture.run_until(entries / 4 * 3).await;
 
-        // The learner restarts after the other members have compacted the entries that it lacks, so it needs another
-        // snapshot. A member that has sent a snapshot keeps its log for half a minute, so another member must lead.
-        fixture.learner.kill();
-        fixture.change_leader().await;
-        let before = fixture.applied_index().await;
-        while fixture.applied_index().await < before + 600 {
-            fixture.run_program().await;
-        }
-        fixture.learner.restart();
-        fixture.wait_until_caught_up().await;
-        let log = fixture.learner.log();
-        assert!(
-            log.contains("\"applied snapshot\""),
-            "the learner received no second snapshot:\n{log}"
-        );
-        fixture.run_until(entries).await;
-        fixture.compare_hashes().await;
-        let items = fixture.compare_buckets().await;
-        fixture.cluster.assert_no_panic();
-        let (requests, rejected) = (fixture.load.requests, fixture.load.rejected);
-        figures::note(
-            "learner",
-            format!(
-                "{} entries of {SIZE} etcd members ({requests} requests, {rejected} rejected), \
+    // The learner restarts after the other members have compacted the entries that it lacks, so it needs another
+    // snapshot. A member that has sent a snapshot keeps its log for half a minute, so another member must lead.
+    fixture.cluster.members[SIZE].kill();
+    fixture.change_leader().await;
+    let before = fixture.applied_index().await;
+    while fixture.applied_index().await < before + 600 {
+        fixture.run_program().await;
+    }
+    fixture.cluster.members[SIZE].restart();
+    fixture.wait_until_caught_up().await;
+    let log = fixture.cluster.members[SIZE].log();
+    assert!(
+        log.contains("\"applied snapshot\""),
+        "the learner received no second snapshot:\n{log}"
+    );
+    fixture.run_until(entries).await;
+    fixture.compare_hashes().await;
+    let items = fixture.compare_buckets().await;
+    fixture.cluster.members.iter().for_each(Server::assert_no_panic);
+    let (requests, rejected) = (fixture.load.requests, fixture.load.rejected);
+    figures::note(
+        "learner",
+        format!(
+            "{} entries of {SIZE} etcd members ({requests} requests, {rejected} rejected), \
                  {} hashes equal, {items} items in all buckets equal",
-                fixture.applied_index().await,
-                fixture.comparisons
-            ),
-        );
-        fixture
-    });
-    drop(fixture);
-}
-
-async fn applied_index(cluster: &Cluster) -> u64 {
-    let url = cluster.client_url(cluster.leader());
-    let channel = Channel::from_shared(url).unwrap().connect_lazy();
-    status(channel).await.unwrap().raft_applied_index
+            fixture.applied_index().await,
+            fixture.comparisons
+        ),
+    );
 }

@@ -129,7 +129,7 @@ async fn members_of_etcd_3_4_continue_until_the_last_is_replaced() {
     cluster.members[0].kill();
     cluster.members[0].restart();
     cluster.members[0].kill();
-    transfer_leadership_among(&cluster, &[1, 2], 2).await;
+    cluster.transfer_leadership_among(&[1, 2], 2).await;
     let channel = cluster.channels()[2].clone();
     for round in 0..MISSED_ENTRIES / CONCURRENT_PUTS {
         join_all(
@@ -186,21 +186,6 @@ async fn users_of_quorate_can_log_in_at_members_of_etcd_3_4() {
         log_in("").await.expect_err("the password is wrong");
     }
     cluster.members.iter().for_each(process::Server::assert_no_panic);
-}
-
-async fn transfer_leadership_among(cluster: &Cluster, indexes: &[usize], target: usize) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let leader = cluster.wait_for_leader_among(indexes).await;
-        if leader == target {
-            return;
-        }
-        assert!(Instant::now() < deadline, "member {target} does not become the leader");
-        let request = api::etcdserverpb::MoveLeaderRequest { target_id: cluster.id(target) };
-        let mut client = MaintenanceClient::new(cluster.members[leader].channel());
-        // Ignore an error: another member may have become the leader.
-        drop(client.move_leader(request).await);
-    }
 }
 
 /// Stops a member, and starts Quorate on its data.
