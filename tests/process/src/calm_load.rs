@@ -20,22 +20,24 @@ impl Cluster {
     /// # Panics
     /// If a request fails, or a client does not read its own write.
     pub async fn assert_no_request_fails(&self) {
-        let term = async || wait_for_status(&self.members[self.leader().await]).await.raft_term;
         let members = self.channels();
         for _ in 0..ATTEMPTS {
-            let term_before = term().await;
-            let channels = members.iter().cycle().take(WRITERS_PER_MEMBER * members.len());
-            let writers = channels
-                .enumerate()
-                .map(|(writer, channel)| write(KvClient::new(channel.clone()), writer));
+            let term_before = self.term().await;
+            let writers = (0..WRITERS_PER_MEMBER * members.len()).map(|writer| {
+                write(KvClient::new(members[writer % members.len()].clone()), writer)
+            });
             let Err(error) = try_join_all(writers).await else { return };
             assert_ne!(
-                term().await,
+                self.term().await,
                 term_before,
                 "a request has failed without an election: {error}"
             );
         }
         panic!("the members hold elections without a fault");
+    }
+
+    async fn term(&self) -> u64 {
+        wait_for_status(&self.members[self.leader().await]).await.raft_term
     }
 }
 

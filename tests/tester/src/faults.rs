@@ -1,5 +1,6 @@
 //! Causes faults in members, one after the other, and measures how long clients received no acknowledgement.
 
+use crate::Settings;
 use crate::load::Load;
 use process::{Cluster, MemberFault, Program, Server};
 use std::fmt;
@@ -206,18 +207,22 @@ impl Kind {
     }
 }
 
-/// Causes one fault after the other until `deadline`, in turn for the leader and for any member. The first `required`
-/// kinds are caused even after the deadline. The faults also continue while too few requests have succeeded.
+/// Causes one fault after the other until `deadline`, in turn for the leader and for any member. Kinds that are
+/// listed by name are caused even after the deadline. The faults also continue while too few requests have
+/// succeeded.
 pub(crate) async fn cause_faults(
     cluster: &mut Cluster,
     programs: &[Program],
     kinds: &[Kind],
-    required: usize,
+    settings: &Settings,
     load: &Load,
     rng: &mut Rng,
     deadline: Instant,
 ) -> Vec<CausedFault> {
-    let (mut faults, mut next) = (Vec::new(), 0);
+    let rounds = if settings.is_strict { 2 } else { 1 };
+    let required = rounds * kinds.iter().filter(|kind| settings.names(**kind)).count();
+    let mut faults = Vec::new();
+    let mut next = 0;
     let is_extended = || load.needs_more() && Instant::now() < deadline + EXTENSION_MAX;
     while next < required || Instant::now() < deadline || is_extended() {
         if kinds.is_empty() {
@@ -226,7 +231,7 @@ pub(crate) async fn cause_faults(
         }
         let (kind, on_leader) = (kinds[next % kinds.len()], (next / kinds.len()).is_multiple_of(2));
         next += 1;
-        let leader = settle(cluster).await;
+        let leader = wait_for_leader(cluster, settings).await;
         let random = rng.below(cluster.members.len());
         let mut index = if on_leader { leader } else { random };
         if kind.failpoint().is_some() && !cluster.members[index].has_failpoints() {
@@ -260,8 +265,13 @@ pub(crate) async fn cause_faults(
         faults.push(fault);
         sleep(PAUSE).await;
     }
-    settle(cluster).await;
+    wait_for_leader(cluster, settings).await;
     faults
+}
+
+/// Waits until all members have a leader. A strict run restarts no member for this.
+async fn wait_for_leader(cluster: &mut Cluster, settings: &Settings) -> usize {
+    if settings.is_strict { cluster.leader().await } else { settle(cluster).await }
 }
 
 /// Returns true if no other member runs the same program. Without this member, the cluster might switch to the version

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use testkit::Rng;
 use tokio::runtime::Runtime;
+use tokio::task::JoinError;
 use tokio::time::sleep;
 
 /// The timeout of a call.
@@ -95,7 +96,6 @@ async fn run_on_new_cluster(settings: &Settings) -> Result<Report<'_>> {
         }
         kinds.retain(|kind| kind.failpoint().is_none());
     }
-    let required = kinds.iter().filter(|kind| settings.names(**kind)).count();
     let members = cluster.members.iter().map(|member| member.client_address().to_string());
     let members: Vec<String> = members.collect();
     let deadline = Instant::now() + Duration::from_secs(settings.seconds);
@@ -105,7 +105,7 @@ async fn run_on_new_cluster(settings: &Settings) -> Result<Report<'_>> {
             &mut cluster,
             &programs,
             &kinds,
-            required,
+            settings,
             load,
             &mut rng,
             deadline,
@@ -114,20 +114,31 @@ async fn run_on_new_cluster(settings: &Settings) -> Result<Report<'_>> {
         (faults, cluster)
     })
     .await?;
-    let mut violations = Vec::new();
-    if let Err(error) = tokio::spawn(check_equal_hashes(cluster)).await {
-        let (guarantee, at) = (
-            "all members have equal keys in the end",
-            history.operations.last().map_or(Duration::ZERO, |operation| operation.to),
-        );
-        violations.push(Violation { guarantee, text: error.to_string(), at, operation: None });
-    }
+    let at = history.operations.last().map_or(Duration::ZERO, |operation| operation.to);
+    let violations = Vec::from_iter(check_members(cluster, settings.is_strict, at).await.err());
     let programs = member_programs.into_iter().map(|program| program.name).collect();
     Ok(Report { settings, programs, history, faults, violations })
 }
 
-async fn check_equal_hashes(cluster: Cluster) {
-    equal_hashes(&cluster.channels()).await;
+/// Checks the members after the faults. Each check has its own task, because it fails with a panic.
+async fn check_members(cluster: Cluster, is_strict: bool, at: Duration) -> Result<(), Violation> {
+    let violation = |guarantee, error: JoinError| Violation {
+        guarantee,
+        text: error.to_string(),
+        at,
+        operation: None,
+    };
+    let hashes = tokio::spawn(async move {
+        equal_hashes(&cluster.channels()).await;
+        cluster
+    });
+    let cluster =
+        hashes.await.map_err(|error| violation("all members have equal keys in the end", error))?;
+    if is_strict {
+        let requests = tokio::spawn(async move { cluster.assert_no_request_fails().await });
+        requests.await.map_err(|error| violation("no request fails after the faults", error))?;
+    }
+    Ok(())
 }
 
 fn connect(address: &str) -> Result<Client> {

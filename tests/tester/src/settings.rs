@@ -65,6 +65,10 @@ pub struct Settings {
     /// for three more minutes at most.
     #[arg(skip)]
     pub succeeded_min: usize,
+    /// For tests: each listed fault is caused in the leader and in any member, no member may exit by itself, and no
+    /// request may fail after the faults.
+    #[arg(skip)]
+    pub is_strict: bool,
 }
 
 /// The name of the program in this repository, and its former name, which older files of flags contain.

@@ -10,7 +10,6 @@ mod client;
 mod client_faults;
 mod clientv3;
 mod cluster;
-mod cluster_faults;
 mod config;
 mod connections;
 mod discovery;

@@ -24,6 +24,22 @@ fn a_cluster_has_no_violations_under_faults() {
     assert_faults(&page, &faults);
 }
 
+#[test]
+fn a_busy_cluster_recovers_from_kills_and_a_bad_network() {
+    for seed in testkit::seeds_up_to(1, 50) {
+        println!("QUORATE_SEED={seed}");
+        let mut folder = tempfile::tempdir().unwrap();
+        let report = format!("--report={}", folder.path().display());
+        let faults = "--faults=kill,cut,silence,kill-all,deafen,mute,kill,slow";
+        // At this rate, compactions would overtake a disconnected watcher.
+        let flags = ["--seconds=0", "--rate=4000", "--keep=1000000", faults, &report];
+        let settings = Settings::parse_flags(&flags).unwrap();
+        let outcome = run(&Settings { seed, is_strict: true, ..settings }).unwrap();
+        folder.disable_cleanup(outcome.violations > 0);
+        assert_eq!(outcome.violations, 0, "see {}", outcome.page.display());
+    }
+}
+
 /// Asserts that the report lists these faults.
 fn assert_faults(page: &str, faults: &[&str]) {
     for fault in faults {
