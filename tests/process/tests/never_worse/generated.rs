@@ -30,6 +30,8 @@ const ROLES: [[Role; 2]; 7] = [
 
 /// The number of seconds in which each client passes its deadline, and then tries each action.
 const LENGTH: u64 = 21;
+/// A time without a majority is up to this much longer, because the pauses of clients grow with it.
+const OUTAGE_SPREAD: u64 = 30;
 
 fn in_turn<T: Copy>(seed: u64, values: &[T]) -> T {
     values[usize::try_from(seed % values.len() as u64).expect("it is an index")]
@@ -75,16 +77,15 @@ pub fn scenario(seed: u64) -> Scenario {
         balancer: if rng.one_in(10) { Balancer::Unchecked } else { checked },
         timeouts: [rng.pick(&[short, 5]), rng.pick(&[short, 5, 60]), rng.pick(&[short, 5, 60])],
         lease_ttl: rng.pick(&[10, 60]),
-        faults,
+        faults: with_long_outage(faults, rng),
         ..Scenario::default()
     }
 }
 
 fn faults(seed: u64, rng: &mut Rng) -> Vec<Fault> {
     let [first_role, role] = in_turn(seed, &ROLES);
-    // The pauses of clients grow while no majority serves, so the length of such a fault matters.
     let is_total = matches!(first_role, Majority | Everyone);
-    let length = LENGTH + if is_total { rng.below(30_u64) } else { 0 };
+    let length = LENGTH + if is_total { rng.below(OUTAGE_SPREAD) } else { 0 };
     let first = Fault::new(rng.pick(in_turn(seed, &EFFECTS[..5])), first_role, 3, length);
     let end = first.time.end;
     let kind = rng.pick(in_turn(seed, &EFFECTS));
@@ -104,6 +105,21 @@ fn faults(seed: u64, rng: &mut Rng) -> Vec<Fault> {
         let effect = rng.pick(&EFFECTS[..4]);
         let role = rng.pick(&[Leader, Follower, Same]);
         faults.push(Fault::new(rng.pick(effect), role, 4 + rng.below(end), 5));
+    }
+    faults
+}
+
+/// Lengthens two faults that leave no majority only together, like a single fault that leaves none.
+fn with_long_outage(mut faults: Vec<Fault>, rng: &mut Rng) -> Vec<Fault> {
+    let pair = &mut faults[..2];
+    let removes_minority = |fault: &Fault| {
+        matches!(fault.role, Leader | Follower | Minority)
+            && [DOWN, ISOLATED, &[Kind::Absence]].concat().contains(&fault.kind)
+            && fault.time.contains(&(LENGTH / 2))
+    };
+    if pair.iter().all(removes_minority) {
+        let more = rng.below(OUTAGE_SPREAD);
+        pair.iter_mut().for_each(|fault| fault.time.end += more);
     }
     faults
 }

@@ -8,7 +8,14 @@ fn three_members(faults: Vec<Fault>) -> Scenario {
 }
 
 pub fn scenarios() -> Vec<(String, Scenario)> {
-    [bad_machine(Role::Leader), bad_machine(Role::Follower), balancers(), lost_leaders()].concat()
+    [
+        bad_machine(Role::Leader),
+        bad_machine(Role::Follower),
+        balancers(),
+        restarts(),
+        lost_leaders(),
+    ]
+    .concat()
 }
 
 fn bad_machine(role: Role) -> Vec<(String, Scenario)> {
@@ -48,6 +55,16 @@ fn balancers() -> Vec<(String, Scenario)> {
             (format!("{kind:?}-{role:?}-{balancer:?}"), scenario)
         })
     }))
+}
+
+/// A member that restarts, and reaches no peer.
+fn restarts() -> Vec<(String, Scenario)> {
+    let faults =
+        [Fault::new(Kind::Cut, Role::Follower, 3, 40), Fault::new(Kind::Kill, Role::Same, 4, 2)];
+    let days = [("Restart-Cut", false), ("Restart-Cut-Users", true)].map(|(name, is_secure)| {
+        (name.to_owned(), Scenario { is_secure, ..three_members(faults.to_vec()) })
+    });
+    days.into()
 }
 
 /// Mixed clusters whose members repeat many writes. An operator moves the leadership, because the fast election would

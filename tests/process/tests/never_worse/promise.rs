@@ -43,9 +43,12 @@ impl<'a> Promise<'a> {
                 !(lagging.contains(&member) && phase.has(member, &Kind::OF_STORES))
             });
             let receivers = lagging.iter().filter(|member| majority.contains(member)).count();
+            let is_full =
+                scenario.transfer > 0 && (receivers > 0 || scenario.has(&[Kind::AddMember]));
             promises.push(Self {
                 phase,
-                round: round(scenario, phase),
+                round: round(scenario, phase)
+                    + if is_full { QUEUE_TIME.as_secs_f64() } else { 0.0 },
                 // A majority has the log.
                 transfers: receivers.min(scenario.voters / 2) as f64
                     * scenario.transfer_time(phase.start),
@@ -123,5 +126,5 @@ fn round(scenario: &Scenario, phase: &Phase) -> f64 {
     let faults = [Kind::SlowLinks, Kind::LostPackets, Kind::SlowLog];
     let delays = faults.into_iter().filter(|kind| phase.any_has(&[*kind])).map(Kind::delay_millis);
     let millis = scenario.round_trip_millis + 2 * (scenario.sync_millis + delays.sum::<u64>());
-    millis as f64 / 1000.0 + if scenario.transfer > 0 { QUEUE_TIME.as_secs_f64() } else { 0.0 }
+    millis as f64 / 1000.0
 }

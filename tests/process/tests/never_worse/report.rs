@@ -24,6 +24,15 @@ impl Report {
         self.phases.iter().find(|phase| phase.contains(time))
     }
 
+    /// Returns the winner of the last election before a time.
+    pub fn leader_at(&self, time: f64) -> Option<usize> {
+        let elections = self
+            .events
+            .iter()
+            .filter(|event| event.kind == EventKind::Election && event.time <= time);
+        elections.max_by(|one, other| one.time.total_cmp(&other.time)).map(|event| event.member)
+    }
+
     /// Returns the series of attempts to connect for which a call has waited. A client needs up to a second to resume.
     pub fn reconnects_during(&self, call: &Call) -> impl Iterator<Item = &Call> {
         self.calls.iter().filter(move |other| {

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 /// With more members, the processors would delay heartbeats.
-const MEMBERS_PER_PROCESSOR: usize = 31;
+const MEMBERS_PER_PROCESSOR: usize = 28;
 /// A member with large values counts as this many.
 const LARGE_VALUES_WEIGHT: usize = 5;
 /// This number of additional calls a second counts as one member.
@@ -22,6 +22,9 @@ const LATENESS_MAX: f64 = 1.0;
 const RUNS_MAX: usize = 3;
 /// Clusters need most processor time at their start.
 const START_PERIOD: Duration = Duration::from_secs(1);
+/// A start waits for up to this number of periods until the processors have been idle for a part of one.
+const BUSY_PERIODS_MAX: usize = 10;
+const IDLE_TIME_MIN: f64 = 0.3;
 
 /// A server program, with the folder of its results.
 pub struct Build {
@@ -76,7 +79,7 @@ impl Runner {
             if self.last_start.is_some_and(|last| Instant::now() >= last) {
                 break;
             }
-            tokio::time::sleep(START_PERIOD).await;
+            wait_for_idle_processor().await;
             drop(turn);
             std::fs::create_dir_all(&folder).expect("the folder is writable");
             match tokio::spawn(day::run(scenario.clone(), build.program.clone(), folder.clone()))
@@ -98,8 +101,24 @@ impl Runner {
     }
 }
 
+/// The weights are estimates. For example, etcd needs more processor time.
+async fn wait_for_idle_processor() {
+    let idle_time = || -> Option<f64> {
+        std::fs::read_to_string("/proc/uptime").ok()?.split_whitespace().nth(1)?.parse().ok()
+    };
+    for _ in 0..BUSY_PERIODS_MAX {
+        let before = idle_time();
+        tokio::time::sleep(START_PERIOD).await;
+        if before.zip(idle_time()).is_none_or(|(before, now)| now - before >= IDLE_TIME_MIN) {
+            return;
+        }
+    }
+}
+
 fn weight(scenario: &Scenario) -> u32 {
     let factor = if scenario.load == Load::LargeValues { LARGE_VALUES_WEIGHT } else { 1 };
-    let members = scenario.voters * factor + scenario.extra_calls / CALLS_PER_MEMBER;
+    // The Go client logs in for each stream.
+    let logins = if scenario.is_secure { scenario.voters / 2 } else { 0 };
+    let members = scenario.voters * factor + logins + scenario.extra_calls / CALLS_PER_MEMBER;
     u32::try_from(members).expect("it is small")
 }
