@@ -52,7 +52,7 @@ use self::late_sync::LateSync;
 use self::leadership::Leadership;
 use self::log_disk::LogDisk;
 use self::lost_proposals::LostProposals;
-use self::message_filters::{shorten_probe, take_votes, without_outdated_commits};
+use self::message_filters::{is_outdated_ack, shorten_probe, take_votes, without_outdated_commits};
 use self::peer_activity::PeerActivity;
 use self::proposal_groups::ProposalGroups;
 use self::read_index::ReadIndex;
@@ -335,7 +335,9 @@ impl Driver {
                 );
                 out.to_peers.extend(self.raw.commit_for_candidate(&message));
                 self.read_hints(&message);
-                if self.fast_election.order_election(&mut self.raw, &message) {
+                if self.fast_election.order_election(&mut self.raw, &message)
+                    && !is_outdated_ack(&message, &self.raw)
+                {
                     self.step_raft(*message);
                 }
             }

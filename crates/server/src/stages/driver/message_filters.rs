@@ -1,4 +1,4 @@
-//! Removes messages and entries from the output of raft.
+//! Removes messages and entries from the input and output of raft.
 
 use crate::queues::driver::Node;
 use raft::tracker::ProgressState;
@@ -20,6 +20,22 @@ pub(super) fn shorten_probe(message: &mut Message, raw: &Node) {
             message.entries.truncate(excess);
         }
     });
+}
+
+/// Returns true for a late acknowledgement of a compacted entry, while the leader probes at a later one. Raft would send a
+/// snapshot, although the follower may just have received one. The response to the probe decides that.
+pub(super) fn is_outdated_ack(message: &Message, raw: &Node) -> bool {
+    let mut is_outdated = false;
+    if message.r#type() == MessageType::MsgAppResp && !message.reject() {
+        raw.with_progress(|id, progress| {
+            is_outdated |= id == message.from()
+                && progress.state == ProgressState::Probe
+                && message.index() < progress.next.saturating_sub(1)
+                && message.term() == raw.basic_status().hard_state.term()
+                && raw.term(message.index()).is_none();
+        });
+    }
+    is_outdated
 }
 
 /// Removes each `MsgApp` without entries that is followed by another `MsgApp` to the same member. Such a message only

@@ -65,6 +65,8 @@ pub(super) struct Leadership {
     pause: Pause,
     /// The term whose leader has given way. It is kept until this member leads with progress, or follows a later leader.
     unproven_handover: Option<u64>,
+    /// The last member that has transferred the leadership to this one, and its term.
+    predecessor: (u64, u64),
     term: Term,
 }
 
@@ -75,8 +77,9 @@ struct Term {
     began: Duration,
     /// The entries up to this index must be committed as a proof of progress.
     first_entries: u64,
-    /// The store was slow before this term. No leader chooses such a successor, so the last handover says nothing about it.
-    has_old_backlog: bool,
+    /// The last handover says nothing about a backlog of this member: either its store was slow before this term, and no leader
+    /// chooses such a successor, or its predecessor had no slow store.
+    is_backlog_unrelated: bool,
     /// A commit index of up to an election timeout ago, and its time.
     earlier_commit: (u64, Duration),
     reports: BTreeMap<u64, Report>,
@@ -117,6 +120,7 @@ impl Leadership {
             unfit_until: Duration::ZERO,
             pause: Pause::default(),
             unproven_handover: None,
+            predecessor: (raft::NONE, 0),
             term: Term::default(),
         }
     }
@@ -145,6 +149,7 @@ impl Leadership {
             }
             MessageType::MsgTimeoutNow => {
                 self.unproven_handover = Some(message.term());
+                self.predecessor = (message.from(), message.term());
                 self.pause.adopt(PauseHint::of(message), now);
             }
             MessageType::MsgForgetLeader => self.unproven_handover = Some(message.term()),
@@ -210,7 +215,7 @@ impl Leadership {
                         Reason::Undelivered => false,
                         Reason::SlowStore => facts.is_store_slow && self.advantage(other).is_some(),
                         Reason::BetterMember => {
-                            self.is_steady(other.id, now) && self.is_better(other)
+                            self.is_steady(other.id, now) && self.is_better(other, &others, facts)
                         }
                     }
             });
@@ -252,12 +257,16 @@ impl Leadership {
             *term = Term {
                 number: state.term,
                 began: now,
-                has_old_backlog: facts.is_store_slow,
+                is_backlog_unrelated: facts.is_store_slow,
                 ..Term::default()
             };
         }
         if now <= term.began + self.election_timeout {
             term.first_entries = state.last_index;
+            term.is_backlog_unrelated |= others.iter().any(|other| {
+                (other.id, state.term - 1) == self.predecessor
+                    && other.standing.is_some_and(|standing| standing.is_fit)
+            });
         } else if state.committed >= term.first_entries && !facts.is_store_slow {
             self.unproven_handover.take_if(|_| facts.raw.basic_status().lead_transferee.is_none());
         }
@@ -292,7 +301,9 @@ impl Leadership {
     fn prevents(&self, obstacle: Obstacle, reason: Reason, now: Duration) -> bool {
         match obstacle {
             Obstacle::Flag => !self.is_enabled,
-            Obstacle::NoProgress if reason == Reason::SlowStore && self.term.has_old_backlog => {
+            Obstacle::NoProgress
+                if reason == Reason::SlowStore && self.term.is_backlog_unrelated =>
+            {
                 false
             }
             Obstacle::NoProgress => self.waits_for_progress(),
@@ -303,7 +314,7 @@ impl Leadership {
     fn give_way(&mut self, reason: Reason, to: Option<Candidate>, facts: &Facts<'_>) -> Decision {
         (self.unproven_handover, self.term.first_entries) =
             (Some(facts.state.term), facts.state.last_index);
-        (self.term.evidence, self.term.has_old_backlog) = <_>::default();
+        (self.term.evidence, self.term.is_backlog_unrelated) = <_>::default();
         self.pause.start(facts.now);
         if matches!(reason, Reason::Undelivered | Reason::SlowStore) {
             // No pause limits these, so they must not lead back to this member.
@@ -341,11 +352,16 @@ impl Leadership {
         other.standing.unwrap_or(Standing { is_fit: true, ..self.own }).advantage_over(self.own)
     }
 
-    /// Only a fault of this member justifies the loss of a snapshot transfer.
-    fn is_better(&self, other: &Candidate) -> bool {
+    /// Only a present fault of this member justifies the loss of a snapshot transfer. Its standing also reflects past ones.
+    fn is_better(&self, other: &Candidate, others: &[Candidate], facts: &Facts<'_>) -> bool {
         self.advantage(other).is_some_and(|advantage| match advantage {
-            Advantage::Fit | Advantage::ReachesMore => true,
-            Advantage::Priority | Advantage::Nearer => !self.term.sends_snapshot,
+            _ if !self.term.sends_snapshot || facts.is_impaired => true,
+            Advantage::Fit | Advantage::ReachesMore => {
+                let active = others.iter().filter(|voter| facts.peers.is_active(voter.id)).count();
+                let reached = usize::from(self.own.reached).max(1 + active);
+                other.standing.is_some_and(|standing| usize::from(standing.reached) > reached)
+            }
+            Advantage::Priority | Advantage::Nearer => false,
         })
     }
 

@@ -356,6 +356,17 @@ fn a_member_that_becomes_the_leader_with_a_hanging_store_gives_way() {
 }
 
 #[test]
+fn the_successor_of_a_fit_leader_gives_way_if_its_store_hangs() {
+    let mut three = Three::start([0; 3]);
+    three.drivers[0].hand_over(2);
+    three.run_ticks(5, |_, _, _| FAST);
+    assert_eq!(three.leader(), 2);
+    three.drivers[1].condition.unwritten_bytes = 1 << 30;
+    three.run(4, |_, _, _| FAST);
+    assert_ne!(three.leader(), 2);
+}
+
+#[test]
 fn a_leader_whose_own_writes_wait_for_its_store_makes_no_progress() {
     let Three { drivers: [mut leader, ..], .. } = Three::start([0; 3]);
     leader.condition.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() + 1;

@@ -39,6 +39,9 @@ fn the_log_is_retained_for_the_recipient_of_a_snapshot_until_it_has_caught_up() 
     let sent = deliver(&mut driver, rejection);
     let mut snapshots = sent.iter().filter_map(|message| message.snapshot.as_ref());
     assert!(snapshots.any(|snapshot| snapshot.index() == 10));
+    settle(&mut driver, Input::SnapshotSent { to: 2, status: raft::SnapshotStatus::Finish });
+    let sent = deliver(&mut driver, response(2, MessageType::MsgAppResp, 4));
+    assert!(sent.is_empty(), "a late acknowledgement causes no second snapshot: {sent:?}");
     assert_eq!(write_and_compact(&mut driver, &[3]), (31, 11));
     // The retention ends for good at the first compaction that removes no entry that member 2 still needs.
     deliver(&mut driver, response(2, MessageType::MsgAppResp, 31));
