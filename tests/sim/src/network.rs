@@ -50,6 +50,15 @@ impl Network {
         self.is_reliable || !(self.cut.contains(&(one, other)) || self.cut.contains(&(other, one)))
     }
 
+    pub(crate) fn is_cut(&self, link: (u64, u64)) -> bool {
+        self.cut.contains(&link)
+    }
+
+    /// Cuts one direction of a link.
+    pub(crate) fn cut_link(&mut self, link: (u64, u64)) {
+        self.cut.insert(link);
+    }
+
     /// Splits the nodes into two groups without links between them.
     pub(crate) fn partition(&mut self, nodes: &[u64], rng: &mut Rng) {
         let group: BTreeSet<u64> = nodes.iter().copied().filter(|_| rng.coin()).collect();

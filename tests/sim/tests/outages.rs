@@ -1,7 +1,7 @@
-//! Runs whole servers through faults that etcd survives. `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` one seed.
+//! Runs whole servers through pairs of faults. `QUORATE_SEEDS=0..5000` runs a range, and `QUORATE_SEED=7` one seed.
 
 #[test]
-fn no_automatic_rule_prevents_a_recovery() {
+fn healthy_members_serve_in_time() {
     let seeds = testkit::seeds_up_to(100, 20_000);
     let summary = quorate_sim::servers::run_all_with_outages(seeds.clone());
     if let Some(failure) = summary.failure {

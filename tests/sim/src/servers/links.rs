@@ -2,7 +2,7 @@
 //! and are sometimes interrupted.
 
 use super::coverage::Point;
-use super::world::{Event, Phase, World};
+use super::world::{Event, World};
 use bolt::PageBytes;
 use raft::SnapshotStatus;
 use raftpb::{Message, MessageType};
@@ -16,6 +16,9 @@ impl World {
         self.check_read_context(n, &message);
         if self.plan.older_etcd.contains(&n) || self.plan.older_etcd.contains(&to) {
             super::older_etcd::remove_hints(&mut message);
+        }
+        if self.uplinks.is_some() {
+            return self.send_on_uplink((n, to), message);
         }
         if let Some(surroundings) = &mut self.surroundings {
             let arrival = surroundings.transfer((n, to), &message, self.now);
@@ -57,7 +60,7 @@ impl World {
         }
     }
 
-    fn report_unreachable(&mut self, n: u64, message: &Message) {
+    pub(crate) fn report_unreachable(&mut self, n: u64, message: &Message) {
         let to = message.to();
         if let Some(member) = self.process(n) {
             member.report_unreachable(to);
@@ -104,13 +107,15 @@ impl World {
         }
         self.coverage.hit(Point::ImagesSent);
         let index = snapshot_index(&message);
-        self.trace.note(self.now, format_args!("{n} sends a snapshot at {index}"));
         let to = self.numbers.get(&message.to()).copied().unwrap_or_default();
+        self.trace.note(self.now, format_args!("{n} sends a snapshot at {index} to {to}"));
+        if self.uplinks.is_some() {
+            return self.start_transfer((n, to), message, bytes);
+        }
         let is_lost =
             self.network.delays((n, to), &self.plan.network_faults, &mut self.rng).is_empty();
         let is_interrupted = is_lost || (self.has_faults() && self.rng.per_mille(150));
-        let delay = self.rng.between(2, 150)
-            + if self.phase < Phase::Recovery { self.plan.transfer } else { 0 };
+        let delay = self.rng.between(2, 150);
         self.schedule(
             delay,
             Event::DatabaseArrives(Box::new(message), Arc::new(bytes), is_interrupted),

@@ -36,7 +36,7 @@ pub(crate) struct Host {
     pub(crate) is_retired: bool,
     /// Whether the member is not restarted after a crash.
     pub(crate) stays_down: bool,
-    /// Whether the member has ever installed a snapshot.
+    /// Whether the member has installed a snapshot. Only the world with outages resets it.
     pub(crate) installed: bool,
     /// Whether the member has applied the entry that adds it to the cluster.
     pub(crate) has_joined: bool,

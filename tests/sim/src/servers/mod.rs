@@ -30,6 +30,7 @@ mod requests;
 mod responses;
 mod storage;
 mod surroundings;
+mod uplinks;
 mod watchers;
 mod watches;
 mod world;
@@ -81,8 +82,18 @@ pub fn run_all_on_other_storage(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<storage::OnOtherStorage>(seeds)
 }
 
-/// Runs clusters that must serve despite slow snapshots, members that are down, and a store that hangs.
+/// Runs clusters whose healthy members must serve in time. A failure reports whether its seed also fails without automatic
+/// transfers of the leadership.
 #[must_use]
 pub fn run_all_with_outages(seeds: Range<u64>) -> Summary<Coverage> {
-    run_all_in::<outages::WithOutages>(seeds)
+    let mut summary = run_all_in::<outages::WithOutages<true>>(seeds);
+    if let Some(failure) = &mut summary.failure {
+        let repeated = run_in::<outages::WithOutages<false>>(failure.seed, false).violation;
+        let result = repeated.map_or(
+            "passes, so a rule that moves the leader is the cause".to_owned(),
+            |violation| format!("fails too: {}: {}", violation.property, violation.text),
+        );
+        failure.violation.text += &format!("\nwith --leader-placement=false, the seed {result}");
+    }
+    summary
 }

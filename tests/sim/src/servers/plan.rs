@@ -52,7 +52,7 @@ pub(crate) struct Plan {
     pub(crate) settings: Config,
     /// The members that behave like etcd before 3.7.
     pub(crate) older_etcd: Vec<u64>,
-    /// The additional time for the transfer of a snapshot, until the recovery.
+    /// The time for which a snapshot needs a whole uplink (`uplinks.rs`).
     pub(crate) transfer: Millis,
     pub(crate) members: u64,
     /// The duration of a raft tick.

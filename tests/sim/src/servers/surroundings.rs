@@ -117,9 +117,12 @@ impl World {
         }
     }
 
-    /// Returns the time for the next sync of a member, if the world has surroundings.
+    /// Returns the time for the next sync of a member, if the world has surroundings or uplinks.
     pub(crate) fn draw_sync(&mut self, n: u64) -> Option<Millis> {
-        let sync = self.surroundings.as_ref()?.machines[&n].sync;
+        let sync = match self.uplinks {
+            Some(_) => self.plan.sync_millis_max,
+            None => self.surroundings.as_ref()?.machines[&n].sync,
+        };
         Some(sync - self.rng.below(sync / 10 + 1))
     }
 }

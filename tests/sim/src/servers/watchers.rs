@@ -31,18 +31,18 @@ struct Stream {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Items(Arc<Mutex<VecDeque<WatchItem>>>);
+pub(crate) struct Items(Arc<Mutex<VecDeque<WatchItem>>>);
 
 impl Items {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<WatchItem>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, VecDeque<WatchItem>> {
         self.0.lock()
     }
 }
 
 /// A client's buffer for items, with the limited size of a real connection.
-struct Outbox {
-    items: Items,
-    capacity: usize,
+pub(crate) struct Outbox {
+    pub(crate) items: Items,
+    pub(crate) capacity: usize,
 }
 
 impl WatchOutbox for Outbox {

@@ -8,6 +8,7 @@ use super::leases::LeaseBook;
 use super::member::Host;
 use super::plan::{FAULT_PHASE, Fault, Plan};
 use super::surroundings::Surroundings;
+use super::uplinks::Uplinks;
 use super::watchers::Watcher;
 use crate::network::Network;
 use crate::oracle::Violation;
@@ -36,6 +37,8 @@ pub(crate) enum Event {
     WriteImage(u64, u64, Box<(Message, apply::Image)>),
     /// A database arrives, or only its first part if the connection is interrupted.
     DatabaseArrives(Box<Message>, Arc<Vec<u8>>, bool),
+    /// A member receives the response to a probe, from the peer with this id and after this time.
+    ProbeReturns(u64, u64, Millis),
     Start(u64),
     Inject(Fault),
     /// A member cannot connect to another one, because its port is closed.
@@ -95,6 +98,8 @@ pub(crate) struct World {
     pub(crate) network: Network,
     /// If set, it determines the times of all messages and syncs.
     pub(crate) surroundings: Option<Surroundings>,
+    /// If set, all messages, probes and snapshots pass through their queues.
+    pub(crate) uplinks: Option<Uplinks>,
     pub(crate) clients: Vec<Client>,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) results: Results,
@@ -169,6 +174,7 @@ impl World {
             hosts,
             network: Network::default(),
             surroundings: None,
+            uplinks: None,
             // The last client is the operator, which changes the members.
             clients: (0..=plan.clients).map(|_| Client::default()).collect(),
             watchers: Vec::new(),
@@ -261,6 +267,12 @@ impl World {
             Event::WriteImage(n, incarnation, image) => self.write_image(n, incarnation, *image),
             Event::DatabaseArrives(message, bytes, is_interrupted) => {
                 self.database_arrives(*message, &bytes, is_interrupted);
+            }
+            Event::ProbeReturns(n, id, took) => {
+                if let Some(member) = self.process(n) {
+                    member.report_round_trip(id, std::time::Duration::from_millis(took));
+                }
+                self.wake(n);
             }
             Event::Start(n) => self.start(n),
             Event::Inject(fault) => self.inject(fault),
@@ -358,6 +370,7 @@ impl World {
         }
         self.schedule(next, Event::Tick(n, incarnation));
         self.probe_peers(n);
+        self.tick_uplink(n);
         if let Some(member) = self.process(n) {
             member.tick();
         }
@@ -407,13 +420,15 @@ impl World {
         };
         if stalled_until > self.now {
             // The fault can end earlier.
-            let delay = (stalled_until - self.now).min(5000);
+            let period = if self.uplinks.is_some() { self.plan.tick } else { 5000 };
+            let delay = (stalled_until - self.now).min(period);
             return self.schedule(delay, Event::Step(n, incarnation, stage));
         }
         host.woken.remove(&stage);
         match stage {
             Stage::Store => {
-                let slow = self.draw_sync(n).map(|sync| sync + 500);
+                let pause = if self.uplinks.is_some() { self.plan.tick } else { 500 };
+                let slow = self.draw_sync(n).map(|sync| sync + pause);
                 let delay = slow.unwrap_or_else(|| self.rng.pick(&[5, 5, 20, 50]));
                 self.schedule(delay, Event::Step(n, incarnation, stage));
             }
