@@ -86,6 +86,10 @@ mod tests {
 #[doc(hidden)]
 pub const DAMAGE_PREFIX: &str = "damage in ";
 
+/// Ends the description of a deleted log.
+#[doc(hidden)]
+pub const LOG_DELETED: &str = "was deleted, so this member accepts no writes and does not vote";
+
 /// A word in the user agent of a client that repeats a call after [`NOT_EXECUTED`].
 #[doc(hidden)]
 pub const REPEATS_CALLS: &str = "repeats-calls";

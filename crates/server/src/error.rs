@@ -121,7 +121,8 @@ pub enum Fatal {
          so the member cannot rejoin its cluster. Restore its newest log (check that --wal-dir has \
          not changed); or replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} \
          --peer-urls={peer_urls}`, then start it with an empty data directory, an empty --wal-dir if it has one, and \
-         --initial-cluster-state=existing"
+         --initial-cluster-state=existing. That needs a quorum. If most members have lost their log, empty no \
+         directory, and start the one with the most entries with --force-new-cluster"
     )]
     LogBehindStore {
         /// The member's id.

@@ -5,10 +5,14 @@ use super::{Checks, join};
 use crate::{Cluster, Member, texts};
 use api::etcdserverpb::AlarmType;
 
-const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. Only if their \
-    data is lost for good, see";
+const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. \
+    Before you stop a member, read its log and save a snapshot from it. Only if the others' data is lost for good, see";
 
 impl Member {
+    pub(crate) fn has_deleted_log(&self) -> bool {
+        self.damage().is_some_and(|(damage, _)| damage.contains(api::LOG_DELETED))
+    }
+
     /// Returns the damage, and whether repairs are off.
     pub(super) fn damage(&self) -> Option<(String, bool)> {
         match &self.observation {
@@ -72,6 +76,11 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             .problem("unreachable", "No member responds.")
             .evidence(absent)
             .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. A member that waits for a restore or for its peers says so in its log.");
+    } else if !cluster.has_quorum() && cluster.members.iter().any(Member::has_deleted_log) {
+        checks
+            .problem("quorum", "The cluster accepts no writes, and running members may have the last copy of its data.")
+            .evidence("their log was deleted")
+            .remedy("Do not stop them. First save a snapshot from each, and then see \"A deleted log\" in docs/repairs.md.");
     } else if !cluster.has_quorum() {
         checks
             .problem("quorum", "The cluster has no quorum, so it accepts no writes.")
@@ -111,6 +120,7 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
             .problem("damage", format!("{} has damaged data.", member.name()))
             .evidence(&damage)
             .remedy(match is_repair_off {
+                _ if member.has_deleted_log() => "Keep it running until you have a snapshot. See \"A deleted log\" in docs/repairs.md.",
                 true => {
                     "Restart it without --repair=off: it then fetches the data from the other \
                      members."

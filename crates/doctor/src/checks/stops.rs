@@ -121,6 +121,12 @@ impl Cluster {
             };
             format!("{} is not ready: {reason}.", other.name())
         }));
+        if self.members.iter().any(Member::has_deleted_log) {
+            reasons.insert(
+                0,
+                "A log was deleted: save a snapshot before you stop any member.".to_owned(),
+            );
+        }
         reasons.extend((others.len() < majority).then(|| "Add members first.".to_owned()));
         Ok((false, format!("Do not stop {name} now: {counts}. {}", reasons.join(" "))))
     }

@@ -221,6 +221,13 @@ fn clocks_that_agree_can_still_be_wrong() {
 }
 
 #[test]
+fn a_member_with_a_deleted_log_must_keep_running() {
+    let deleted = cluster(|_, facts| facts.damage = format!("the log {}", api::LOG_DELETED));
+    let finding = &deleted.report(&Thresholds::default()).findings[0];
+    assert!(finding.is_problem && finding.remedy.contains("A deleted log"), "{finding:?}");
+}
+
+#[test]
 fn the_verdict_on_damage_does_not_depend_on_its_description() {
     let damaged =
         cluster(|_, facts| (facts.damage, facts.is_repair_off) = ("any words".into(), true));

@@ -147,7 +147,7 @@ pub(crate) enum Wait {
     Records,
     #[error(
         "this process may have data that its files lack: save a backup with `etcdctl snapshot save` before it stops. If \
-         that fails, use `quorateutl salvage`"
+         that fails and files remain, use `quorateutl salvage`"
     )]
     LastCopy,
     #[error(

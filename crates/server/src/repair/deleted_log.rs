@@ -21,7 +21,15 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 const PEERS_NOTICE_TIME: Duration = Duration::from_secs(45);
 
 pub(super) async fn run(server: Server) {
-    while !is_deleted(&server).await {
+    let mut was_moved = false;
+    while let LogState::Named { is_moved } = find_log(&server).await {
+        if is_moved && !was_moved {
+            tracing::warn!(
+                path = %server.shared.dirs.wal.display(),
+                "the directory of the log was moved: move it back before this member needs a new file or restarts"
+            );
+        }
+        was_moved = is_moved;
         sleep(CHECK_PERIOD).await;
     }
     withdraw(&server).await;
@@ -45,27 +53,29 @@ pub(super) async fn run(server: Server) {
     }
 }
 
-async fn is_deleted(server: &Server) -> bool {
+enum LogState {
+    Named { is_moved: bool },
+    Deleted,
+}
+
+async fn find_log(server: &Server) -> LogState {
     let shared = Arc::clone(&server.shared);
     let check = spawn_blocking(move || {
+        let is_moved = matches!(shared.dirs.exists(&shared.dirs.wal), Ok(false));
         // A stop must wait for the check, whose handle keeps the log locked.
-        let is_deleted =
-            shared.history.while_open(|| shared.life.log_file.is_deleted()) == Some(true);
-        if is_deleted {
-            // An operator can put other data at the same path.
-            shared.history.close();
+        if shared.history.while_open(|| shared.life.log_file.is_deleted()) != Some(true) {
+            return LogState::Named { is_moved };
         }
-        is_deleted
+        // An operator can put other data at the same path.
+        shared.history.close();
+        LogState::Deleted
     });
-    check.await.unwrap_or_default()
+    check.await.unwrap_or(LogState::Named { is_moved: false })
 }
 
 async fn withdraw(server: &Server) {
     let shared = &server.shared;
-    let text = format!(
-        "the log in {} was deleted, so this member accepts no writes and does not vote",
-        shared.dirs.wal.display()
-    );
+    let text = format!("the log in {} {}", shared.dirs.wal.display(), api::LOG_DELETED);
     shared.repairs.report(Finding::new(Part::Promises, Cause::Missing, text));
     server.transfer_leadership_before_stop().await;
     // This comes first, so that the last step of the store has all acknowledged writes.
