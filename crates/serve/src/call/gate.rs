@@ -262,15 +262,10 @@ impl OpenCall {
                 || lacks_login()
             {
                 let connection = &self.gate.client.connection;
-                if method.is_unary() {
-                    let pause = self.gate.resources.sending_on.pause(client, request.key());
-                    client.wait_for_service(server, connection, pause).await?;
-                } else {
-                    // Clients do not count the attempts of a stream.
-                    let served =
-                        client.wait_for_service(server, connection, sending_on::PAUSE).await;
-                    served.map_err(|_| sending_on::stream_redirect())?;
-                }
+                let sending_on = &self.gate.resources.sending_on;
+                sending_on
+                    .wait_or_redirect(server, connection, client, method, request.key())
+                    .await?;
             }
         }
         if self.record.lacks_leader {

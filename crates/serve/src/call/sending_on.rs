@@ -59,8 +59,26 @@ impl SendingOn {
         }
     }
 
+    /// Waits until the member can serve a call. Fails if its client should try another member.
+    pub(crate) async fn wait_or_redirect(
+        &self,
+        server: &Server,
+        connection: &Connection,
+        client: RepeatingClient,
+        method: Method,
+        key: &[u8],
+    ) -> Result<(), Status> {
+        if method.is_unary() {
+            return client.wait_for_service(server, connection, self.pause(client, key)).await;
+        }
+        // Clients do not count the attempts of a stream. After a fixed pause, the round robin of a steady client could
+        // choose this member each time.
+        let pause = PAUSE / 2 + PAUSE * (self.began.elapsed().subsec_micros() % 100) / 100;
+        client.wait_for_service(server, connection, pause).await.map_err(|_| stream_redirect())
+    }
+
     /// Counts an attempt, and returns the time for which it waits at a member that is cut off.
-    pub(crate) fn pause(&self, client: RepeatingClient, key: &[u8]) -> Duration {
+    fn pause(&self, client: RepeatingClient, key: &[u8]) -> Duration {
         // Our client does not count these attempts.
         let RepeatingClient::Go { timeout } = client else { return PAUSE };
         let deadline = self.began.elapsed().saturating_add(timeout.unwrap_or_default()).as_millis();
@@ -131,7 +149,7 @@ impl RepeatingClient {
     }
 
     /// Waits until the member can serve. Fails if the client should try another one.
-    pub(crate) async fn wait_for_service(
+    async fn wait_for_service(
         self,
         server: &Server,
         connection: &Connection,
