@@ -9,9 +9,8 @@ use api::healthpb::health_check_response::ServingStatus;
 use api::healthpb::health_client::HealthClient;
 use client::Config;
 use quorate_process::proxy::{Fault, RequestKind, Rule};
+use quorate_process::relay::{Relay, Unchanged, forward};
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject, users};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 use tonic::transport::Endpoint;
@@ -122,28 +121,15 @@ async fn a_member_that_gets_no_entries_keeps_renewals_until_they_fail() {
     assert!(error.message().contains("cut off"), "{error}");
 }
 
-/// Returns a URL that passes connections to the members in turn, and the number of these connections.
-pub(crate) async fn balancer(cluster: &Cluster, first: usize) -> (String, Arc<AtomicUsize>) {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    let (url, count) = (
-        format!("http://{}", listener.local_addr().expect("it is bound")),
-        Arc::<AtomicUsize>::default(),
-    );
-    let (members, counted) =
-        (Vec::from_iter(cluster.members.iter().map(Server::client_address)), Arc::clone(&count));
-    tokio::spawn(async move {
-        while let Ok((mut near, _)) = listener.accept().await {
-            let member = members[(first + counted.fetch_add(1, Ordering::Relaxed)) % members.len()];
-            tokio::spawn(async move {
-                tokio::io::copy_bidirectional(
-                    &mut near,
-                    &mut tokio::net::TcpStream::connect(member).await?,
-                )
-                .await
-            });
-        }
-    });
-    (url, count)
+/// Returns a URL that passes connections to the members in turn, as long as the relay exists.
+pub(crate) async fn balancer(cluster: &Cluster, first: usize) -> (String, Relay) {
+    let members = Vec::from_iter(cluster.members.iter().map(Server::client_address));
+    let mut members = members.into_iter().cycle().skip(first);
+    let relay = Relay::start(move |client, _| {
+        forward(client, members.next().expect("the cycle is endless"), [Unchanged; 2])
+    })
+    .await;
+    (format!("http://{}", relay.address()), relay)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,7 +143,7 @@ async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
     let lease = Config::new([good]).connect().unwrap().grant(60).await.unwrap().id;
     renew(balancer(&cluster, bad).await.0, lease).await;
 
-    let (url, connections) = balancer(&cluster, bad).await;
+    let (url, relay) = balancer(&cluster, bad).await;
     let client = Config::new([url]).timeout(Some(Duration::from_secs(90))).connect().unwrap();
     client.put("key", "value").await.unwrap();
 
@@ -169,7 +155,7 @@ async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
     let outage = async {
         tokio::time::sleep(Duration::from_secs(20)).await;
         cluster.clear_faults();
-        connections.load(Ordering::Relaxed)
+        relay.accepted_connections()
     };
     let (put, connections) = tokio::join!(client.put("key", "value"), outage);
     put.unwrap();

@@ -10,7 +10,6 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use api::healthpb::health_check_response::ServingStatus;
 use client::{Config, Kv as _};
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
@@ -40,12 +39,12 @@ async fn redirects_of_go_watch(member: &Server, needs_leader: bool) -> Option<us
 }
 
 /// Returns the number of connections that a client opens, whose call waits at the first member.
-async fn connections_of_a_waiting_client(cluster: &Cluster) -> usize {
+async fn connections_of_a_waiting_client(cluster: &Cluster) -> u64 {
     wait_for_readiness(&cluster.members[0], ServingStatus::NotServing).await;
-    let (url, connections) = balancer(cluster, 0).await;
+    let (url, relay) = balancer(cluster, 0).await;
     let client = Config::new([url]).timeout(Some(Duration::from_secs(6))).connect();
     client.expect("the URL is valid").put("key", "value").await.expect_err("it has no leader");
-    connections.load(Ordering::Relaxed)
+    relay.accepted_connections()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
