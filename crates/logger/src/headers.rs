@@ -3,7 +3,8 @@
 //! Compat: as in etcd, `GODEBUG=http2debug=2` enables these log lines. They have Go's format, not that of the other log
 //! lines: each is plain text on stderr, and ends with one header field.
 
-use super::output::{Sink, Text, Writer};
+use super::output::Writer;
+use super::sink::{Sink, Text};
 use chrono::Local;
 use std::ffi::OsStr;
 

@@ -6,7 +6,8 @@
 //! ```
 //! [`start`] enables logging when the process starts. [`configure`] applies the log flags after they are
 //! parsed. `events.rs` receives `tracing` events, `line.rs` formats lines, `readable.rs` formats them for a
-//! terminal, `output.rs` opens and writes the outputs, `journal.rs` sends lines to systemd's journal,
+//! terminal, `output.rs` opens the outputs, `sink.rs` writes to them,
+//! `journal.rs` sends lines to systemd's journal,
 //! `rotate.rs` rotates files, and `headers.rs` logs the header fields of requests.
 //!
 //! Invariants:
@@ -27,6 +28,7 @@ mod output;
 mod queue;
 mod readable;
 mod rotate;
+mod sink;
 mod user_info;
 mod warnings;
 

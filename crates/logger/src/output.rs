@@ -3,17 +3,14 @@
 use super::line::Line;
 use super::queue::Queue;
 use super::rotate::RotatingFile;
-use super::{Format, Settings, Severity, journal, readable};
+use super::sink::{Sink, Text};
+use super::{Format, Settings, journal, readable};
 use chrono::{DateTime, FixedOffset, Local};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-
-/// The pause before another attempt to write to a full pipe that does not block.
-const FULL_PIPE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Set once outputs have queues. Standard error keeps its queue when the settings change, so that its lines stay in order.
 static STDERR_QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
@@ -53,19 +50,6 @@ enum Style {
 pub(super) struct OpenOutput {
     writer: Writer,
     style: Style,
-}
-
-/// A formatted line, with the fields that the journal needs.
-pub(super) struct Text {
-    pub text: String,
-    level: Severity,
-    caller: String,
-}
-
-impl Text {
-    pub(super) fn plain(text: String) -> Self {
-        Self { text, level: Severity::Info, caller: String::new() }
-    }
 }
 
 /// The way by which lines reach a sink.
@@ -135,51 +119,6 @@ impl OpenOutput {
     }
 }
 
-/// The destination of an open output.
-pub(super) enum Sink {
-    Stderr,
-    Stdout,
-    /// systemd's journal, with the path of its socket.
-    Journal(PathBuf),
-    File(File),
-    RotatingFile(Mutex<RotatingFile>),
-}
-
-impl Sink {
-    /// Writes a line in one piece. Errors are ignored, as they could not be logged either.
-    pub(super) fn write(&self, Text { text, level, caller }: &Text) {
-        let line = text.as_bytes();
-        let written = match self {
-            Self::Stderr => write_all(io::stderr().lock(), line),
-            // Compat: if the journal is unavailable, its lines go to stderr.
-            Self::Journal(socket) => journal::send(socket, *level, caller, text)
-                .or_else(|_| write_all(io::stderr().lock(), line)),
-            Self::Stdout => write_all(io::stdout().lock(), line),
-            // A single call in append mode writes at the end of the file, even if another process also writes to it.
-            Self::File(file) => write_all(file, line),
-            Self::RotatingFile(file) => file.lock().write(line),
-        };
-        drop(written);
-    }
-}
-
-/// Like [`Write::write_all`], but also waits for a pipe that another process has made non-blocking.
-#[expect(clippy::disallowed_methods, reason = "the standard library cannot wait for a full pipe")]
-fn write_all(mut out: impl Write, mut rest: &[u8]) -> io::Result<()> {
-    while !rest.is_empty() {
-        match out.write(rest) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
-            Ok(written) => rest = &rest[written..],
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                std::thread::sleep(FULL_PIPE_PAUSE)
-            }
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    out.flush()
-}
-
 /// Returns the output that is used until the settings are known.
 pub(super) fn initial(format: Format) -> OpenOutput {
     OpenOutput { style: style(&Sink::Stderr, format, false), writer: Writer::new(Sink::Stderr) }
@@ -247,7 +186,7 @@ fn open_file(path: &Path) -> Result<File, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Rotation, State};
+    use crate::{Rotation, Severity, State};
     use std::os::unix::net::UnixDatagram;
 
     #[test]

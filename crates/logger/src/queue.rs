@@ -1,6 +1,6 @@
 //! The queue and the thread of an output, with which a reader that hangs blocks no other thread.
 
-use crate::output::{Sink, Text};
+use crate::sink::{Sink, Text};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
