@@ -8,7 +8,7 @@
 //! its key and its deadline, and lets it wait twice as long each time. A call cannot return while it still waits, so equal
 //! calls at the same time count once. A mistake only lengthens a wait.
 
-use crate::call::connection::Connection;
+use crate::call::connection::{Connection, Origin};
 use crate::methods::{Load, Method};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{MemberListRequest, RequestOp, TxnRequest};
@@ -24,6 +24,10 @@ use tokio::time::{Instant, sleep};
 
 /// The wait of a first attempt.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+
+/// The first wait of a login in `login_pause`, and the time in which its next attempt arrives.
+const LOGIN_PAUSE: Duration = Duration::from_millis(500);
+const LOGIN_RETURN_TIME: Duration = Duration::from_millis(300);
 
 /// A call with at most this timeout cannot use up its attempts.
 const SHORT_TIMEOUT: Duration = PAUSE.saturating_mul(90);
@@ -69,12 +73,39 @@ impl SendingOn {
         key: &[u8],
     ) -> Result<(), Status> {
         if method.is_unary() {
-            return client.wait_for_service(server, connection, self.pause(client, key)).await;
+            let is_login_of_stream =
+                method == Method::Authenticate && client == RepeatingClient::Go { timeout: None };
+            let pause = if is_login_of_stream && server.is_outdated() && server.may_others_serve() {
+                self.login_pause(connection.origin(), key, server.config().request_timeout())
+            } else {
+                self.pause(client, key)
+            };
+            return client.wait_for_service(server, connection, pause).await;
         }
         // Clients do not count the attempts of a stream. After a fixed pause, the round robin of a steady client could
         // choose this member each time.
         let pause = PAUSE / 2 + PAUSE * (self.began.elapsed().subsec_micros() % 100) / 100;
         client.wait_for_service(server, connection, pause).await.map_err(|_| stream_redirect())
+    }
+
+    /// The Go client logs in before each stream, without a deadline, so `pause` would take all these logins for one call. Here,
+    /// a login counts as repeated only if it returns at once from the same host, as with a single endpoint.
+    fn login_pause(&self, origin: Origin, request: &[u8], pause_max: Duration) -> Duration {
+        let host = if let Origin::Address(address) = origin { Some(address.ip()) } else { None };
+        let mut attempts = self.attempts.lock();
+        let login = attempts.hasher().hash_one((request, host));
+        let pause = match attempts.get(&login).copied() {
+            Some((began, pause)) if began.elapsed() < pause => return pause,
+            Some((began, pause)) if began.elapsed() < pause + LOGIN_RETURN_TIME => {
+                pause_max.min(pause * 5 / 4)
+            }
+            _ => LOGIN_PAUSE,
+        };
+        if attempts.len() >= CALLS_MAX {
+            attempts.clear();
+        }
+        attempts.insert(login, (Instant::now(), pause));
+        pause
     }
 
     /// Counts an attempt, and returns the time for which it waits at a member that is cut off.
@@ -264,6 +295,20 @@ mod tests {
                 assert_eq!([(); 20].map(|()| busy.pause(client, b"key")), [pause; 20]);
                 sleep(pause).await;
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_login_that_returns_at_once_waits_long() {
+        for (gap_millis, seconds) in [(50, 600..700), (500, 0..100)] {
+            let member = SendingOn::new();
+            let mut waited = Duration::ZERO;
+            for _ in 0..100 {
+                let pause = member.login_pause(Origin::Local, b"root", Duration::from_secs(7));
+                waited += pause;
+                sleep(pause + Duration::from_millis(gap_millis)).await;
+            }
+            assert!(seconds.contains(&waited.as_secs()), "{waited:?}");
         }
     }
 
