@@ -17,7 +17,7 @@ use grpc::{Code, Status};
 use parking_lot::Mutex;
 use prost::Message as _;
 use server::Server;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -31,6 +31,7 @@ const LOGIN_RETURN_TIME: Duration = Duration::from_millis(300);
 
 /// A call with at most this timeout cannot use up its attempts.
 const SHORT_TIMEOUT: Duration = PAUSE.saturating_mul(90);
+const SHORT_PAUSE_MAX: Duration = Duration::from_millis(1600);
 /// The attempts of a call have the same deadline with this precision.
 const DEADLINE_MILLIS: u128 = 50;
 /// Equal calls without a deadline count as one for this time.
@@ -50,6 +51,8 @@ pub(crate) struct SendingOn {
     began: Instant,
     /// The start and the pause of the latest attempt, by the hash of the call.
     attempts: Mutex<HashMap<u64, (Instant, Duration)>>,
+    /// The pauses of `login_pause`, by the hash of the login and their end.
+    login_waits: Mutex<BTreeMap<(u64, Duration), Duration>>,
     /// The time at which a whole burst of dismissals is possible again.
     rested_at: Mutex<Instant>,
 }
@@ -59,6 +62,7 @@ impl SendingOn {
         Self {
             began: Instant::now(),
             attempts: Mutex::default(),
+            login_waits: Mutex::default(),
             rested_at: Mutex::new(Instant::now()),
         }
     }
@@ -92,19 +96,18 @@ impl SendingOn {
     /// a login counts as repeated only if it returns at once from the same host, as with a single endpoint.
     fn login_pause(&self, origin: Origin, request: &[u8], pause_max: Duration) -> Duration {
         let host = if let Origin::Address(address) = origin { Some(address.ip()) } else { None };
-        let mut attempts = self.attempts.lock();
-        let login = attempts.hasher().hash_one((request, host));
-        let pause = match attempts.get(&login).copied() {
-            Some((began, pause)) if began.elapsed() < pause => return pause,
-            Some((began, pause)) if began.elapsed() < pause + LOGIN_RETURN_TIME => {
-                pause_max.min(pause * 5 / 4)
-            }
-            _ => LOGIN_PAUSE,
-        };
-        if attempts.len() >= CALLS_MAX {
-            attempts.clear();
+        let login = self.attempts.lock().hasher().hash_one((request, host));
+        let now = self.began.elapsed();
+        let mut waits = self.login_waits.lock();
+        let just_ended = (login, now.saturating_sub(LOGIN_RETURN_TIME))..=(login, now);
+        let previous = waits.range(just_ended).next_back().map(|(wait, _)| *wait);
+        let pause = previous
+            .and_then(|wait| waits.remove(&wait))
+            .map_or(LOGIN_PAUSE, |pause| pause_max.min(pause * 5 / 4));
+        if waits.len() >= CALLS_MAX {
+            waits.clear();
         }
-        attempts.insert(login, (Instant::now(), pause));
+        waits.insert((login, now + pause), pause);
         pause
     }
 
@@ -117,10 +120,13 @@ impl SendingOn {
         let call = attempts
             .hasher()
             .hash_one((key, deadline / timeout.map_or(NO_DEADLINE_MILLIS, |_| DEADLINE_MILLIS)));
+        let is_short = timeout.is_some_and(|timeout| timeout <= SHORT_TIMEOUT);
         let pause = match attempts.get(&call).copied() {
+            // The call of another client can have the same deadline, and must not lose all its time here.
+            Some((_, pause)) if is_short && pause >= SHORT_PAUSE_MAX => return SHORT_PAUSE_MAX,
             Some((began, pause)) if began.elapsed() < pause => return pause,
             Some((_, pause)) => pause * 2,
-            None if timeout.is_some_and(|timeout| timeout <= SHORT_TIMEOUT) => return PAUSE,
+            None if is_short => return PAUSE,
             None => PAUSE,
         };
         if attempts.len() >= CALLS_MAX {
@@ -309,6 +315,9 @@ mod tests {
                 sleep(pause + Duration::from_millis(gap_millis)).await;
             }
             assert!(seconds.contains(&waited.as_secs()), "{waited:?}");
+            let logins = [(); 2]
+                .map(|()| member.login_pause(Origin::Local, b"root", Duration::from_secs(7)));
+            assert_eq!(logins[1], LOGIN_PAUSE, "only one login inherits a long pause");
         }
     }
 
