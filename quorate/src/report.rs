@@ -69,8 +69,12 @@ pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.has(Flag::MaxSnapshots) {
         tracing::warn!("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
     }
-    if raw.has(Flag::V2Deprecation) && raw.get(Flag::V2Deprecation) != "write-only-drop-data" {
+    if raw.has(Flag::V2Deprecation) {
+        // Compat: etcd's tests expect this line for every value.
+        let hint = (raw.get(Flag::V2Deprecation) == "write-only-drop-data")
+            .then_some("this value still permits a move without the keys of the v2 API");
         tracing::warn!(
+            hint,
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value \
              is enforced, ignoring user input."
         );
