@@ -218,8 +218,12 @@ fn log_files_are_rotated() {
 #[test]
 fn the_log_level_is_respected() {
     let restartable = Restartable::new(subject());
-    let mut run = restartable.start(&["--log-level=warn", "--max-snapshots=5"], &[]);
+    let mut run = restartable.start(
+        &["--log-level=warn", "--max-snapshots=5", "--v2-deprecation=write-only-drop-data"],
+        &[],
+    );
     let line = run.wait_for("--max-snapshots is deprecated").expect("the server logs a warning");
+    run.wait_for("--v2-deprecation is deprecated").expect("the server logs a warning");
     assert!(line.contains("\"level\":\"warn\""));
     run.terminate();
     run.wait();
