@@ -91,8 +91,11 @@ pub async fn run(scenario: Scenario, program: Program, folder: PathBuf) -> Repor
     let ended = chrono::Utc::now();
     for (member, machine) in day.machines.iter_mut().enumerate() {
         machine.manage(&[Fault::new(Kind::Kill, Role::Everyone, 0, 1)]);
-        let events =
-            machine.events().filter(|(time, _)| *time < ended && member < day.scenario.voters);
+        let events = machine
+            .events
+            .iter()
+            .copied()
+            .filter(|(time, _)| *time < ended && member < day.scenario.voters);
         report.events.extend(events.map(|(time, kind)| Event {
             time: (time - began).as_seconds_f64(),
             member,

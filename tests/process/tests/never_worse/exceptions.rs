@@ -1,7 +1,7 @@
 //! The exceptions to the promise. Each names a cause, the affected members and a period, never a seed or a whole day.
 
 use crate::promise::{DEADLINE, Promise};
-use crate::report::{Action, Call, Client, Report};
+use crate::report::{Action, Call, Client, EventKind, Report};
 use crate::scenario::{Balancer, Kind, Scenario};
 
 /// The period and the timeout of the clients' keepalive, in seconds.
@@ -34,6 +34,8 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception { cause: "some faults show only with a write", applies: follows_idle_time },
     Exception { cause: "a login without a deadline waits", applies: waits_for_login },
     Exception { cause: "a member of etcd sends no client on", applies: meets_other_program },
+    Exception { cause: "a member of etcd keeps a renewal waiting", applies: renews_through_etcd },
+    Exception { cause: "a leader of etcd needs longer", applies: catches_up_from_etcd },
 ];
 
 /// The clients of such a member, behind a balancer without backups, until they have connected again.
@@ -94,6 +96,28 @@ fn waits_for_login(suspect: &Suspect<'_>) -> bool {
 fn meets_other_program(suspect: &Suspect<'_>) -> bool {
     suspect.may_meet(|member| {
         suspect.scenario.neighbour(member).is_some() && suspect.is_cut_off(member)
+    })
+}
+
+/// The leases that such a member has forwarded to a silent leader, for one lifetime after the loss of that leader.
+fn renews_through_etcd(suspect: &Suspect<'_>) -> bool {
+    let Suspect { scenario, report, promise, call } = suspect;
+    call.action == Action::HoldLock
+        && call.endpoint().is_some_and(|member| scenario.neighbour(member).is_some())
+        && call.start < promise.phase.start + scenario.lease_ttl as f64 + 1.0
+        && report.leader_at(promise.phase.start).is_some_and(|leader| !promise.is_healthy(leader))
+}
+
+/// The clients that have only the receiver of its snapshot, for up to one more transfer.
+fn catches_up_from_etcd(suspect: &Suspect<'_>) -> bool {
+    let Suspect { scenario, report, promise, call } = suspect;
+    report.events.iter().any(|event| {
+        event.kind == EventKind::Snapshot
+            && call.endpoint() == Some(event.member)
+            && (event.time..event.time + 2.0 * promise.transfers).contains(&call.start)
+            && report
+                .leader_at(event.time)
+                .is_some_and(|leader| scenario.neighbour(leader).is_some())
     })
 }
 

@@ -49,7 +49,7 @@ pub fn scenario(seed: u64) -> Scenario {
     };
     // A slow store matters only with much data, and an absence only with a slow transfer.
     let (load, transfer) = match rng.pick(&[Load::Idle, Load::Bursts, Load::Steady, Load::Steady]) {
-        load if has(&[Kind::Absence]) => (load, rng.pick(&[8, 20]) / (voters as u64 / 2)),
+        load if has(&[Kind::Absence]) => (load, rng.pick(&[8, 35]) / (voters as u64 / 2)),
         _ if has(&Kind::OF_STORES) && rng.one_in(2) => (Load::LargeValues, 0),
         load => (load, rng.pick(&[0, 0, 0, 2])),
     };

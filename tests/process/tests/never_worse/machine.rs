@@ -5,6 +5,7 @@ use crate::report::EventKind;
 use crate::scenario::{Fault, Kind, Neighbour, Scenario};
 use chrono::{DateTime, Utc};
 use quorate_process::{Options, Program, Server, Usage, free_address, is_panic_line};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,6 +18,8 @@ pub const KEPT_ENTRIES: u64 = 600;
 /// A service manager kills a member that has not stopped in this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
+/// `Server` keeps only the last lines of a log, and etcd can fill them in a minute.
+const LOG_PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns a path in the folder of the long test.
 pub fn state(name: &str) -> PathBuf {
@@ -39,8 +42,8 @@ pub struct Machine {
     /// The logs of the processes that have ended.
     pub log: String,
     pub peak_mib: u64,
-    /// The times at which the process has exited without a signal.
-    exits: Vec<DateTime<Utc>>,
+    pub events: BTreeSet<(DateTime<Utc>, EventKind)>,
+    events_read_at: Instant,
     process: Process,
     delays: [u64; 2],
 }
@@ -119,7 +122,8 @@ impl Machine {
             is_enabled: position < scenario.voters,
             log: String::new(),
             peak_mib: 0,
-            exits: Vec::new(),
+            events: BTreeSet::new(),
+            events_read_at: Instant::now(),
             process: Process::Down { until: Instant::now() },
             delays: [0; 2],
         }
@@ -128,6 +132,9 @@ impl Machine {
     /// Brings the process into the state that its present faults require.
     pub fn manage(&mut self, faults: &[Fault]) {
         let now = Instant::now();
+        if now > self.events_read_at + LOG_PERIOD {
+            self.read_events();
+        }
         let has = |kind| faults.iter().any(|fault| fault.kind == kind);
         // The length of a stop counts from the exit, so that it is equal for programs that stop at different speeds.
         let stops = faults.iter().filter(|fault| matches!(fault.kind, Kind::Stop | Kind::Restart));
@@ -148,7 +155,7 @@ impl Machine {
                 self.end(now + downtime)
             }
             _ if !self.server.runs() => {
-                self.exits.push(Utc::now());
+                self.events.insert((Utc::now(), EventKind::Exit));
                 self.end(now + RESTART_PAUSE)
             }
             _ if is_killed => self.end(now),
@@ -183,6 +190,7 @@ impl Machine {
                 .expect("it is a child");
         }
         tokio::task::block_in_place(|| self.server.wait_for_exit());
+        self.read_events();
         self.log += &(self.server.log() + "\n");
         Process::Down { until }
     }
@@ -200,9 +208,10 @@ impl Machine {
         }
     }
 
-    /// Returns the events of the processes that have ended. Quorate and etcd log the same messages.
-    pub fn events(&self) -> impl Iterator<Item = (DateTime<Utc>, EventKind)> {
-        let logged = self.log.lines().filter_map(|line| {
+    /// Quorate and etcd log the same messages for these events.
+    fn read_events(&mut self) {
+        let log = self.server.log();
+        let logged = log.lines().filter_map(|line| {
             let messages = [
                 ("receiving database snapshot", EventKind::Snapshot),
                 ("became leader", EventKind::Election),
@@ -211,7 +220,8 @@ impl Machine {
             let time = line.split_once(r#""ts":""#)?.1.split_once('"')?.0;
             Some((time.parse().expect("the log has times of RFC 3339"), kind))
         });
-        logged.chain(self.exits.iter().map(|time| (*time, EventKind::Exit)))
+        self.events.extend(logged);
+        self.events_read_at = Instant::now();
     }
 
     /// A member that cannot join, or was removed, exits with a fatal error. That is no panic.
