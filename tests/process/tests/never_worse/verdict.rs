@@ -213,7 +213,7 @@ impl Judge<'_> {
     }
 
     /// Reports a response of a restarted member that lacks writes from before its start. Only a serializable read at a
-    /// member without a majority may lack them.
+    /// member that may have found no leader can lack them.
     fn old_data(&self, call: &Call) -> Option<String> {
         if !matches!(call.action, Action::NewWatch | Action::SerializableRead) {
             return None;
@@ -221,12 +221,14 @@ impl Judge<'_> {
         let (member, revision) = call.member.zip(call.revision)?;
         let earlier = self.promises.iter().rev().filter(|promise| promise.phase.start < call.end);
         let is_down = |promise: &&Promise<'_>| promise.phase.has(member, &[Kind::Stop]);
-        let started = earlier.clone().find(is_down)?.phase.end;
-        let had_majority = earlier.take_while(|promise| !is_down(promise)).all(|promise| {
-            promise.is_healthy(member)
-                && promise.majority.iter().all(|other| promise.phase.connects(member, *other))
-        });
-        if call.start < started || (call.action == Action::SerializableRead && !had_majority) {
+        let down = earlier.clone().find(is_down)?;
+        let started = down.phase.end;
+        let had_leader = !down.majority.is_empty()
+            && earlier.take_while(|promise| !is_down(promise)).all(|promise| {
+                promise.is_healthy(member)
+                    && promise.majority.iter().all(|other| promise.phase.connects(member, *other))
+            });
+        if call.start < started || (call.action == Action::SerializableRead && !had_leader) {
             return None;
         }
         let acknowledged = self.report.calls.iter().filter(|put| put.end < started - CLOCK_ERROR);
