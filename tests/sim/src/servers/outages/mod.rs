@@ -148,7 +148,11 @@ impl<const PLACEMENT: bool> WithOutages<PLACEMENT> {
                 let has_role = leader.is_none_or(|leader| (*n == leader) == (role == Role::Leader));
                 has_role && !self.faults.contains_key(n)
             });
-            if !members.is_empty() && world.violation.is_none() {
+            // Unlike etcd, a simulated member without hints gives way by itself. Two hanging stores would take turns forever.
+            let is_unrealistic = change.fault == Fault::StoreHangs
+                && !world.plan.older_etcd.is_empty()
+                && self.faults.values().any(|fault| *fault == Fault::StoreHangs);
+            if !members.is_empty() && !is_unrealistic && world.violation.is_none() {
                 let n = world.rng.pick(&members);
                 change.fault.start(n, world);
                 self.faults.insert(n, change.fault);

@@ -81,10 +81,9 @@ impl Promise {
     fn transfer_started(&mut self, from: u64, to: u64, world: &mut World) {
         let senders = self.snapshots.entry(to).or_default();
         // An exception: a leader whose store hangs gives way only once it has a backlog. Its successor starts the transfer again.
-        if senders
-            .last()
-            .is_some_and(|last| *last != from && world.hosts[last].store_hangs_until > 0)
-        {
+        let replaces_hanging =
+            senders.last().is_some_and(|last| world.hosts[last].store_hangs_until > 0);
+        if replaces_hanging && !senders.contains(&from) {
             self.transfers_from = self.transfers_from.max(world.now + ELECTION_TIMEOUT);
         }
         senders.push(from);
