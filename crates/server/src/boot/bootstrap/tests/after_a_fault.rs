@@ -1,4 +1,4 @@
-//! What an earlier process has left behind does not prevent a start.
+//! Tests the start of a member with a backlog of entries, or with files that it cannot remove.
 
 use super::*;
 use crate::boot::bootstrap::Files;
