@@ -151,8 +151,8 @@ pub(crate) enum Wait {
     )]
     LastCopy,
     #[error(
-        "the other members serve: save a backup from them, stop this member, and replace it with `etcdctl member remove` \
-         and `etcdctl member add`"
+        "other members serve: check that they have your data, and only then stop this member and replace it. With \
+         --initial-cluster-state=auto, a restart replaces it"
     )]
     Replacement,
     #[error("this member must restart, and {0:?} is not healthy: start it")]

@@ -1,24 +1,22 @@
 //! The reaction of a running member to the deletion of its log.
 //!
 //! Writes to the open file still succeed, but the next start would lack them. So the member stops acknowledging, leading and
-//! voting. It does not exit, because its open files may be the last copy of the data.
+//! voting. It does not exit, because its open files may be the last copy of the data. A quorum of its peers does not
+//! disprove that, because they may have been restored or created again.
 
 use super::running::confirms_quorum;
+use crate::Server;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::driver::Input;
 use crate::shared::Phase;
-use crate::{RepairMode, Server};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
-
-/// The same command may have deleted the logs of the peers. Members of etcd exit up to 30 s later.
-const PEERS_NOTICE_TIME: Duration = Duration::from_secs(45);
 
 pub(super) async fn run(server: Server) {
     let mut was_moved = false;
@@ -33,22 +31,13 @@ pub(super) async fn run(server: Server) {
         sleep(CHECK_PERIOD).await;
     }
     withdraw(&server).await;
-    let found_at = Instant::now();
-    let config = server.config();
-    let can_rejoin = config.auto_join && config.repair == RepairMode::All;
     loop {
         let cluster = server.cluster();
         let others = cluster.voters().filter(|voter| voter.id != server.id());
         let confirmed = join_all_small(others.map(|voter| confirms_quorum(&server, voter))).await;
         let has_quorum = confirmed.contains(&true);
         server.shared.raft.may_have_last_copy.store(!has_quorum, Ordering::Release);
-        if !has_quorum {
-            server.repairs().waits(Wait::LastCopy);
-        } else if !can_rejoin {
-            server.repairs().waits(Wait::Replacement);
-        } else if found_at.elapsed() > PEERS_NOTICE_TIME {
-            return server.repairs().request_restart();
-        }
+        server.repairs().waits(if has_quorum { Wait::Replacement } else { Wait::LastCopy });
         sleep(CHECK_PERIOD).await;
     }
 }

@@ -73,13 +73,16 @@ async fn a_leader_without_its_log_neither_leads_nor_counts_for_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_its_log_joins_again_if_the_others_serve() {
+async fn a_member_without_its_log_joins_again_after_a_restart() {
     let options = Options::without_sync().flag("--initial-cluster-state=auto");
-    let cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
+    let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
     let first = client(&cluster.members[..1]);
     let old_id = first.put("key", "value").await.unwrap().header.unwrap().member_id;
     delete_files(&cluster.members[0]);
-    let deadline = Instant::now() + Duration::from_secs(60) + TIMEOUT;
+    wait_for_readiness(&cluster.members[0], ServingStatus::NotServing).await;
+    block_in_place(|| cluster.members[0].stop());
+    cluster.members[0].spawn();
+    let deadline = Instant::now() + TIMEOUT;
     while !first
         .get("key")
         .await
