@@ -67,6 +67,13 @@ impl LogRetention {
         }
     }
 
+    /// Records that the log has all entries after a follower's match index. Raft sends these without waiting for a snapshot.
+    pub(crate) fn continues_from_log(&mut self, id: u64, matched: u64) {
+        if let Some(follower) = self.followers.get_mut(&id) {
+            follower.covered_index = matched;
+        }
+    }
+
     /// Records that a new term has canceled all transfers.
     pub(crate) fn transfers_canceled(&mut self) {
         self.followers.retain(|_, follower| !follower.sending);
@@ -164,6 +171,14 @@ mod tests {
             150,
             "retention ends after the follower has caught up"
         );
+    }
+
+    #[test]
+    fn a_late_acknowledgement_retains_entries_before_the_snapshot() {
+        let mut retention = LogRetention::new(10, u64::MAX);
+        retention.transfer_started(2, 40, 0);
+        retention.continues_from_log(2, 25);
+        assert_eq!(retention.compactable_index(50, 1, |_| Some(25), entries_of_a_byte), 25);
     }
 
     /// During a transfer, entries are retained for any length of time. Afterwards, the follower must send a message

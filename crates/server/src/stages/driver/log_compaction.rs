@@ -46,6 +46,11 @@ pub(super) fn compact(
             .min(replicated);
         // Entries after the snapshot may have left the memory too.
         let compact_to = over_limits_to.max(acknowledged_to).min(index);
+        for (id, follower) in &progress {
+            if raw.term(follower.matched).is_some() {
+                retention.continues_from_log(*id, follower.matched);
+            }
+        }
         let matched = |id| progress.get(&id).map(|progress| progress.matched);
         let storage = raw.storage_mut();
         let bytes = |from, to| storage.entries_bytes(from, to);
