@@ -75,6 +75,7 @@ pub(super) struct Leadership {
 struct Term {
     number: u64,
     began: Duration,
+    began_with_slow_store: bool,
     /// The entries up to this index must be committed as a proof of progress.
     first_entries: u64,
     /// The last handover says nothing about a backlog of this member: either its store was slow before this term, and no leader
@@ -232,6 +233,9 @@ impl Leadership {
             let known = self.term.evidence[row].filter(|known| subjects.contains(&known.subject));
             self.term.evidence[row] = known.or(subjects.first().map(new));
             let Some(evidence) = self.term.evidence[row] else { continue };
+            // Clients have waited for the election already.
+            let is_known = reason == Reason::SlowStore && self.term.began_with_slow_store;
+            let timeouts = if is_known { 1 } else { timeouts };
             let due = evidence.since + timeouts * self.election_timeout;
             if now < due || obstacles.iter().any(|obstacle| self.prevents(*obstacle, reason, now)) {
                 continue;
@@ -257,6 +261,7 @@ impl Leadership {
             *term = Term {
                 number: state.term,
                 began: now,
+                began_with_slow_store: facts.is_store_slow,
                 is_backlog_unrelated: facts.is_store_slow,
                 ..Term::default()
             };
@@ -270,6 +275,7 @@ impl Leadership {
         } else if state.committed >= term.first_entries && !facts.is_store_slow {
             self.unproven_handover.take_if(|_| facts.raw.basic_status().lead_transferee.is_none());
         }
+        term.began_with_slow_store &= facts.is_store_slow;
         if now >= term.earlier_commit.1 + self.election_timeout {
             term.earlier_commit = (state.committed, now);
         }
