@@ -129,7 +129,11 @@ impl World {
                     self.clients[index].requests.insert(seq, id);
                 }
             }
-            Op::Read(_) => member.confirm(waiter),
+            Op::Read(_) => {
+                member.confirm(waiter);
+                // Another client could have read each committed entry by now.
+                self.clients[index].acknowledged = self.history.last();
+            }
             Op::Serializable(_, delay) => {
                 let view = Box::new(member.view());
                 if delay == 0 {
