@@ -12,3 +12,13 @@ fn healthy_members_serve_in_time() {
         format!("seeds {seeds:?}: {} steps, 0 violations", summary.steps),
     );
 }
+
+/// These have a late acknowledgement during a transfer, or elect a member whose store hangs.
+#[test]
+fn healthy_members_serve_after_rare_orders_of_events() {
+    for seed in [6945, 7705, 8051, 11_105, 15_713] {
+        if let Some(failure) = quorate_sim::servers::run_all_with_outages(seed..seed + 1).failure {
+            panic!("{failure}");
+        }
+    }
+}

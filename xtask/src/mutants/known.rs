@@ -21,8 +21,12 @@ const SEEDS: &str = "0..10000";
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Tests of the simulator that use other seeds than the requested ones, or other limits.
-const SKIPPED: [&str; 3] =
-    ["--skip=a_seed_determines", "--skip=no_request_fails", "--skip=late_ticks"];
+const SKIPPED: [&str; 4] = [
+    "--skip=a_seed_determines",
+    "--skip=no_request_fails",
+    "--skip=late_ticks",
+    "--skip=rare_orders",
+];
 
 /// Tries all bugs. Saves each new seed at once, so that an interrupted search continues with the next bug.
 pub fn run(home: &Path) -> Result<()> {

@@ -36,6 +36,7 @@ impl Driver {
             now: self.now,
             is_impaired: self.condition.is_impaired,
             is_store_slow: self.now < self.backlog.slow_until,
+            pauses_applies: self.backlog.pauses_applies,
             is_log_stalled: self.log_disk.tick(state.leads, state.last_index, state.committed),
             sync_time: self.log_disk.sync_times.median(),
         };

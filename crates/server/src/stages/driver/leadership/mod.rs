@@ -42,6 +42,7 @@ pub(super) struct Facts<'a> {
     /// The member has damage, or stops.
     pub is_impaired: bool,
     pub is_store_slow: bool,
+    pub pauses_applies: bool,
     pub is_log_stalled: bool,
     pub sync_time: Duration,
 }
@@ -67,6 +68,8 @@ pub(super) struct Leadership {
     unproven_handover: Option<u64>,
     /// The last member that has transferred the leadership to this one, and its term.
     predecessor: (u64, u64),
+    /// The last term whose leader has stepped down without a successor. A slow store is never the reason for that.
+    abandoned_term: u64,
     term: Term,
 }
 
@@ -75,7 +78,6 @@ pub(super) struct Leadership {
 struct Term {
     number: u64,
     began: Duration,
-    began_with_slow_store: bool,
     /// The entries up to this index must be committed as a proof of progress.
     first_entries: u64,
     /// The last handover says nothing about a backlog of this member: either its store was slow before this term, and no leader
@@ -122,6 +124,7 @@ impl Leadership {
             pause: Pause::default(),
             unproven_handover: None,
             predecessor: (raft::NONE, 0),
+            abandoned_term: 0,
             term: Term::default(),
         }
     }
@@ -153,7 +156,10 @@ impl Leadership {
                 self.predecessor = (message.from(), message.term());
                 self.pause.adopt(PauseHint::of(message), now);
             }
-            MessageType::MsgForgetLeader => self.unproven_handover = Some(message.term()),
+            MessageType::MsgForgetLeader => {
+                self.unproven_handover = Some(message.term());
+                self.abandoned_term = message.term();
+            }
             MessageType::MsgHeartbeatResp
                 if let Some((standing, received)) = Standing::of(message) =>
             {
@@ -233,9 +239,9 @@ impl Leadership {
             let known = self.term.evidence[row].filter(|known| subjects.contains(&known.subject));
             self.term.evidence[row] = known.or(subjects.first().map(new));
             let Some(evidence) = self.term.evidence[row] else { continue };
-            // Clients have waited for the election already.
-            let is_known = reason == Reason::SlowStore && self.term.began_with_slow_store;
-            let timeouts = if is_known { 1 } else { timeouts };
+            // Renewals wait for a leader that applies nothing.
+            let is_urgent = reason == Reason::SlowStore && facts.pauses_applies;
+            let timeouts = if is_urgent { 1 } else { timeouts };
             let due = evidence.since + timeouts * self.election_timeout;
             if now < due || obstacles.iter().any(|obstacle| self.prevents(*obstacle, reason, now)) {
                 continue;
@@ -261,8 +267,8 @@ impl Leadership {
             *term = Term {
                 number: state.term,
                 began: now,
-                began_with_slow_store: facts.is_store_slow,
-                is_backlog_unrelated: facts.is_store_slow,
+                is_backlog_unrelated: facts.is_store_slow
+                    || self.unproven_handover == Some(self.abandoned_term),
                 ..Term::default()
             };
         }
@@ -275,7 +281,6 @@ impl Leadership {
         } else if state.committed >= term.first_entries && !facts.is_store_slow {
             self.unproven_handover.take_if(|_| facts.raw.basic_status().lead_transferee.is_none());
         }
-        term.began_with_slow_store &= facts.is_store_slow;
         if now >= term.earlier_commit.1 + self.election_timeout {
             term.earlier_commit = (state.committed, now);
         }
