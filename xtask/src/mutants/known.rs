@@ -12,7 +12,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-const PACKAGES: [&str; 4] = ["quorate-sim", "quorate-auth", "quorate-apply", "quorate-server"];
+const PACKAGES: [&str; 5] =
+    ["quorate-sim", "quorate-backend", "quorate-auth", "quorate-apply", "quorate-server"];
 
 /// The seeds that are tried if the saved one no longer shows a bug.
 const SEEDS: &str = "0..10000";
