@@ -241,7 +241,7 @@ impl Leadership {
             let Some(evidence) = self.term.evidence[row] else { continue };
             // Renewals wait for a leader that applies nothing.
             let is_urgent = reason == Reason::SlowStore && facts.pauses_applies;
-            let timeouts = if is_urgent { 1 } else { timeouts };
+            let timeouts = timeouts - u32::from(is_urgent);
             let due = evidence.since + timeouts * self.election_timeout;
             if now < due || obstacles.iter().any(|obstacle| self.prevents(*obstacle, reason, now)) {
                 continue;
