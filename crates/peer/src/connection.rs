@@ -2,6 +2,7 @@
 //! long: streams and snapshots.
 
 use crate::settings::Settings;
+use crate::stream_thread::StreamThread;
 use crate::url::PeerUrl;
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -48,6 +49,8 @@ impl ConnectionError {
 pub(crate) struct ResponseWithConnection {
     pub(crate) response: Response<Incoming>,
     _connection: AbortOnDrop,
+    /// Runs that task while the caller reports many bytes.
+    pub(crate) thread: StreamThread,
 }
 
 /// A task that drives a connection. The task is aborted when this value is dropped.
@@ -69,6 +72,7 @@ impl Drop for AbortOnDrop {
 pub(crate) async fn dial<B>(
     settings: &Settings,
     url: &PeerUrl,
+    thread: StreamThread,
 ) -> Result<(SendRequest<B>, AbortOnDrop), ConnectionError>
 where
     B: Body<Data = Bytes> + Send + 'static,
@@ -76,10 +80,10 @@ where
 {
     let stream = settings.dialer.connect(url.address(), settings.dial_timeout).await?;
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let connection = tokio::spawn(boxed(async move {
+    let connection = tokio::spawn(thread.run(boxed(async move {
         // The error can be ignored, because the code that reads the response or its body receives an error too.
         let _ = connection.await;
-    }));
+    })));
     Ok((sender, AbortOnDrop(connection)))
 }
 
@@ -93,9 +97,10 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let (mut sender, connection) = dial(settings, url).await?;
+    let thread = StreamThread::default();
+    let (mut sender, connection) = dial(settings, url, thread.clone()).await?;
     let response = sender.send_request(request).await?;
-    Ok(ResponseWithConnection { response, _connection: connection })
+    Ok(ResponseWithConnection { response, _connection: connection, thread })
 }
 
 #[cfg(test)]

@@ -123,7 +123,10 @@ impl Transport {
             let buffer = buffers.recv().await?;
             Some((io::Result::Ok(Frame::data(buffer)), buffers))
         });
-        Response::new(BodyExt::boxed(StreamBody::new(frames)))
+        let mut response = Response::new(BodyExt::boxed(StreamBody::new(frames)));
+        // The task of the connection joins that of the writer.
+        response.extensions_mut().insert(queue.thread);
+        response
     }
 
     /// Receives one raft message, which is the body of a POST request. etcd calls this transport the pipeline.

@@ -26,6 +26,7 @@ mod settings;
 mod snapshot;
 mod standalone_request;
 mod stream;
+mod stream_thread;
 #[cfg(test)]
 mod testing;
 mod transfer;
@@ -51,5 +52,7 @@ pub use serve::{
 };
 pub use settings::{Settings, TIMEOUT_MIN};
 pub use standalone_request::{GetError, MemberResponse, download, get, request_once};
+#[doc(hidden)]
+pub use stream_thread::use_processors;
 pub use transport::Transport;
 pub use url::{PeerUrl, UrlError};

@@ -80,7 +80,7 @@ impl Pool {
                 },
             }
         }
-        let dialled = dial(settings, url).await;
+        let dialled = dial(settings, url, <_>::default()).await;
         let (mut sender, driver) = dialled.map_err(|error| error_text(&error))?;
         let response = sender.send_request(request).await.map_err(|error| error_text(&error))?;
         self.read_response(Connection { url: url.clone(), sender, driver }, response, bytes_max)

@@ -3,6 +3,7 @@
 use crate::idle_connections::{BusyGuard, ConnectionState, IdleConnections};
 use crate::raft::BoxFuture;
 use crate::response::{ResponseBody, body};
+use crate::stream_thread::{StreamThread, run_on};
 use crate::transport::Transport;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -15,8 +16,8 @@ use nix::sys::resource::{Resource, getrlimit};
 use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -187,7 +188,9 @@ fn serve_connection_boxed(
     incoming: net::Incoming,
     state: Arc<ConnectionState>,
 ) -> Boxed<'static, ()> {
-    boxed(serve_connection(transport, handler, incoming, state))
+    let thread = Arc::<OnceLock<StreamThread>>::default();
+    let serving = boxed(serve_connection(transport, handler, incoming, state, Arc::clone(&thread)));
+    boxed(run_on(move || thread.get()?.runtime(), serving))
 }
 
 async fn serve_connection(
@@ -195,6 +198,7 @@ async fn serve_connection(
     handler: HandlerFn,
     incoming: net::Incoming,
     state: Arc<ConnectionState>,
+    thread: Arc<OnceLock<StreamThread>>,
 ) {
     // `open` performs the TLS handshake, if the port uses TLS.
     let opened = tokio::select! {
@@ -211,6 +215,7 @@ async fn serve_connection(
         has_received_request.store(true, Ordering::Relaxed);
         let (transport, handler) = (transport.clone(), handler.clone());
         let busy = state.start_request();
+        let thread = Arc::clone(&thread);
         async move {
             if let Some(response) = go::http_invalid_host(&request) {
                 return Ok(response.map(|text| BusyBody { body: body(text), _busy: busy }));
@@ -227,6 +232,9 @@ async fn serve_connection(
                     )
                 }
             };
+            if let Some(of_stream) = response.extensions().get::<StreamThread>() {
+                thread.get_or_init(|| of_stream.clone());
+            }
             Ok::<_, Infallible>(response.map(|body| BusyBody { body, _busy: busy }))
         }
     });

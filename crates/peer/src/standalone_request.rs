@@ -149,7 +149,8 @@ async fn start(
         // This only fills the remaining fields, which `dial` does not use. `dialer` determines the TLS settings.
         ..Settings::plain(Duration::ZERO)
     };
-    let (mut sender, connection) = dial(&settings, url).await.map_err(|error| failed(&error))?;
+    let (mut sender, connection) =
+        dial(&settings, url, <_>::default()).await.map_err(|error| failed(&error))?;
     let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
     Ok((response, (sender, connection)))
 }

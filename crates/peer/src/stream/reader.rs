@@ -49,9 +49,15 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
         };
         info!(peer = peer_id, stream = kind.path(), "opened stream from peer");
         peer.set_active();
-        let error = read(&peer, kind, connection, &raft_queues).await;
-        warn!(peer = peer_id, stream = kind.path(), error, "lost stream from peer");
-        peer.set_inactive(&url, &error);
+        let peer = Arc::clone(&peer);
+        let raft_queues = raft_queues.clone();
+        let thread = connection.thread.clone();
+        let reading = async move {
+            let error = read(&peer, kind, connection, &raft_queues).await;
+            warn!(peer = format_id(peer.id), stream = kind.path(), error, "lost stream from peer");
+            peer.set_inactive(&url, &error);
+        };
+        thread.run(net::boxed(reading)).await;
     }
 }
 
@@ -131,6 +137,7 @@ async fn read(
             };
         let Some(data) = frame.data_ref() else { continue };
         peer.report_traffic(Traffic::Received { bytes: data.len() as u64 });
+        connection.thread.record(data.len() as u64);
         let mut received = &data[..];
         loop {
             match decoder.decode(&mut buffer, &mut received) {

@@ -8,6 +8,7 @@ use super::{Encoder, HEARTBEATS_PER_TIMEOUT, STREAM_MESSAGES_MAX, StreamKind};
 use crate::codec::link_heartbeat;
 use crate::peer_state::PeerState;
 use crate::raft::Traffic;
+use crate::stream_thread::StreamThread;
 use bytes::{Bytes, BytesMut};
 use raftpb::Message;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(crate) struct StreamQueue {
     connections: mpsc::Sender<BodySender>,
     /// Whether the peer currently has the stream open.
     attached: Arc<AtomicBool>,
+    pub(crate) thread: StreamThread,
 }
 
 impl StreamQueue {
@@ -67,13 +69,15 @@ pub(crate) fn stream_queue(
     let (message_tx, message_rx) = mpsc::channel(STREAM_MESSAGES_MAX.get());
     let (connection_tx, connection_rx) = mpsc::channel(1);
     let attached = Arc::new(AtomicBool::new(false));
+    let thread = StreamThread::default();
     let queue = StreamQueue {
+        thread: thread.clone(),
         messages: message_tx,
         connections: connection_tx,
         attached: attached.clone(),
     };
-    let writer = Writer { peer, kind, messages: message_rx, attached };
-    (queue, writer.run(connection_rx))
+    let writer = Writer { peer, kind, messages: message_rx, attached, thread: thread.clone() };
+    (queue, thread.run(net::boxed(writer.run(connection_rx))))
 }
 
 /// The state of the task that writes the stream.
@@ -82,6 +86,7 @@ struct Writer {
     kind: StreamKind,
     messages: mpsc::Receiver<Message>,
     attached: Arc<AtomicBool>,
+    thread: StreamThread,
 }
 
 impl Writer {
@@ -141,6 +146,7 @@ impl Writer {
                     self.peer.report_lost_messages(messages.count() as u64, false);
                     return;
                 }
+                self.thread.record(bytes);
                 self.peer.report_traffic(Traffic::Sent { bytes });
             }
         }
@@ -312,7 +318,7 @@ mod tests {
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
         buffers.recv().await.expect("a stream starts with a link heartbeat");
-        let StreamQueue { messages, connections, attached } = queue;
+        let StreamQueue { messages, connections, attached, .. } = queue;
         drop(messages);
         assert_eq!(buffers.recv().await, None);
         assert!(!attached.load(Ordering::Acquire));

@@ -143,6 +143,7 @@ pub(crate) async fn serve_peers(
     stopping: watch::Receiver<bool>,
     fallback: impl FallbackHandler,
 ) {
+    peer::use_processors(Handle::current().metrics().num_workers());
     let port = PeerPort { listener, stopping };
     // `OnRuntime` runs `fallback` on the current runtime, which is that of the caller.
     let fallback = OnRuntime::new(fallback);
