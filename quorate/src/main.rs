@@ -70,6 +70,7 @@ fn run_program() -> ExitCode {
 }
 
 fn prepare_process() {
+    system::use_small_pages();
     log::start();
     log::abort_on_panic();
     system::ignore_signals();

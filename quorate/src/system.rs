@@ -49,10 +49,21 @@ pub fn run_priority_trial() -> Option<ExitCode> {
     Some(ExitCode::SUCCESS)
 }
 
+/// Turns off transparent huge pages. Each thread touches small parts of many of them, which would multiply the memory.
+pub fn use_small_pages() {
+    // If this fails, the setting of the host applies.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_thp_disable(true);
+}
+
+/// Linux's `MCL_ONFAULT`. Without it, the address space that the allocator and the stacks only reserve would become resident.
+const LOCK_WHEN_USED: MlockAllFlags = MlockAllFlags::from_bits_retain(4);
+
 /// Locks all present and future memory, so that it is never swapped out.
 pub fn lock_memory() -> Result<()> {
     anyhow::ensure!(cfg!(target_os = "linux"), "--memory-mlock needs Linux: omit the flag");
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE).context(
+    let all = MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE;
+    mlockall(all | LOCK_WHEN_USED).or_else(|_| mlockall(all)).context(
         "--memory-mlock: cannot lock the memory; the process needs CAP_IPC_LOCK or a higher limit \
          of locked memory",
     )
@@ -62,7 +73,8 @@ pub fn lock_memory() -> Result<()> {
 /// status. If the process has PID 1, as in a container, the function returns instead, because the kernel does not apply
 /// default actions to that process.
 pub fn exit_with_signal(signal: SignalKind) {
-    if std::process::id() != 1 {
+    // The build that collects a profile for the compiler writes it only at a normal exit.
+    if std::process::id() != 1 && option_env!("QUORATE_TRAINING").is_none() {
         // This returns only if the system does not have the signal.
         let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw_value());
     }

@@ -194,4 +194,10 @@ fn memory_is_locked_on_request() {
     let status = status.expect("a running process has status files");
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
     assert!(locked.is_some_and(|size| size.trim() != "0 kB"), "{status}");
+    let resident =
+        status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));
+    assert!(
+        resident.unwrap().parse::<u64>().unwrap() < 200 << 10,
+        "only used pages are locked: {status}"
+    );
 }
