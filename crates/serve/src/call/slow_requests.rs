@@ -13,7 +13,23 @@ use apply::{Op, Operations};
 use server::Server;
 use server::describe;
 use server::metrics::StageTimes;
+use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime};
+
+/// A thread logs this many slow requests in a second, and then one in this many. A line costs more than a request, so lines
+/// for all of them would keep a member slow after a single stall.
+const SAMPLING: u32 = 100;
+
+fn is_sampled(now: Instant) -> bool {
+    thread_local! {
+        /// The start of the present second, and its slow requests.
+        static SECOND: Cell<Option<(Instant, u32)>> = const { Cell::new(None) };
+    }
+    let second = SECOND.get().filter(|(start, _)| now - *start < Duration::from_secs(1));
+    let (start, count) = second.unwrap_or((now, 0));
+    SECOND.set(Some((start, count + 1)));
+    count < SAMPLING || count.is_multiple_of(SAMPLING)
+}
 
 /// The timer of a read that does not go through the raft log.
 #[derive(Debug, Clone, Copy)]
@@ -86,8 +102,10 @@ pub(crate) fn log_read(
     let threshold = server.config().warning_apply;
     if elapsed > threshold {
         server.metrics().slow_applies.inc();
-        let (request, response) = texts();
-        describe::took_too_long(elapsed, threshold, prefix, &request, &response, error);
+        if is_sampled(Instant::now()) {
+            let (request, response) = texts();
+            describe::took_too_long(elapsed, threshold, prefix, &request, &response, error);
+        }
     }
 }
 
@@ -145,7 +163,7 @@ impl SlowRequestLog {
         stages: Option<&StageTimes>,
         details: impl FnOnce() -> RequestDetails,
     ) {
-        if !self.is_slow(elapsed) {
+        if !self.is_slow(elapsed) || !is_sampled(Instant::now()) {
             return;
         }
         let remote = match self.origin {
@@ -178,5 +196,20 @@ impl SlowRequestLog {
             "response time" = time(|stages| stages.response),
             "request stats"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_slow_requests_are_all_logged_and_a_flood_is_sampled() {
+        let start = Instant::now();
+        let lines = |second, requests| {
+            (0..requests).filter(|_| is_sampled(start + Duration::from_secs(second))).count()
+        };
+        assert!((100..500).contains(&lines(0, 20_000)));
+        assert_eq!(lines(1, 50), 50);
     }
 }
