@@ -1,9 +1,9 @@
 //! The queue for checks of passwords, and a cache of correct passwords.
 //!
 //! The check of a password takes tens of milliseconds of processor time, because bcrypt is slow on purpose. So that
-//! this does not delay other work, at most two threads check passwords, each one password at a time. The first thread
+//! this does not delay other work, there are two groups of threads, each with half as many as the runtime has workers. The first
 //! has idle priority: it runs only while a processor has no other work. If a check has no result after a timeout, it
-//! also starts on the second thread, which competes with other work. Waiting logins take turns by user, so that a user
+//! also starts in the second group, which competes with other work. Waiting logins take turns by user, so that a user
 //! with many logins does not delay other users. Logins whose clients have given up are skipped.
 //!
 //! Simultaneous logins with the same password share one check and one position in the queue, also if the password is wrong.
@@ -44,11 +44,8 @@ limits::limit! {
 /// The queue of password checks, and the passwords that were correct.
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    /// Owned by the thread with [`BUSY_PRIORITY`], until it finishes.
-    priority_thread: Arc<Semaphore>,
-    /// Owned by the thread that only runs on an idle processor, until it finishes. So there is one such thread while
-    /// all processors are busy, instead of one for each login.
-    idle_thread: Arc<Semaphore>,
+    /// The permits for threads with idle priority, and with [`BUSY_PRIORITY`]. A thread has its permit until it finishes.
+    threads: OnceLock<[Arc<Semaphore>; 2]>,
     /// Limits the number of logins in the queue.
     waiting: Semaphore,
     users: Mutex<FxHashMap<String, Arc<UserQueue>>>,
@@ -75,8 +72,7 @@ struct UserQueue {
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            priority_thread: Arc::new(Semaphore::new(1)),
-            idle_thread: Arc::new(Semaphore::new(1)),
+            threads: OnceLock::new(),
             waiting: Semaphore::new(LOGINS_MAX.get()),
             users: Mutex::default(),
             key: OnceLock::new(),
@@ -89,7 +85,7 @@ impl Default for Passwords {
 impl Passwords {
     /// Runs expensive work for a user when it is the user's turn. The work starts on a thread that only runs on an idle
     /// processor. After `idle_timeout`, it also starts on a second thread with [`BUSY_PRIORITY`], so it can run twice.
-    /// The first result is returned. There are never more than these two threads, even if their callers have stopped
+    /// The first result is returned. The number of threads is limited, even if their callers have stopped
     /// waiting. If `idle_timeout` is 0, only the second thread is used.
     pub(crate) async fn run_in_turn<T: Send + 'static>(
         &self,
@@ -102,6 +98,10 @@ impl Passwords {
         let queued = Queued { passwords: self, user_queue: self.user_queue(user), user };
         let _waiting_of_user = queued.user_queue.waiting.try_acquire().map_err(full)?;
         let _turn = queued.user_queue.turn.acquire().await.map_err(|_| api::Error::Stopped)?;
+        let [idle_threads, priority_threads] = self.threads.get_or_init(|| {
+            let workers = tokio::runtime::Handle::current().metrics().num_workers();
+            [workers.div_ceil(2); 2].map(|count| Arc::new(Semaphore::new(count)))
+        });
         let work = Arc::new(work);
         let start = |priority, permit: OwnedSemaphorePermit| {
             let work = Arc::clone(&work);
@@ -113,12 +113,12 @@ impl Passwords {
             background::start_with_priority(priority, "password", run)
         };
         let when_idle = async {
-            let permit = Arc::clone(&self.idle_thread).acquire_owned().await.ok()?;
+            let permit = Arc::clone(idle_threads).acquire_owned().await.ok()?;
             start(Priority::Idle, permit).await.ok()
         };
         let with_priority = async {
             tokio::time::sleep(idle_timeout).await;
-            let permit = Arc::clone(&self.priority_thread).acquire_owned().await.ok()?;
+            let permit = Arc::clone(priority_threads).acquire_owned().await.ok()?;
             start(BUSY_PRIORITY, permit).await.ok()
         };
         let done = if idle_timeout.is_zero() {
