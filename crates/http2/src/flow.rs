@@ -7,8 +7,8 @@
 /// The receive window: the bytes that a peer may still send.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReceiveWindow {
-    /// Bytes that the peer may send before the next WINDOW_UPDATE.
-    available: usize,
+    /// Bytes that were received, and that no WINDOW_UPDATE has returned yet.
+    used: usize,
     /// Bytes that were consumed since the last WINDOW_UPDATE.
     consumed: usize,
     /// The full size of the window.
@@ -18,15 +18,27 @@ pub(crate) struct ReceiveWindow {
 impl ReceiveWindow {
     pub(crate) fn new(size: u32) -> Self {
         let size = size as usize;
-        Self { available: size, consumed: 0, size }
+        Self { used: 0, consumed: 0, size }
     }
 
     /// Counts `len` received bytes. If they exceed the window, returns false and leaves the window unchanged.
     #[must_use]
     pub(crate) fn receive(&mut self, len: usize) -> bool {
-        let available = self.available.checked_sub(len);
-        self.available = available.unwrap_or(self.available);
-        available.is_some()
+        self.receive_with_credit(len, 0)
+    }
+
+    /// Like [`Self::receive`], for a window that is larger by `credit`.
+    #[must_use]
+    pub(crate) fn receive_with_credit(&mut self, len: usize, credit: usize) -> bool {
+        let fits = len <= (self.size + credit).saturating_sub(self.used);
+        if fits {
+            self.used += len;
+        }
+        fits
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.size
     }
 
     /// Counts `len` received bytes as consumed: the server has processed or dropped them, so the peer may send as many
@@ -34,15 +46,12 @@ impl ReceiveWindow {
     #[must_use]
     pub(crate) fn consume(&mut self, len: usize) -> Option<u32> {
         self.consumed += len;
-        debug_assert!(
-            self.available + self.consumed <= self.size,
-            "received bytes must be consumed only once"
-        );
+        debug_assert!(self.consumed <= self.used, "received bytes must be consumed only once");
         if self.consumed < self.size / 2 {
             return None;
         }
         let update = std::mem::take(&mut self.consumed);
-        self.available += update;
+        self.used -= update;
         Some(u32::try_from(update).expect("a window is smaller than 2^31"))
     }
 
@@ -50,16 +59,16 @@ impl ReceiveWindow {
     #[must_use]
     pub(crate) fn enlarge(&mut self, size: usize) -> Option<u32> {
         let increment = size.min(i32::MAX as usize).saturating_sub(self.size);
-        (self.size, self.available) = (self.size + increment, self.available + increment);
+        self.size += increment;
         u32::try_from(increment).ok().filter(|increment| *increment > 0)
     }
 
     /// Counts all received bytes as consumed. Returns the increment for a WINDOW_UPDATE, if one is due.
     #[must_use]
     pub(crate) fn consume_all(&mut self) -> Option<u32> {
-        // `size - available` includes the bytes in `consumed`, so they must not be counted twice.
+        // `used` includes the bytes in `consumed`, so they must not be counted twice.
         self.consumed = 0;
-        self.consume(self.size - self.available)
+        self.consume(self.used)
     }
 }
 

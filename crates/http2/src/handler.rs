@@ -38,6 +38,13 @@ pub trait Handler: Send + 'static {
         let _ = (call, len);
     }
 
+    /// Called after such a message was not paused. Returns a window for the connection, within which the client may send its
+    /// next large messages without waiting, until a call is paused.
+    #[doc(hidden)]
+    fn wide_window(&mut self) -> Option<u32> {
+        None
+    }
+
     /// Called when the client of a [`Route::Streaming`] call has sent its last message.
     fn half_closed(&mut self, call: &mut Self::Call);
 
@@ -87,6 +94,10 @@ impl<H: Handler> Handler for Option<H> {
 
     fn large_message_started(&mut self, call: &mut H::Call, len: usize) {
         self.as_mut().expect("only a handler opens fast calls").large_message_started(call, len);
+    }
+
+    fn wide_window(&mut self) -> Option<u32> {
+        self.as_mut()?.wide_window()
     }
 
     fn half_closed(&mut self, call: &mut H::Call) {

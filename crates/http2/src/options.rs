@@ -4,6 +4,7 @@
 
 use crate::turns::Turns;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// Limits and timeouts of a connection.
 #[derive(Debug, Clone)]
@@ -62,6 +63,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
+        let workers = Handle::try_current().map_or(0, |runtime| runtime.metrics().num_workers());
         Self {
             concurrent_streams_max: u32::MAX,
             stream_window: 1 << 20,
@@ -79,15 +81,15 @@ impl Default for Options {
             queued_bytes_max: 512 << 20,
             cancelled_max: 2_000,
             idle_frames_max: 10_000,
-            turns: Turns::new(LARGE_RESPONSES_MAX.get()),
+            turns: Turns::new(LARGE_RESPONSES_MAX.get().max(workers / 2)),
             names: &[],
         }
     }
 }
 
 limits::limit! {
-    /// Maximum number of connections that produce parts of large responses at once. A limit of 1 would leave a second
-    /// processor idle. A higher limit would delay small calls, which run on the same threads.
+    /// Maximum number of connections that produce parts of large responses at once, unless half of the runtime's workers are
+    /// more. A limit of 1 would leave a second processor idle. The other workers stay free for small calls.
     const LARGE_RESPONSES_MAX: usize = 2, random_min 1;
 }
 

@@ -19,6 +19,7 @@ mod receive;
 mod send;
 mod shutdown;
 mod timeouts;
+mod wide_windows;
 
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,7 @@ pub(crate) struct Connection<T> {
     timeouts: Timeouts,
     shutdown: Shutdown,
     flood: Flood,
+    credit: wide_windows::Credit,
     /// See [`Connection::set_now`].
     now: Instant,
 }
@@ -162,6 +164,7 @@ impl<T: StreamData> Connection<T> {
             closing: ClosingStreams::default(),
             timeouts: Timeouts::new(&options, now),
             shutdown: Shutdown::default(),
+            credit: wide_windows::Credit::default(),
             flood: Flood::new(&options, now),
             now,
             options,

@@ -86,7 +86,10 @@ impl<T: StreamData> Connection<T> {
         let stream = self.streams.get_mut(key).expect("it was found");
         let error = if stream.request_ended {
             Some(Reason::STREAM_CLOSED)
-        } else if !stream.receive_window.receive(head.len) {
+        } else if !stream
+            .receive_window
+            .receive_with_credit(head.len, self.credit.for_frame(head.len))
+        {
             Some(Reason::FLOW_CONTROL_ERROR)
         } else if let Some(remaining_body) = &mut stream.remaining_body {
             // The request has a `content-length`. Its body must neither exceed that length nor end before it.

@@ -165,6 +165,12 @@ where
                 self.paused_streams.push(key);
             }
             fast.withheld += len;
+            self.connection.narrow_windows();
+        } else if is_large
+            && self.paused_streams.is_empty()
+            && let Some(window) = self.handler.wide_window()
+        {
+            self.connection.widen_windows(window);
         }
         self.connection.consume_connection_window(key, len);
         if !is_paused {

@@ -209,6 +209,32 @@ fn data_above_the_windows_is_rejected() {
     );
 }
 
+#[test]
+fn wide_windows_end_once_the_client_must_know_of_their_end() {
+    let options = Options { stream_window: 100, connection_window: 65_535, ..Options::default() };
+    let mut peer = TestConnection::new(options);
+    let announced = |peer: &mut TestConnection| {
+        let settings = peer.sent().into_iter().rfind(|(kind, ..)| *kind == frame::SETTINGS);
+        frame::read_u32(&settings.unwrap().2[2..])
+    };
+    let mut ids = (1..).step_by(2);
+    let mut is_accepted = |peer: &mut TestConnection| {
+        let id = ids.next().unwrap();
+        let key = peer.request(id);
+        let is_accepted = rejection(peer, id, 16_000).is_none();
+        peer.connection.consume_connection_window(key, 16_000);
+        is_accepted
+    };
+    for _ in 0..2 {
+        peer.connection.widen_windows(80_000);
+        assert!(announced(&mut peer) >= 16_000);
+        assert!((0..20).all(|_| is_accepted(&mut peer)));
+        peer.connection.narrow_windows();
+        assert_eq!(announced(&mut peer), 100);
+        assert_eq!((0..20).filter(|_| is_accepted(&mut peer)).count(), 80_000 / 16_000);
+    }
+}
+
 /// The client may continue to send after the response is complete, but flow control still applies to that data.
 #[test]
 fn late_data_above_the_window_is_rejected() {
