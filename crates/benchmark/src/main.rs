@@ -48,6 +48,7 @@ fn run(cli: &Cli) -> Result<()> {
         SubCommand::Stm(flags) => loads::stm::run(start("stm")?, flags),
         SubCommand::LeaseKeepalive(flags) => loads::lease::run(start("lease-keepalive")?, flags),
         SubCommand::K8s(flags) => loads::k8s::run(start("k8s")?, flags),
+        SubCommand::K8sNodes(flags) => loads::k8s_nodes::run(start("k8s-nodes")?, flags),
         SubCommand::Watch(flags) => loads::watch::run(start("watch")?, flags),
         SubCommand::WatchLatency(flags) => {
             loads::watch_latency::run(start("watch-latency")?, flags)

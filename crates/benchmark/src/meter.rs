@@ -30,7 +30,7 @@ pub(crate) struct Reading {
     server_switches: u64,
     server_written: u64,
     client_cpu: u64,
-    server_anon: u64,
+    pub(crate) server_anon: u64,
 }
 
 /// The resource usage between two readings, for the JSON output. The `server_*` fields are sums over all servers, and

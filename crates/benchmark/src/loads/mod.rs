@@ -4,6 +4,7 @@
 
 pub(crate) mod concurrent;
 pub(crate) mod k8s;
+pub(crate) mod k8s_nodes;
 pub(crate) mod lease;
 pub(crate) mod lease_storm;
 pub(crate) mod list;
