@@ -16,6 +16,7 @@ mod names;
 use crate::Op;
 use crate::permission::{is_login_or_auth_read, needs_admin};
 use crate::v2_requests;
+use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, InternalRaftRequest, RequestHeader, RequestOp, TxnRequest};
 use bytes::Bytes;
@@ -52,6 +53,9 @@ pub enum EntryError {
 /// Size in bytes of the largest payload for which [`is_quick`] can return true.
 const QUICK_BYTES_MAX: usize = 64 << 10;
 
+/// The stored values that such an entry may read, each of which can wait for the disk. An update of Kubernetes reads at most one.
+const QUICK_READS_MAX: usize = 2;
+
 /// The first byte of an encoded request with a put: the tag of field 4, with wire type 2. Fields are encoded in the
 /// order of their numbers, and Quorate sets none of the fields 1 to 3 in such a request. The header is field 100.
 const PUT_TAG: u8 = 4 << 3 | 2;
@@ -59,7 +63,7 @@ const PUT_TAG: u8 = 4 << 3 | 2;
 const TXN_TAG: u8 = 6 << 3 | 2;
 
 /// Returns true if an entry normally takes only microseconds to apply: a small put, or a small transaction that
-/// accesses only single keys and has no nested transaction. The thread that runs raft (the driver) can then apply the
+/// accesses only single keys, reads few values, and has no nested transaction. The thread that runs raft can then apply the
 /// entry itself, without delaying raft's messages. `data` is the payload of the entry. The sizes of stored values that
 /// the entry reads, for example with `prev_kv`, are not checked.
 #[must_use]
@@ -73,6 +77,7 @@ pub fn is_quick(data: &[u8]) -> bool {
     let is_quick_txn = |txn: &TxnRequest| {
         txn.compare.iter().all(|compare| compare.range_end.is_empty())
             && txn.success.iter().chain(&txn.failure).all(accesses_one_key)
+            && read_values(txn) <= QUICK_READS_MAX
     };
     data.len() <= QUICK_BYTES_MAX
         && match data.first() {
@@ -81,6 +86,21 @@ pub fn is_quick(data: &[u8]) -> bool {
                 .is_ok_and(|request| request.txn.as_ref().is_some_and(is_quick_txn)),
             _ => false,
         }
+}
+
+/// Returns the highest number of stored values that a transaction with single keys reads.
+fn read_values(txn: &TxnRequest) -> usize {
+    let reads_value = |op: &&RequestOp| match &op.request {
+        Some(Request::RequestPut(put)) => put.prev_kv || put.ignore_value || put.ignore_lease,
+        Some(Request::RequestDeleteRange(range)) => range.prev_kv,
+        _ => true,
+    };
+    let in_branch = |ops: &[RequestOp]| ops.iter().filter(reads_value).count();
+    let compared = txn
+        .compare
+        .iter()
+        .filter(|compare| matches!(compare.target(), CompareTarget::Value | CompareTarget::Lease));
+    compared.count() + in_branch(&txn.success).max(in_branch(&txn.failure))
 }
 
 /// Checks that every member can apply an entry. The leader checks the entries that other members

@@ -82,6 +82,9 @@ limits::limit! {
     const THOROUGH_REWRITE_PERCENT: u64 = 5, random_min 1;
 }
 
+/// The size of a rewrite's inputs, in segments. It frees none of them before its end.
+const INPUT_SEGMENTS_MAX: u64 = 4;
+
 /// Decides whether a revision is still needed. `mvcc::LiveRevisions` implements this.
 pub trait Liveness {
     /// Returns the raft index of the compaction on which the decision is based. Nothing is removed before the store is
@@ -172,8 +175,8 @@ struct Rewrite {
     /// Index of the input that is being read, and the offset up to which it was read.
     input: usize,
     read_to: u64,
-    /// The records of that input that remain to be copied after a damaged frame, by their offsets.
-    after_damage: BTreeMap<u32, IndexedRecord>,
+    /// The records of that input that remain to be copied one by one, by their offsets.
+    single_records: BTreeMap<u32, IndexedRecord>,
     /// The final name of the new file. Until the file is complete, it has the path `tmp`.
     name: Name,
     tmp: PathBuf,
@@ -224,6 +227,12 @@ impl Compactor {
     /// them.
     pub fn set_thorough(&mut self, thorough: bool) {
         self.thorough = thorough;
+    }
+
+    /// Rewrites each sealed file that has a record which compactions up to `revision` have made unused.
+    #[doc(hidden)]
+    pub fn sweep_to(&mut self, revision: i64) {
+        self.sweep = self.sweep.max(Some(revision));
     }
 
     /// Announces that the caller will remove all files of the store. Their disk space is then freed in small steps
@@ -366,17 +375,22 @@ impl Compactor {
     }
 
     /// Returns the file at `index`, and the consecutive neighbors that are small or have much waste. Neighbors are
-    /// added only while the live records of all returned files fit into `segment_bytes`.
+    /// added only while the live records of all returned files fit into `segment_bytes`, up to `INPUT_SEGMENTS_MAX`.
     fn with_neighbors(&self, files: &[&Arc<StoreFile>], index: usize) -> Vec<Arc<StoreFile>> {
         let segment_bytes = u64::from(self.options.segment_bytes);
         let mut live_bytes = files[index].live_bytes();
+        let mut input_bytes = files[index].frames_end();
         let mut try_include = |file: &StoreFile| {
             let has_much_waste = file.waste_percent() >= self.rewrite_percent() / 2;
             let is_small = file.live_bytes() < segment_bytes / 4;
             let is_included = (has_much_waste || is_small)
                 && live_bytes + file.live_bytes() <= segment_bytes
+                && input_bytes < INPUT_SEGMENTS_MAX * segment_bytes
                 && !self.blocked.contains(&file.name);
-            live_bytes += if is_included { file.live_bytes() } else { 0 };
+            if is_included {
+                live_bytes += file.live_bytes();
+                input_bytes += file.frames_end();
+            }
             is_included
         };
         let (mut from, mut to) = (index, index + 1);
@@ -438,7 +452,7 @@ impl Compactor {
             frame: FrameBuilder::new(),
             footer: FooterBuilder::default(),
             position: RaftPosition { index: 0, term: RaftPosition::REWRITE_TERM },
-            after_damage: BTreeMap::new(),
+            single_records: BTreeMap::new(),
             kept_tombstone_bytes: 0,
             compacted_to,
             drop_tombstones_to,

@@ -20,7 +20,7 @@ use crate::segment::StoreFile;
 use crate::shared::{RecordSource, Shared, UnwrittenFrame};
 use crate::store::ENCODED_HERE;
 use crate::value_cache::Lookup;
-use crate::{Location, Result, Usage};
+use crate::{Location, Result, THOROUGH_PERCENT, Usage};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -198,15 +198,53 @@ impl Reader {
         self.shared.file_bytes()
     }
 
-    /// Returns true if the store stays below `quota` with `bytes` more. Revoked leases and the like do not count, because no
-    /// compaction is needed to free their space.
+    /// Returns true if the store stays below `quota` with `bytes` more, at least after the rewrites that are due.
     #[doc(hidden)]
     #[must_use]
     pub fn has_space(&self, bytes: u64, quota: u64) -> bool {
-        let size = self.file_bytes().saturating_add(bytes);
-        size < quota
-            || size - quota
-                < self.shared.snapshot().files().map(|file| self.shared.outdated_bytes(file)).sum()
+        self.excess(bytes, quota).is_none_or(|excess| {
+            let unused: u64 = self.shared.snapshot().files().map(|file| file.unused_bytes()).sum();
+            // With fewer unused records, no file may be due. The excess has a limit, because rewrites can fail.
+            unused >= self.file_bytes() / 100 * THOROUGH_PERCENT && excess < unused.min(quota / 4)
+        })
+    }
+
+    /// Returns true if the store has reached `quota` only because of records that rewrites are about to remove.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_making_room(&self, quota: u64) -> bool {
+        self.excess(0, quota).is_some() && self.has_space(0, quota)
+    }
+
+    /// Returns by how much the store exceeds `quota` with `bytes` more. Revoked leases and the like do not count, because no
+    /// compaction is needed to free their space.
+    fn excess(&self, bytes: u64, quota: u64) -> Option<u64> {
+        let excess = self.file_bytes().saturating_add(bytes).checked_sub(quota)?;
+        excess.checked_sub(
+            self.shared.snapshot().files().map(|file| self.shared.outdated_bytes(file)).sum(),
+        )
+    }
+
+    /// Returns false if a read of the record is known to wait for the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cached(&self, location: Location) -> bool {
+        self.shared.value_cache.contains(location)
+            || match self.shared.find(location) {
+                // The pages at its ends can be cached because of its neighbors.
+                Ok(RecordSource::File(segment, offset)) => {
+                    segment.file.is_cached((offset + location.len / 2).into())
+                }
+                _ => true,
+            }
+    }
+
+    /// Requests a record from the disk, and does not wait for it.
+    #[doc(hidden)]
+    pub fn prefetch(&self, location: Location) {
+        if let Ok(RecordSource::File(segment, offset)) = self.shared.find(location) {
+            segment.file.prefetch(offset.into(), location.len.into());
+        }
     }
 
     /// Returns true if both readers read the same store.

@@ -217,7 +217,16 @@ impl Shared {
     /// Makes readers use these slots for the records of their segments.
     pub(crate) fn replace_slots(&self, slots: impl IntoIterator<Item = (u32, Slot)>) {
         let mut state = self.write();
-        Arc::make_mut(&mut state.slots).extend(slots);
+        let all = Arc::make_mut(&mut state.slots);
+        for (number, slot) in slots {
+            // Each write visits all slots, so their number must not grow with the age of the process.
+            let has_records = slot.moved.as_ref().is_none_or(|moved| !moved.from.is_empty());
+            if has_records || number == slot.segment.name.first {
+                all.insert(number, slot);
+            } else {
+                all.remove(&number);
+            }
+        }
         self.file_bytes.store(state.file_bytes(), Ordering::Relaxed);
     }
 

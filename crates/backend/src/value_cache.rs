@@ -91,6 +91,11 @@ impl ValueCache {
         Lookup::Miss
     }
 
+    pub(crate) fn contains(&self, location: Location) -> bool {
+        location.len as usize <= CACHED_RECORD_BYTES_MAX.get()
+            && self.select_set(tag(location)).find_way(tag(location)).is_some()
+    }
+
     /// Tries to insert a value into the cache. First evicts the value in the next way of its set, which is the oldest
     /// one. If the new value would exceed the limit of the total size, it is not inserted, and the way stays empty.
     pub(crate) fn keep(&self, location: Location, value: &Bytes) {

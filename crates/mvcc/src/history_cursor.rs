@@ -15,6 +15,9 @@ use std::collections::VecDeque;
 /// and the cost of a change does not depend on the length of the history.
 const VISITED_KEYS_PER_CHANGE: usize = 8;
 
+/// Up to this number of cursors, each keeps at least one batch as its plan, because its reader may use only a part of it.
+const FEW_CURSORS: usize = 64;
+
 /// The progress of one reader. It must always request the same range, and its revisions must not decrease.
 #[derive(Debug, Default)]
 pub struct HistoryCursor {
@@ -27,8 +30,15 @@ pub struct HistoryCursor {
 }
 
 impl HistoryCursor {
+    /// Returns true if the cursor has planned changes in memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_plan(&self) -> bool {
+        !self.planned.is_empty()
+    }
+
     /// Like [`View::history`], with a `limit` above 0, but a batch can be shorter. `cursors` is the number of cursors that
-    /// are in use.
+    /// have or need a plan.
     ///
     /// # Errors
     /// As [`View::history`].
@@ -46,14 +56,19 @@ impl HistoryCursor {
             let past;
             (past, self.visited_keys) =
                 view.visit_history(range, from, to, planned_max.max(limit))?;
-            if planned_max <= limit || past.changes.is_empty() {
+            if (planned_max <= limit && cursors > FEW_CURSORS) || past.changes.is_empty() {
+                self.planned = VecDeque::new();
                 return Ok(past);
             }
             self.planned_to = past.next.map_or(to.min(view.revision()), |next| next - 1);
-            self.planned =
-                past.changes.into_iter().map(|change| (change.revision.main, change.key)).collect();
-            // The collection can reuse the much larger allocation of the changes.
-            self.planned.shrink_to_fit();
+            self.planned = past
+                .changes
+                .iter()
+                .map(|change| (change.revision.main, change.key.clone()))
+                .collect();
+            if planned_max <= limit {
+                return Ok(past);
+            }
         }
         let last = self.planned.get(limit - 1).map_or(self.planned_to, |(main, _)| *main);
         let batch = self.planned.iter().take_while(|(main, _)| *main <= last);

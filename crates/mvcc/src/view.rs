@@ -8,12 +8,13 @@
 
 use crate::hash::{HashJob, KeyHash, Parameters};
 use crate::index::{Index, Item, KeyRange};
-use crate::range::Scope;
+use crate::range::{RangeOutcome, RangeQuery, Scope, range};
 use crate::read::{self, Read};
 use crate::{Error, Result};
 use backend::{IndexedRecord, Liveness, Location, Reader, Revision};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use std::cell::Cell;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
@@ -160,6 +161,25 @@ impl View {
             return HashJob::new(state.index.clone(), pin, parameters)
                 .run(&locator, &LiveRevisions { state });
         }
+    }
+
+    /// Like [`Read::range_within`], but returns `None` if the first or the last record must come from the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cached_range_within(
+        &self,
+        query: &RangeQuery,
+        memory_max: u64,
+    ) -> Option<Result<RangeOutcome>> {
+        let is_cached = Cell::new(true);
+        let outcome = range(self.scope(), query, memory_max, |locations| {
+            let mut rest = locations.iter();
+            let mut ends = [rest.next(), rest.next_back()].into_iter().flatten();
+            is_cached.set(ends.all(|location| self.reader().is_cached(*location)));
+            // Any error ends the read.
+            if is_cached.get() { self.gather(locations) } else { Err(Error::Compacted) }
+        });
+        is_cached.get().then_some(outcome)
     }
 
     /// Returns the store with the records of this view.

@@ -215,6 +215,7 @@ impl Api {
         let common_name = certificate.map(|certificate| certificate.common_name);
         let credentials = Credentials { token: None, common_name };
         let caller = Caller {
+            timeout: None,
             connection: Arc::clone(&connection_state),
             credentials,
             needs_leader: false,

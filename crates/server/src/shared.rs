@@ -496,6 +496,11 @@ impl Shared {
         self.reader.read().has_space(bytes, quota)
     }
 
+    /// See [`backend::Reader::is_making_room`].
+    pub(crate) fn is_making_room(&self) -> bool {
+        self.config.quota_bytes.is_some_and(|quota| self.reader.read().is_making_room(quota))
+    }
+
     /// Returns the sizes of the store and of its parts.
     pub(crate) fn usage(&self) -> backend::Usage {
         self.reader.read().usage()

@@ -1501,6 +1501,9 @@ pub struct FactsResponse {
     pub v2_keys: u64,
     #[prost(string, tag = "52")]
     pub v2_keys_file: ::prost::alloc::string::String,
+    /// The paths of copies of the data that no compaction changes.
+    #[prost(string, repeated, tag = "53")]
+    pub old_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The members, as `owner` lists them after a linearizable read.
 #[derive(Clone, PartialEq, ::prost::Message)]

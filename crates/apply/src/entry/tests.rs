@@ -255,3 +255,14 @@ fn auth_requests_with_non_utf8_names_round_trip() {
         assert_eq!(decode(&encoded), Ok(request));
     }
 }
+
+#[test]
+fn a_transaction_that_reads_many_values_is_not_quick() {
+    let has_quick_puts = |count, prev_kv| {
+        let mut txn = txn(Request::RequestPut(PutRequest { prev_kv, ..PutRequest::default() }));
+        txn.success = vec![txn.success[0].clone(); count];
+        is_quick(&encode_request(&InternalRaftRequest { txn: Some(txn), ..<_>::default() }))
+    };
+    assert!(has_quick_puts(1, true) && has_quick_puts(50, false));
+    assert!(!has_quick_puts(50, true));
+}

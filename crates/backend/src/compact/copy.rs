@@ -1,8 +1,9 @@
 //! Copies the live records of a rewrite's inputs. From its first damaged frame on, an input is read record by record,
 //! at the positions in the index. So only damage in a live record without a patch stops a rewrite.
+//! An input with few live records is also read record by record, at the positions in its footer.
 
 use super::{Attempt, COPIED_FRAME_BYTES, Failure, Liveness, Rewrite};
-use crate::footer::Footer;
+use crate::footer::{Cursor, Footer};
 use crate::frame::{FrameKind, FrameScan, location};
 use crate::known_damage::IndexedRecord;
 use crate::record::{self, Kind, RecordRef};
@@ -11,6 +12,25 @@ use crate::shared::Shared;
 use crate::{Error, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The read of a single record takes about as long as a scan of this many further bytes.
+const SINGLE_READ_BYTES: u64 = 4 << 10;
+
+fn read_cost(record: &IndexedRecord) -> u64 {
+    u64::from(record.location.len) + SINGLE_READ_BYTES
+}
+
+fn current_record(cursor: &Cursor) -> IndexedRecord {
+    let Cursor { revision, tombstone, create_revision, version, location, .. } = *cursor;
+    IndexedRecord {
+        key: cursor.key.clone(),
+        revision,
+        tombstone,
+        create_revision,
+        version,
+        location,
+    }
+}
 
 impl Rewrite {
     /// Reads about `bytes` of the inputs, and copies their live records.
@@ -23,12 +43,22 @@ impl Rewrite {
         let mut remaining = bytes.max(1);
         while self.input < self.inputs.len() && remaining > 0 {
             let input = Arc::clone(&self.inputs[self.input]);
-            if let Some((offset, indexed)) = self.after_damage.pop_first() {
-                remaining = remaining.saturating_sub(indexed.location.len.into());
+            if let Some((offset, indexed)) = self.single_records.pop_first() {
+                remaining = remaining.saturating_sub(read_cost(&indexed));
                 self.copy_indexed(shared, offset, &indexed, liveness)?;
                 continue;
             }
             let (first, end) = (input.name.first, input.frames_end());
+            if self.read_to == HEAD_BYTES as u64
+                && self.read_to < end
+                && let Some(records) = self.few_needed_records(&input, liveness)
+            {
+                self.single_records = records;
+                self.read_to = end;
+                // The footer can have a million entries, so new records are written before the next one is read.
+                remaining = remaining.saturating_sub(end);
+                continue;
+            }
             let mut scan =
                 FrameScan::new(&*input.file, first, self.read_to, end).for_step_of(remaining);
             while remaining > 0 {
@@ -39,7 +69,7 @@ impl Rewrite {
                         break;
                     }
                     Err(error) => {
-                        self.after_damage =
+                        self.single_records =
                             self.remaining_records(shared, &input, liveness, error)?;
                         self.read_to = end;
                         break;
@@ -55,6 +85,32 @@ impl Rewrite {
             }
         }
         Ok(())
+    }
+
+    /// Returns the records to copy, if reading them one by one is quicker than a scan. Errors are left to the scan.
+    fn few_needed_records(
+        &self,
+        input: &StoreFile,
+        liveness: &impl Liveness,
+    ) -> Option<BTreeMap<u32, IndexedRecord>> {
+        let mut affordable = input.frames_end();
+        if input.live_bytes() > affordable / 2 || input.damage.lock().error.is_some() {
+            return None;
+        }
+        let footer =
+            Footer::read(&*input.file, input.name.first, input.file.len().ok()?).ok()??;
+        let mut cursor = footer.cursor(input.name.first);
+        let mut records = BTreeMap::new();
+        while cursor.advance(&input.path).ok()? {
+            if liveness.is_live(&cursor.key, cursor.revision)
+                || self.keeps_unused(cursor.revision, cursor.tombstone)
+            {
+                let record = current_record(&cursor);
+                affordable = affordable.checked_sub(read_cost(&record))?;
+                records.insert(record.location.offset, record);
+            }
+        }
+        Some(records)
     }
 
     /// Reports the error of the frame at `read_to`, and returns the live records and the deletions from there on.
@@ -73,17 +129,7 @@ impl Rewrite {
             let mut cursor = footer.cursor(input.name.first);
             while cursor.advance(&input.path)? {
                 if cursor.tombstone {
-                    let (key, revision, location) =
-                        (cursor.key.clone(), cursor.revision, cursor.location);
-                    let deletion = IndexedRecord {
-                        key,
-                        revision,
-                        tombstone: true,
-                        create_revision: 0,
-                        version: 0,
-                        location,
-                    };
-                    records.insert(location.offset, deletion);
+                    records.insert(cursor.location.offset, current_record(&cursor));
                 }
             }
         } else if liveness.is_compacting() || self.drop_tombstones_to < liveness.compacted_to() {

@@ -155,7 +155,8 @@ fn a_record_whose_key_is_not_a_revision_is_reported() {
     store.put(900);
     store.put(100);
     store.flush();
-    store.mark_unused(1);
+    // The record only counts as unused, because a file without live records is not read.
+    store.opened.reader.mark_unused([store.locations[0]]);
     let mut frame = FrameBuilder::new();
     // This record replaces the first one and has the same size: a header of 12 bytes, the key and the value.
     let (_, record_bytes) = frame.push(Kind::Revision, b"key", &[0; 885]);
@@ -464,4 +465,40 @@ fn a_deletion_is_kept_while_any_older_file_has_the_value() {
     })
     .unwrap();
     assert_eq!(records, [(1, false), (2, false), (3, false), (4, true), (6, false)]);
+}
+
+/// Returns a store with 20 full segments, in which only the first record is live.
+fn mostly_unused_store() -> TestStore {
+    let mut store = TestStore::new(Options { segment_bytes: 100_000, ..OPTIONS });
+    (0..=200).for_each(|_| _ = store.put(10_000));
+    store.flush();
+    (2..=200).for_each(|revision| store.mark_unused(revision));
+    store
+}
+
+#[test]
+fn unused_values_are_freed_in_several_rewrites_without_being_read() {
+    let mut store = mostly_unused_store();
+    store.fs.record();
+    let rewrites = (0..).take_while(|_| step(&mut store, u64::MAX) != Step::Idle).count();
+    let read: usize = store.accesses(Operation::Read).iter().map(|(_, bytes)| bytes).sum();
+    assert!(rewrites >= 4 && read < 100_000, "{rewrites} rewrites have read {read} bytes");
+    assert!(store.opened.reader.file_bytes() < 30_000);
+    assert!(store.opened.reader.get(store.locations[0]).is_ok());
+    assert!(matches!(store.opened.reader.get(store.locations[99]), Err(Error::Compacted { .. })));
+    assert!(
+        store.opened.compactor.shared.snapshot().slots.len() < 10,
+        "empty segments are forgotten"
+    );
+}
+
+#[test]
+fn unused_values_may_exceed_the_quota_by_a_limited_share() {
+    let mut store = mostly_unused_store();
+    let reader = store.opened.reader.clone();
+    assert!(reader.has_space(1000, 1_900_000) && reader.is_making_room(1_900_000));
+    assert!(!reader.has_space(1000, 1_000_000) && !reader.is_making_room(1_000_000));
+    while step(&mut store, u64::MAX) != Step::Idle {}
+    assert!(reader.has_space(1000, 1_000_000) && !reader.is_making_room(1_000_000));
+    assert!(!reader.has_space(0, 19_000), "the live records count");
 }

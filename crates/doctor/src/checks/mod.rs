@@ -15,7 +15,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 31] = [
+const CHECKS: [fn(&mut Checks<'_>); 32] = [
     members::quorum,
     migration::member_lists,
     members::damage,
@@ -47,6 +47,7 @@ const CHECKS: [fn(&mut Checks<'_>); 31] = [
     space::compaction,
     settings::open_ports,
     certificates::shared_authority,
+    space::old_copies,
 ];
 
 struct Checks<'a> {

@@ -170,3 +170,18 @@ pub(super) fn compaction(checks: &mut Checks<'_>) {
             .command(compact_command(found));
     }
 }
+
+/// Runs last, because a cluster with a problem may need these copies.
+pub(super) fn old_copies(checks: &mut Checks<'_>) {
+    let holders = checks.cluster.facts().filter(|(_, _, facts)| !facts.old_copies.is_empty());
+    let lists = Vec::from_iter(holders.map(|(member, _, facts)| {
+        format!("{} has {}", member.name(), facts.old_copies.join(", "))
+    }));
+    if lists.is_empty() || checks.findings.iter().any(|finding| finding.is_problem) {
+        return;
+    }
+    checks
+        .advice("old-copies", "Old copies of the data keep the values that were deleted or encrypted since.")
+        .evidence(lists.join("; "))
+        .remedy("Delete them once you miss no data, have a new backup, and will not return to the state in them.");
+}

@@ -234,3 +234,16 @@ fn the_verdict_on_damage_does_not_depend_on_its_description() {
     let finding = &damaged.report(&Thresholds::default()).findings[0];
     assert!(finding.is_problem && finding.remedy.contains("without --repair=off"), "{finding:?}");
 }
+
+#[test]
+fn old_copies_are_named_only_while_the_cluster_has_no_problem() {
+    for (free_disk_bytes, expected) in [(1e12, ("old-copies", false)), (1.0, ("disk-space", true))]
+    {
+        let mut found = findings(|_, facts| {
+            facts.old_copies = vec!["member/snap/db.imported".to_owned()];
+            facts.free_disk_bytes = free_disk_bytes;
+        });
+        found.dedup();
+        assert_eq!(found, [expected]);
+    }
+}

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | large requests in progress | 1 |
 //! | large requests that wait for their window, and writes that wait for their turn | 3 and 2 |
-//! | watchers and large responses | 9, at most 8 for either |
+//! | watchers, large responses, and wide windows | 9: at most 8, 8 and 4 |
 //! | events that clients have not read | 1 |
 //!
 //! A large response waits for a share of the budget, and keeps the share until its last byte is sent. The share covers
@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 // A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
@@ -68,6 +69,10 @@ limits::limit! {
 
 /// Bytes of a request that a client may send before it has a share of the budget.
 pub(crate) const REQUEST_WINDOW_BYTES: u32 = 128 << 10;
+
+/// The range of a wide window, in which a connection may send large requests before they have their shares.
+const WIDE_WINDOW_BYTES_MIN: u32 = 4 << 20;
+const WIDE_WINDOW_BYTES_MAX: u32 = 32 << 20;
 
 /// The unit in which responses reserve memory.
 const UNIT_BYTES: u64 = 1 << 10;
@@ -117,6 +122,8 @@ struct Shared {
     /// Counts in [`UNIT_BYTES`].
     responses: Pool,
     requests: Pool,
+    /// Counts in [`UNIT_BYTES`].
+    wide_windows: Arc<Semaphore>,
     watches: Arc<WatchMemory>,
     effects: Arc<Effects>,
     /// The connections that have a share of the budget. A connection that has released its shares stays in the list
@@ -238,6 +245,9 @@ impl Budget {
             sixteenth,
             responses: Pool::new(8 * sixteenth / UNIT_BYTES, u64::MAX),
             requests: Pool::new(sixteenth, 3 * sixteenth),
+            wide_windows: Arc::new(Semaphore::new(
+                usize::try_from(4 * sixteenth / UNIT_BYTES).unwrap_or_default(),
+            )),
             watches: WatchMemory::new(8 * sixteenth, sixteenth),
             effects,
             holders: Mutex::default(),
@@ -256,6 +266,17 @@ impl Budget {
 
     pub(crate) fn watches(&self) -> &Arc<WatchMemory> {
         &self.shared.watches
+    }
+
+    pub(crate) fn wide_window_bytes(&self) -> u32 {
+        u32::try_from(self.shared.sixteenth / 4)
+            .unwrap_or(u32::MAX)
+            .clamp(WIDE_WINDOW_BYTES_MIN, WIDE_WINDOW_BYTES_MAX)
+    }
+
+    pub(crate) fn reserve_wide_window(&self) -> Option<OwnedSemaphorePermit> {
+        let units = u32::try_from(u64::from(self.wide_window_bytes()) / UNIT_BYTES).ok()?;
+        Arc::clone(&self.shared.wide_windows).try_acquire_many_owned(units).ok()
     }
 
     /// Requests memory for a request that is larger than [`REQUEST_WINDOW_BYTES`], before the client sends the rest.
@@ -320,8 +341,8 @@ impl Budget {
         connection: &Arc<Connection>,
         need: MemoryNeed,
     ) -> Result<MemoryShare, Status> {
-        let Shared { sixteenth, responses, watches, .. } = &*self.shared;
-        let bytes = (9 * sixteenth)
+        let Shared { sixteenth, responses, watches, wide_windows, .. } = &*self.shared;
+        let bytes = (5 * sixteenth + wide_windows.available_permits() as u64 * UNIT_BYTES)
             .saturating_sub(watches.watcher_bytes())
             .clamp(*sixteenth, 8 * sixteenth);
         let capacity = (bytes / UNIT_BYTES).max(1);

@@ -109,6 +109,8 @@ pub(crate) struct Caller {
     pub moves_renewals: bool,
     /// Whether the protocol can send a response while its records are read.
     pub accepts_parts: bool,
+    /// The client's timeout for a defragmentation.
+    pub timeout: Option<Duration>,
 }
 
 impl Caller {

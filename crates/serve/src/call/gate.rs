@@ -145,7 +145,9 @@ impl Gate {
         }
         let moves_renewals =
             method == Method::LeaseKeepAlive && metadata.repeating_client().is_some();
-        let caller = Arc::new(Caller { moves_renewals, ..self.client.with_metadata(metadata) });
+        let timeout = metadata.timeout().filter(|_| method == Method::Defragment);
+        let caller =
+            Arc::new(Caller { moves_renewals, timeout, ..self.client.with_metadata(metadata) });
         self.last_caller = token.map(|token| (token.into(), Arc::clone(&caller)));
         Some(caller)
     }

@@ -12,6 +12,7 @@ use crate::call::usage_requests::UsageRequests;
 use crate::methods::Method;
 use crate::overload::effects::Effects;
 use crate::overload::rules::Rules;
+use crate::overload::space_queue::SpaceQueue;
 use crate::overload::write_window::WriteWindow;
 use crate::status::status;
 use crate::vitals::Vitals;
@@ -21,7 +22,11 @@ use server::{Headers, Identity, Server};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use usage::Usage;
+
+/// The small reads that wait for the disk at once, each on a thread. They fill the queue of a disk, whatever the processors.
+const COLD_READS_MAX: usize = 64;
 
 /// The resources that all calls share. Clones are cheap.
 #[derive(Clone)]
@@ -29,6 +34,8 @@ pub(crate) struct Resources {
     pub(crate) server: Server,
     budget: Budget,
     pub(crate) writes: Arc<WriteWindow>,
+    pub(crate) space_queue: Arc<SpaceQueue>,
+    pub(crate) cold_reads: Arc<Semaphore>,
     /// Set by a member with ports.
     pub(crate) vitals: Arc<OnceLock<Arc<Vitals>>>,
     pub(crate) rules: Arc<Rules>,
@@ -73,6 +80,8 @@ impl Resources {
         Self {
             sending_on: Arc::new(SendingOn::new()),
             writes: WriteWindow::new(budget.waiting_writes_bytes()),
+            space_queue: Arc::new(SpaceQueue::new(budget.waiting_writes_bytes())),
+            cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)),
             vitals: Arc::default(),
             rules: Arc::new(Rules::new(server.clone(), Arc::clone(&effects))),
             effects,

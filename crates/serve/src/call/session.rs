@@ -34,6 +34,9 @@ pub(crate) trait ResponseSink: Clone + Send + Sync + 'static {
     /// Returns the size of the responses that wait for the client.
     fn queued_bytes(&self) -> usize;
 
+    /// Wakes `waker` when that size falls to `bytes`, if the protocol can.
+    fn wake_when_drained(&self, _bytes: usize, _waker: &std::task::Waker) {}
+
     /// Slows down the requests of the client until the result is dropped.
     fn pause(&self) -> Self::Pause;
 }

@@ -27,6 +27,7 @@ use http2::{Handler, Head, PauseGuard, Route};
 use large_request::LargeRequest;
 use prost::Message;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 type Responder = http2::Responder<CallResponse>;
 
@@ -34,6 +35,7 @@ type Responder = http2::Responder<CallResponse>;
 pub(crate) struct Calls {
     gate: Gate,
     renewals: SharedMonitor<Responder>,
+    wide_window: Option<OwnedSemaphorePermit>,
 }
 
 /// An open call.
@@ -57,6 +59,7 @@ impl Calls {
         Self {
             gate: Gate::new(resources, caller, Some(CallCounter::for_fast_calls(metrics))),
             renewals: SharedMonitor::new(),
+            wide_window: None,
         }
     }
 
@@ -147,6 +150,12 @@ impl Handler for Calls {
         }
     }
 
+    fn wide_window(&mut self) -> Option<u32> {
+        let budget = self.gate.resources().budget();
+        self.wide_window = self.wide_window.take().or_else(|| budget.reserve_wide_window());
+        self.wide_window.as_ref().map(|_| budget.wide_window_bytes())
+    }
+
     fn half_closed(&mut self, call: &mut FastCall) {
         self.gate.received(&call.record, 0);
         match &mut call.kind {
@@ -187,6 +196,10 @@ impl ResponseSink for Responder {
 
     fn queued_bytes(&self) -> usize {
         Responder::queued_bytes(self)
+    }
+
+    fn wake_when_drained(&self, bytes: usize, waker: &std::task::Waker) {
+        Responder::wake_when_drained(self, bytes, waker);
     }
 
     fn pause(&self) -> Self::Pause {

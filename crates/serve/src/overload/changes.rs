@@ -25,6 +25,12 @@ pub(crate) enum Change<'a> {
 pub(crate) trait PossibleChanges: prost::Message {
     fn visit<'a>(&'a self, visit: &mut impl FnMut(Change<'a>));
 
+    fn has_put(&self) -> bool {
+        let mut has_put = false;
+        self.visit(&mut |change| has_put |= matches!(change, Change::Put(_)));
+        has_put
+    }
+
     /// Returns the cost in puts of a small value, and the memory for the request and a task that waits with it.
     fn cost_and_bytes(&self, server: &Server) -> (u64, u64) {
         let (mut keys, bytes) = (0, self.encoded_len() as u64);

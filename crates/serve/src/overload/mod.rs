@@ -13,5 +13,6 @@ mod model;
 pub(crate) mod pool;
 mod rule_state;
 pub(crate) mod rules;
+pub(crate) mod space_queue;
 pub(crate) mod watch_memory;
 pub(crate) mod write_window;

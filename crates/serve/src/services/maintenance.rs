@@ -89,7 +89,10 @@ pub(crate) async fn defragment(
     if let Some(error) = failed {
         return Err(Status::new(Code::Unknown, error));
     }
-    call.server().defragment().await.map_err(status)?;
+    // The response must arrive before the client's deadline.
+    let timeout =
+        call.caller().timeout.unwrap_or_default().saturating_sub(std::time::Duration::from_secs(2));
+    call.server().defragment_within(timeout).await.map_err(status)?;
     Ok(DefragmentResponse { header: None })
 }
 

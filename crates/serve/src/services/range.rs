@@ -21,6 +21,7 @@ use http2::Turn;
 use mvcc::{LocatedRange, RangeMemory, RangeOutcome, RangeResult, Read as _, View};
 use server::{Identity, describe};
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Keys of a range that are visited without waiting for a turn.
 const QUICK_KEYS_MAX: i64 = 10_000;
@@ -44,6 +45,8 @@ pub(super) struct PendingRange {
 pub(super) enum PreparedRange {
     /// A small response, or an error.
     Result(mvcc::Result<RangeResult>),
+    /// The permit to wait for the disk, for a small response.
+    Cold(OwnedSemaphorePermit),
     /// A share of the memory budget for a large response. If the response is sent in parts, there is also a `Turn`: a
     /// permit of the semaphore that limits concurrent work on such responses. It is held while the records are located.
     Memory(MemoryShare, Option<Turn>),
@@ -91,7 +94,14 @@ impl Read for PendingRange {
                 } else {
                     None
                 };
-                match resources.server.view().range_within(&query, SMALL_RESPONSE_BYTES.get()) {
+                let cached =
+                    resources.server.view().cached_range_within(&query, SMALL_RESPONSE_BYTES.get());
+                let Some(outcome) = cached else {
+                    let permit =
+                        net::boxed(Arc::clone(&resources.cold_reads).acquire_owned()).await;
+                    return Ok(PreparedRange::Cold(permit.expect("the semaphore is never closed")));
+                };
+                match outcome {
                     Ok(RangeOutcome::NeedsMemory(memory)) => memory,
                     Ok(RangeOutcome::Complete(range)) => {
                         return Ok(PreparedRange::Result(Ok(range)));
@@ -127,6 +137,15 @@ impl Read for PendingRange {
         match prepared {
             Ok(PreparedRange::Result(range)) => {
                 done(self.complete(resources, &caller.connection, range, None));
+            }
+            Ok(PreparedRange::Cold(permit)) => {
+                let resources = resources.clone();
+                let connection = Arc::clone(&caller.connection);
+                resources.runtime.clone().spawn_blocking(move || {
+                    let range = resources.server.view().range(&apply::range_query(&self.request));
+                    drop(permit);
+                    done(self.complete(&resources, &connection, range, None));
+                });
             }
             Ok(PreparedRange::Memory(share, turn)) => {
                 let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));

@@ -194,6 +194,7 @@ struct Outbox<S: ResponseSink> {
     memory: Arc<StreamMemory>,
     /// Larger responses are split into fragments, for clients that request this.
     fragment_bytes: usize,
+    watch_thread: std::task::Waker,
 }
 
 impl<S: ResponseSink> WatchOutbox for Outbox<S> {
@@ -222,6 +223,9 @@ impl<S: ResponseSink> WatchOutbox for Outbox<S> {
         }
         self.counter.sent(&item);
         self.send_item(&item);
+        if self.sink.queued_bytes() >= UNREAD_WATCH_BYTES_MAX.get() {
+            self.sink.wake_when_drained(UNREAD_WATCH_BYTES_MAX.get() / 2, &self.watch_thread);
+        }
         self.metrics.queued(event_count);
         let progress = matches!(item, WatchItem::Progress { .. });
         self.metrics.watches().record_response(began.elapsed(), event_count, progress);
@@ -242,6 +246,7 @@ impl<S: ResponseSink> Outbox<S> {
             ranges: RecheckedRanges::new(server),
             counter: WatchCounter::new(&call.resources().usage, call.caller()),
             metrics: server.stream_events(),
+            watch_thread: server.watch_waker(),
             memory: call.resources().budget().watches().open(&call.caller().connection.account),
             fragment_bytes: server.config().max_request_bytes + OVERHEAD_BYTES,
         }

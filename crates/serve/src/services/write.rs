@@ -9,6 +9,7 @@ use crate::call::write_record::{Write, WriteRecord};
 use crate::grpc::large_message::Delivered;
 use crate::methods::Method;
 use crate::overload::effects::{Action, FAIR_SHARE};
+use crate::overload::pool::Ticket;
 use crate::overload::write_window::OpenWrite;
 use crate::services::complete_header;
 use crate::status::{status, wrong_reply_type};
@@ -33,6 +34,7 @@ const NOTICEABLE_WAIT: Duration = Duration::from_millis(10);
 enum Admission {
     Unprepared,
     Delayed(PreparedCall, Duration),
+    WithoutSpace(PreparedCall, Ticket),
     InWindow(PreparedCall, OpenWrite),
 }
 
@@ -88,9 +90,23 @@ impl Resources {
     ) -> Result<Admission, Status> {
         let identity = &prepared.identity;
         match self.rules.check_write(request, identity, caller.connection.sender(identity))? {
-            Duration::ZERO => self.enter_window(request, caller, prepared),
+            Duration::ZERO => self.check_space(request, caller, prepared),
             delay => Ok(Admission::Delayed(prepared, delay)),
         }
+    }
+
+    fn check_space(
+        &self,
+        request: &impl Write,
+        caller: &Caller,
+        prepared: PreparedCall,
+    ) -> Result<Admission, Status> {
+        if !self.server.is_making_room() || !request.has_put() {
+            return self.enter_window(request, caller, prepared);
+        }
+        let (_, bytes) = request.cost_and_bytes(&self.server);
+        let memory = self.space_queue.enter(caller.connection.account.demand(bytes, 0));
+        Ok(Admission::WithoutSpace(prepared, memory.ok_or(api::Error::TooManyRequests)?))
     }
 
     fn enter_window(
@@ -124,6 +140,10 @@ impl Resources {
                 }
                 Admission::Delayed(prepared, delay) => {
                     tokio::time::sleep(delay).await;
+                    self.check_space(request, caller, prepared)?
+                }
+                Admission::WithoutSpace(prepared, _memory) => {
+                    boxed(self.space_queue.wait(&self.server)).await;
                     self.enter_window(request, caller, prepared)?
                 }
                 Admission::InWindow(prepared, open) => break (prepared, open),

@@ -201,7 +201,7 @@ impl Vitals {
         let (server, start) = (&self.server, self.totals());
         let (certificates, disk) = (self.setup.certificates.clone(), server.clone());
         let files = tokio::task::spawn_blocking(move || {
-            (certificates.files(), disk.free_disk_bytes(), disk.saved_v2_keys())
+            (certificates.files(), disk.free_disk_bytes(), disk.saved_v2_keys(), disk.old_copies())
         });
         let (links, failed_connections, write, read, history_share, files, member_lists) = tokio::join!(
             server.round_trips(PROBE_TIMEOUT),
@@ -212,7 +212,7 @@ impl Vitals {
             timeout(OBSERVATION, files),
             self.observe_members()
         );
-        let (certificates, free_bytes, v2_keys) =
+        let (certificates, free_bytes, v2_keys, old_copies) =
             files.ok().and_then(Result::ok).unwrap_or_default();
         let (v2_keys, v2_keys_file) = v2_keys.unwrap_or_default();
 
@@ -290,6 +290,7 @@ impl Vitals {
             member_lists,
             v2_keys: v2_keys as u64,
             v2_keys_file: v2_keys_file.display().to_string(),
+            old_copies: old_copies.iter().map(|path| path.display().to_string()).collect(),
             write_error: write.err().unwrap_or_default().to_owned(),
             failed_connections: failed_connections
                 .into_iter()

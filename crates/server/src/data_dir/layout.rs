@@ -124,6 +124,22 @@ impl Layout {
     pub(crate) fn set_aside(&self) -> Self {
         Self::inside(set_aside_path(&self.member))
     }
+
+    /// Returns the copies of the data that imports, repairs and removals have left.
+    pub(crate) fn old_copies(&self, fs: &dyn vfs::Fs) -> Vec<PathBuf> {
+        let places = [
+            (&*self.snap, IMPORTED),
+            (&self.member, "store.damaged"),
+            (&self.store, ".foreign"),
+            (&self.wal, ".broken"),
+            (self.member.parent().unwrap_or(&self.member), "member.removed"),
+        ];
+        let copies = places.into_iter().flat_map(|(dir, mark)| {
+            let names = fs.read_dir(dir).unwrap_or_default().into_iter();
+            names.filter(move |name| name.contains(mark)).map(|name| dir.join(name))
+        });
+        copies.collect()
+    }
 }
 
 /// Returns the path beside `path` with the suffix `.removed`. A slash at the end of `path` has no effect. A path

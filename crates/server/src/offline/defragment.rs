@@ -6,7 +6,7 @@ use crate::data_dir::store::{self, restore};
 use crate::metrics::Metrics;
 use crate::{Config, Fatal};
 use apply::RestoredMachine;
-use backend::{Step, THOROUGH_PERCENT};
+use backend::{Liveness as _, Step};
 use mvcc::Budget;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ limits::limit! {
     const DEFRAGMENT_STEP_BYTES: u64 = 8 << 20, random_min 1;
 }
 
-/// Rewrites the store's files of which at least `THOROUGH_PERCENT` percent is unused. Returns the size of the store in
+/// Removes all compacted values from the store's files. Returns the size of the store in
 /// bytes before and after.
 ///
 /// # Errors
@@ -58,12 +58,13 @@ fn defragment_store(
     // Then `unsealed_bytes` is 0, and only the commit is needed. It is skipped if the store has no unused space.
     let needs_next_segment = usage.unsealed_bytes == 0 && usage.live_bytes < usage.file_bytes;
     let (_, store) = machine.mvcc_and_store();
-    // `end_segment` marks the last segment for sealing if at least 1 byte and `THOROUGH_PERCENT` percent are unused.
-    if store.end_segment(1, THOROUGH_PERCENT) || needs_next_segment {
+    // `end_segment` marks the last segment for sealing if at least 1 byte is unused.
+    if store.end_segment(1, 0) || needs_next_segment {
         machine.commit_local_changes();
     }
     flusher.sync()?;
     compactor.set_thorough(true);
+    compactor.sweep_to(views.live_revisions().compacted_to());
     let (mut done, step_bytes) = (0, DEFRAGMENT_STEP_BYTES.get());
     loop {
         match compactor.step(&views.live_revisions(), step_bytes)? {

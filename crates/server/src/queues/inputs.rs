@@ -164,7 +164,7 @@ pub(crate) enum ApplyRequest {
     /// snapshot for the same index.
     Image { reply: oneshot::Sender<(Image, SnapshotState)> },
     /// Waits for the end of a compaction in progress, and then sends `StoreRequest::Defragment` to the store.
-    Defragment { reply: oneshot::Sender<()> },
+    Defragment(Defragmentation),
     /// Ends the store's segment if it started before this index, or is damaged (`backend::Store::end_segment_before`).
     EndSegment { before: u64 },
 }
@@ -184,14 +184,21 @@ pub(crate) struct SnapshotState {
     pub applied_bytes: u64,
 }
 
+/// A request to rewrite each file of the store of which at least `backend::THOROUGH_PERCENT` percent is unused.
+#[derive(Debug)]
+pub(crate) struct Defragmentation {
+    /// Also rewrites the files with a single compacted value, which may be a secret.
+    pub removes_all: bool,
+    /// Notified once no such file remains.
+    pub reply: oneshot::Sender<()>,
+}
+
 /// A request to the store's thread.
 pub(crate) enum StoreRequest {
     /// Writes and syncs all records whose entries are durable in the log; the store must never be ahead of the log.
     /// The reply is the index up to which the store is durable.
     Sync(oneshot::Sender<u64>),
-    /// Reclaims space: rewrites each segment file of the store that receives no more writes, and of which at least
-    /// `THOROUGH_PERCENT` percent (crate `backend`) is unused. The reply is sent once no such segment remains.
-    Defragment(oneshot::Sender<()>),
+    Defragment(Defragmentation),
     /// Closes the store and opens another one.
     Replace(Replacing),
 }

@@ -40,6 +40,13 @@ impl Server {
         Err(api::Error::NoSpace.into())
     }
 
+    /// Returns true while puts should wait, because compacted history that is not freed yet fills the quota.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_making_room(&self) -> bool {
+        self.shared.is_making_room()
+    }
+
     /// Delays the response to a request that [`Server::check_quota`] has rejected. Calls `respond` as soon as the
     /// NOSPACE alarm is active, its activation has failed, or the member stops. If the alarm is already active, the
     /// call happens at once. `respond` must not block.

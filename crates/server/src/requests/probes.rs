@@ -105,6 +105,13 @@ impl Server {
         self.shared.dirs.exists(&path).ok()?.then(|| (self.shared.v2_keys.count(), path))
     }
 
+    /// Returns the copies of the data in the directory that no compaction changes. Waits for the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn old_copies(&self) -> Vec<PathBuf> {
+        self.shared.dirs.old_copies(&*self.shared.dirs.history_fs)
+    }
+
     /// Sends an entry without an effect through the log, and waits until this member has applied it and synced its log.
     #[doc(hidden)]
     pub async fn probe_write(&self, limit: Duration) -> Result<(), &'static str> {

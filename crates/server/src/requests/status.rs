@@ -2,7 +2,7 @@
 
 use crate::membership::join::was_active;
 use crate::metrics::Metrics;
-use crate::queues::inputs::ApplyRequest;
+use crate::queues::inputs::{ApplyRequest, Defragmentation};
 use crate::requests::catch_up::catch_up;
 use crate::shared::Phase;
 use crate::{Config, Error, Server};
@@ -127,28 +127,41 @@ impl Server {
         }
     }
 
-    /// Reclaims the space of compacted revisions. Waits until this is complete, but at most for `DEFRAGMENT_TIMEOUT`.
+    /// Removes all compacted revisions from the store's files. Waits until this is complete, but at most for `DEFRAGMENT_TIMEOUT`.
     /// After that time, it returns `Ok`, and the work continues in the background.
     ///
     /// # Errors
     /// [`api::Error::TooManyRequests`] if a queue on the way to the store is full; `Stopped` if the member is stopping
     /// or has failed.
     pub async fn defragment(&self) -> Result<(), Error> {
+        self.defragment_within(Duration::ZERO).await
+    }
+
+    /// Like [`Server::defragment`], but waits for `timeout` if that is longer.
+    #[doc(hidden)]
+    pub async fn defragment_within(&self, timeout: Duration) -> Result<(), Error> {
         let (reply, done) = oneshot::channel();
-        self.send_to_apply(ApplyRequest::Defragment { reply })?;
-        let (started, before) = (Instant::now(), self.shared.file_bytes());
-        let done = tokio::time::timeout(DEFRAGMENT_TIMEOUT.get(), done).await;
-        let (took, after) = (started.elapsed(), self.shared.file_bytes());
-        match done {
-            Ok(Ok(())) => tracing::info!(before, after, ?took, "finished defragmenting"),
+        let before = self.shared.file_bytes();
+        self.send_to_apply(ApplyRequest::Defragment(Defragmentation { removes_all: true, reply }))?;
+        let started = Instant::now();
+        let shared = Arc::downgrade(&self.shared);
+        let logged = tokio::spawn(async move {
+            done.await.ok()?;
+            let after = shared.upgrade()?.file_bytes();
+            tracing::info!(before, after, took = ?started.elapsed(), "finished defragmenting");
+            Some(())
+        });
+        match tokio::time::timeout(timeout.max(DEFRAGMENT_TIMEOUT.get()), logged).await {
+            Ok(Ok(Some(()))) => Ok(()),
             // The request was dropped: the store's queue is full, or its thread has exited.
-            Ok(Err(_)) if self.is_stopping() || self.has_failed() => {
-                return Err(api::Error::Stopped.into());
+            Ok(_) if self.is_stopping() || self.has_failed() => Err(api::Error::Stopped.into()),
+            Ok(_) => Err(api::Error::TooManyRequests.into()),
+            Err(_) => {
+                let after = self.shared.file_bytes();
+                tracing::info!(before, after, "defragmentation continues in the background");
+                Ok(())
             }
-            Ok(Err(_)) => return Err(api::Error::TooManyRequests.into()),
-            Err(_) => tracing::info!(before, after, "defragmentation continues in the background"),
         }
-        Ok(())
     }
 
     /// Returns true if this member is a learner.

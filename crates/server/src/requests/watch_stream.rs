@@ -64,6 +64,13 @@ impl Server {
     pub fn open_watch_stream(&self, outbox: Box<dyn WatchOutbox>) -> WatchHandle {
         self.watches.open(outbox)
     }
+
+    /// Returns the waker with which a full outbox reports that it has room again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_waker(&self) -> std::task::Waker {
+        Arc::new(self.watches.clone()).into()
+    }
 }
 
 impl WatchStream {

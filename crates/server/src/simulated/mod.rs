@@ -9,7 +9,7 @@ use crate::backup::image;
 use crate::data_dir::install;
 use crate::leases::expiry::expire_leases;
 use crate::queues::driver::Input;
-use crate::queues::inputs::{ApplyRequest, SnapshotState, WalSnapshot};
+use crate::queues::inputs::{ApplyRequest, Defragmentation, SnapshotState, WalSnapshot};
 use crate::shared::Shared;
 use crate::stages::apply::ApplyStage;
 use crate::stages::driver_loop::Turn;
@@ -184,9 +184,9 @@ impl StoreHandle for StoreCell {
         Ok(())
     }
 
-    fn defragment(&mut self, reply: oneshot::Sender<()>) {
+    fn defragment(&mut self, request: Defragmentation) {
         if let Some(stage) = &mut *lock(&self.0) {
-            stage.defragment(reply);
+            stage.defragment(request);
         }
     }
 }

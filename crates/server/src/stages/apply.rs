@@ -17,7 +17,7 @@ use crate::data_dir::log::is_log_lost_between;
 use crate::data_dir::store::{self, OldStore};
 use crate::membership::is_removal_of;
 use crate::queues::driver::{Applied, Input};
-use crate::queues::inputs::{ApplyRequest, Results, SnapshotState};
+use crate::queues::inputs::{ApplyRequest, Defragmentation, Results, SnapshotState};
 use crate::queues::wakeup::WakingSender;
 use crate::shared::Shared;
 use crate::stages::snapshot;
@@ -26,7 +26,6 @@ use crate::stages::store::StoreHandle;
 use crate::sync::{Mutex, Parker, Receiver, lock};
 use crate::{Error, Fatal, RequestResult, describe};
 use apply::{ApplyError, LeaseEvent, Op, Reply, StateMachine, StoreHandles};
-use backend::THOROUGH_PERCENT;
 use crossbeam_channel::TryRecvError;
 use member::Cluster;
 use mvcc::Changes;
@@ -35,7 +34,6 @@ use stall::{STALL_POLL_PERIOD, Stall};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
 use wal::snap::Snapshotter;
 
 /// Receives the effects of applied entries and installed snapshots.
@@ -86,7 +84,7 @@ pub(crate) struct ApplyStage<O> {
     /// The start of the present compaction, and the longest time that it blocked the stage.
     pub compaction: Option<(Instant, Duration)>,
     /// Requests to reclaim space that wait for the end of the compaction.
-    pub waiting_defragmentations: Vec<oneshot::Sender<()>>,
+    pub waiting_defragmentations: Vec<Defragmentation>,
     /// Set while an entry waits for the repair of a record.
     stall: Option<Box<Stall>>,
 }
@@ -100,8 +98,7 @@ pub(crate) fn run<O: EventHandler + Send>(
     nudges: &Receiver<()>,
     parker: &Parker,
 ) -> Result<(), Fatal> {
-    let pause = lock(stage).shared.config.compaction_pause;
-    let mut next_step = Instant::now() + pause;
+    let mut pace = compaction::Pace::new(&lock(stage).shared);
     loop {
         // A compaction that has started on the driver's thread sends a notification. `compacting` is read below.
         let mut is_idle = nudges.try_recv().is_err();
@@ -128,12 +125,14 @@ pub(crate) fn run<O: EventHandler + Send>(
         }
         let compacting = locked.compacting;
         drop(locked);
-        if compacting && next_step <= Instant::now() {
+        if compacting && pace.next_step <= Instant::now() {
             // The interval includes the steps. Even if they take longer, waiting entries are applied before the next ones.
-            next_step = Instant::now() + pause;
-            lock(stage).continue_compaction()?;
+            let mut locked = lock(stage);
+            for _ in 0..pace.take_turns(&locked.shared) {
+                locked.continue_compaction()?;
+            }
         } else if is_idle && compacting {
-            parker.park_deadline(next_step);
+            parker.park_deadline(pace.next_step);
         } else if is_idle {
             parker.park();
         }
@@ -552,15 +551,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 let _ = reply.send(self.snapshot_state());
             }
             ApplyRequest::EndSegment { before } => self.end_segment_before(before),
-            ApplyRequest::Defragment { reply } if self.machine.mvcc().is_compacting() => {
-                self.waiting_defragmentations.push(reply);
-            }
-            ApplyRequest::Defragment { reply } => {
-                // The store rewrites only segments that it no longer appends to. So start a new segment if the present
-                // one has unused bytes, and they are at least `THOROUGH_PERCENT` percent of it.
-                self.end_segment(1, THOROUGH_PERCENT);
-                self.store.defragment(reply);
-            }
+            ApplyRequest::Defragment(request) => self.defragment(request),
         }
     }
 

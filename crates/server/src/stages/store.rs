@@ -8,16 +8,15 @@
 //! writable record is *due* when its batch is old or large enough. A *segment* is a file of the store.
 
 use crate::Fatal;
-use crate::queues::inputs::{ApplyRequest, Replacing, StoreRequest};
+use crate::queues::inputs::{ApplyRequest, Defragmentation, Replacing, StoreRequest};
 use crate::queues::wakeup::{WakingSender, receive_unless};
 use crate::shared::{Phase, Shared};
 use crate::sync::{Parker, Receiver, bounded};
-use backend::{Compactor, Flusher, Step};
+use backend::{Compactor, Flusher, Liveness as _, Step};
 use crossbeam_channel::RecvTimeoutError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
 
 /// The shortest pause between two steps. A request ends a pause early.
 const PERIOD: Duration = Duration::from_millis(5);
@@ -30,13 +29,17 @@ const RETRY_PERIOD: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 limits::limit! {
-    /// Bytes of old files that one step of a rewrite reads, every 5 ms: about 50 MB/s. A higher limit would delay the
-    /// syncs of the log, which use the same disk.
+    /// Bytes of old files that one step of a rewrite reads, every 5 ms, if nothing is urgent: about 50 MB/s. A higher limit
+    /// would delay the syncs of the log, which use the same disk.
     const REWRITE_STEP_BYTES: u64 = 256 << 10, random_min 1;
 }
 
-/// The factor by which rewrites are faster while a damaged file waits for one.
-const REPAIR_SPEEDUP: u64 = 32;
+/// The factor by which rewrites are faster while a damaged file waits for one, or no room is left.
+const SPEEDUP_MAX: u64 = 32;
+/// The same factor while an operator waits.
+const DEFRAGMENTATION_SPEEDUP: u64 = 4;
+/// The bytes that a rewrite reads in addition for each new byte. Files that are half unused need two to keep up.
+const REWRITTEN_PER_WRITTEN: u64 = 2;
 
 /// The store stage. It owns the flusher, which writes new records, and the compactor, which rewrites segments.
 pub(crate) struct StoreStage {
@@ -54,7 +57,11 @@ pub(crate) struct StoreStage {
     rewrite_waits: bool,
     /// Pending defragmentation requests, each with the applied index at its arrival. The store must be synced up to
     /// that index before the reply is sent.
-    defragmenting: Vec<(u64, oneshot::Sender<()>)>,
+    defragmenting: Vec<(u64, Defragmentation)>,
+    /// The compact revision up to which those requests remove all values.
+    sweeps_to: Option<i64>,
+    /// The size of the store after the last step.
+    file_bytes: u64,
     /// Whether the next rewrite must start with a sync, because a defragmentation was requested. A segment is only
     /// rewritten after a later segment is synced.
     sync_due: bool,
@@ -78,6 +85,8 @@ impl ClosedStoreStage {
         flusher
             .set_sync_interval(shared.config.store_sync_period, shared.config.store_sync_records);
         StoreStage {
+            sweeps_to: None,
+            file_bytes: shared.file_bytes(),
             flusher,
             compactor,
             views,
@@ -96,7 +105,7 @@ impl StoreStage {
     /// complete.
     pub(crate) fn close(self) -> ClosedStoreStage {
         self.compactor.discard_files();
-        for (_, reply) in self.defragmenting {
+        for (_, Defragmentation { reply, .. }) in self.defragmenting {
             // The receiver may have been dropped.
             let _ = reply.send(());
         }
@@ -146,11 +155,34 @@ impl StoreStage {
     }
 
     /// Starts a defragmentation: the following steps also rewrite segments with only a small share of unused records.
-    /// `reply` is notified when no such segment remains.
-    pub(crate) fn defragment(&mut self, reply: oneshot::Sender<()>) {
+    pub(crate) fn defragment(&mut self, request: Defragmentation) {
         self.compactor.set_thorough(true);
-        self.defragmenting.push((self.shared.applied_index(), reply));
+        if request.removes_all {
+            self.sweeps_to = Some(self.views.live_revisions().compacted_to());
+        }
+        self.defragmenting.push((self.shared.applied_index(), request));
         (self.is_rewriting, self.sync_due) = (true, true);
+    }
+
+    /// Returns the bytes for the next part of a rewrite. They follow the rate of writes, and grow in the last quarter of the quota.
+    fn step_bytes(&self, is_repairing: bool) -> u64 {
+        let size = self.shared.file_bytes();
+        let quota = self.shared.config.quota_bytes.unwrap_or(u64::MAX);
+        let speedup_min = match self.sweeps_to {
+            _ if is_repairing => SPEEDUP_MAX,
+            Some(_) => DEFRAGMENTATION_SPEEDUP,
+            None => 1,
+        };
+        let speedup =
+            (quota / 4 / quota.saturating_sub(size).max(1)).clamp(speedup_min, SPEEDUP_MAX);
+        // New records wait during the step. Without a limit, each step on a saturated disk would be longer than the last.
+        let written = size
+            .saturating_sub(self.file_bytes)
+            .min(REWRITE_STEP_BYTES.get().saturating_mul(SPEEDUP_MAX));
+        REWRITE_STEP_BYTES
+            .get()
+            .saturating_mul(speedup)
+            .saturating_add(written * REWRITTEN_PER_WRITTEN)
     }
 
     /// Runs a part of a rewrite, which reclaims the space of unused records.
@@ -162,10 +194,13 @@ impl StoreStage {
             self.flusher.sync()?;
             self.sync_due = false;
         }
-        let bytes =
-            REWRITE_STEP_BYTES.get().saturating_mul(if is_repairing { REPAIR_SPEEDUP } else { 1 });
+        // A sweep can end before the last segment is sealed.
+        if let Some(revision) = self.sweeps_to {
+            self.compactor.sweep_to(revision);
+        }
         let live_revisions = self.views.live_revisions();
-        let step = self.compactor.step(&live_revisions, bytes)?;
+        let step = self.compactor.step(&live_revisions, self.step_bytes(is_repairing))?;
+        self.file_bytes = self.shared.file_bytes();
         if matches!(step, Step::Done { .. }) {
             let before = self.compactor.required_index(&live_revisions);
             // This fails only if the member stops.
@@ -176,10 +211,12 @@ impl StoreStage {
         if !self.defragmenting.is_empty() {
             let synced = self.flusher.synced_index();
             let is_complete = |(index, _): &mut (u64, _)| step == Step::Idle && *index <= synced;
-            for (_, reply) in self.defragmenting.extract_if(.., is_complete) {
+            for (_, Defragmentation { reply, .. }) in self.defragmenting.extract_if(.., is_complete)
+            {
                 // The receiver may have been dropped.
                 let _ = reply.send(());
             }
+            self.sweeps_to.take_if(|_| self.defragmenting.is_empty());
             self.compactor.set_thorough(!self.defragmenting.is_empty());
             self.is_rewriting |= !self.defragmenting.is_empty();
         }
@@ -193,7 +230,7 @@ pub(crate) trait StoreHandle: Send {
     fn replace(&mut self, next: &mut OpenNext<'_>) -> Result<(), Fatal>;
 
     /// See [`StoreStage::defragment`].
-    fn defragment(&mut self, reply: oneshot::Sender<()>);
+    fn defragment(&mut self, request: Defragmentation);
 }
 
 /// Opens the next store after the old one is closed.
@@ -209,9 +246,9 @@ impl StoreHandle for WakingSender<StoreRequest> {
         next.send(open()?).map_err(Fatal::ended("store"))
     }
 
-    fn defragment(&mut self, reply: oneshot::Sender<()>) {
+    fn defragment(&mut self, request: Defragmentation) {
         // If the queue is full, the dropped sender reports that the request failed.
-        let _ = self.try_send(StoreRequest::Defragment(reply));
+        let _ = self.try_send(StoreRequest::Defragment(request));
     }
 }
 
@@ -245,7 +282,7 @@ pub(crate) fn run(
                 // The receiver may have been dropped.
                 let _ = reply.send(stage.sync()?);
             }
-            Ok(StoreRequest::Defragment(reply)) => stage.defragment(reply),
+            Ok(StoreRequest::Defragment(request)) => stage.defragment(request),
             Ok(StoreRequest::Replace(Replacing { closed, next })) => {
                 let closed_stage = stage.close();
                 // The receiver may have been dropped. Then there is no next store either.
@@ -273,6 +310,7 @@ mod tests {
     use crate::sync::lock;
     use crate::{Config, Server};
     use mvcc::{KeyRange, Read as _};
+    use tokio::sync::oneshot;
 
     #[test]
     fn requests_that_exceed_the_stores_queue_fail() {
@@ -329,8 +367,8 @@ mod tests {
     }
 
     /// Returns the number of steps in which a defragmentation rewrites the frames of six puts. The limit of a step is
-    /// the size of `frames` frames plus `extra_bytes`.
-    fn rewrite_steps(frames: u64, extra_bytes: u64) -> usize {
+    /// the size of `frames` frames plus `extra_bytes`. The store counts as grown by `written` bytes before each.
+    fn rewrite_steps(frames: u64, extra_bytes: u64, written: u64) -> usize {
         let mut single = SingleMember::start(Config::default());
         for value in ["one", "two", "six", "ten", "old", "new"] {
             single.put("key", value);
@@ -347,13 +385,17 @@ mod tests {
         single.compact();
         let _limit = REWRITE_STEP_BYTES.set(frames * frame + extra_bytes);
         let (reply, mut done) = oneshot::channel();
-        let request = ApplyRequest::Defragment { reply };
+        let request = ApplyRequest::Defragment(Defragmentation { removes_all: false, reply });
         assert!(single.member.shared().queues.apply.try_send(request).is_ok());
         single.settle();
         let mut steps = 0;
         while done.try_recv().is_err() {
             single.advance_clock(Duration::from_millis(100));
-            let step = single.with_store(|store| store.write().and_then(|()| store.rewrite()));
+            let step = single.with_store(|store| {
+                store.write()?;
+                store.file_bytes = store.shared.file_bytes().saturating_sub(written);
+                store.rewrite()
+            });
             let step = step.expect("the disk works");
             steps += usize::from(matches!(step, Step::Working | Step::Done { .. }));
         }
@@ -362,7 +404,8 @@ mod tests {
 
     #[test]
     fn a_rewrite_reads_a_limited_number_of_bytes_in_a_step() {
-        assert_eq!([rewrite_steps(2, 0), rewrite_steps(2, 1)], [6, 5]);
+        assert_eq!([rewrite_steps(2, 0, 0), rewrite_steps(2, 1, 0)], [6, 5]);
+        assert!(rewrite_steps(2, 0, 200) <= 3, "the limit follows the writes");
     }
 
     /// The compactor only rewrites segments before the last synced one, so a defragmentation must start with a sync
@@ -379,7 +422,7 @@ mod tests {
         let file_bytes = |single: &SingleMember| single.member.shared().usage().file_bytes;
         let before = file_bytes(&single);
         let (reply, mut done) = oneshot::channel();
-        let request = ApplyRequest::Defragment { reply };
+        let request = ApplyRequest::Defragment(Defragmentation { removes_all: false, reply });
         assert!(single.member.shared().queues.apply.try_send(request).is_ok());
         single.settle();
         while done.try_recv().is_err() {

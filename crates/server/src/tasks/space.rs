@@ -5,6 +5,7 @@
 
 use crate::Server;
 use crate::data_dir::replace_file;
+use crate::queues::inputs::{ApplyRequest, Defragmentation};
 use crate::requests::no_space::is_active;
 use crate::shared::Shared;
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -12,11 +13,15 @@ use api::etcdserverpb::{AlarmType, CompactionRequest};
 use mvcc::{Read as _, SizeQuery};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two checks while entries are applied, or the store is nearly full.
 const PERIOD: Duration = Duration::from_millis(200);
+
+/// A longer defragmentation continues in the background, so that it delays no compaction.
+const DEFRAGMENTATION_WAIT: Duration = Duration::from_secs(3);
 
 /// The share of the quota from which a store is nearly full.
 const NEARLY_FULL_PERCENT: u64 = 75;
@@ -56,10 +61,8 @@ pub(crate) async fn reclaim(server: Server) {
             revision != compacted || usage.file_bytes.saturating_sub(bytes) >= gain
         });
         if usage.file_bytes.saturating_sub(usage.in_use_bytes()) >= gain && has_changed {
-            defragmented_at = server
-                .defragment()
+            defragmented_at = defragment(shared)
                 .await
-                .ok()
                 .map(|()| (compacted, shared.file_bytes().min(usage.file_bytes)));
         } else if shared.config.compact_near_quota
             && !is_compacting
@@ -71,6 +74,14 @@ pub(crate) async fn reclaim(server: Server) {
             }
         }
     }
+}
+
+/// Returns `None` if the request was dropped.
+async fn defragment(shared: &Shared) -> Option<()> {
+    let (reply, done) = oneshot::channel();
+    let request = ApplyRequest::Defragment(Defragmentation { removes_all: false, reply });
+    shared.queues.apply.try_send(request).ok()?;
+    timeout(DEFRAGMENTATION_WAIT, done).await.map_or(Some(()), Result::ok)
 }
 
 /// Compacts if the history has at least `bytes_min` bytes. Otherwise, watchers would lose their events for nothing.

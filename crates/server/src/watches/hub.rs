@@ -19,15 +19,17 @@
 //! Source: etcd server/storage/mvcc/watchable_store.go, server/etcdserver/api/v3rpc/watch.go.
 
 mod catch_up;
+mod disk_waits;
 mod parts;
 mod past;
 
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 use super::ranges::{WatchedRanges, WatcherKey};
 use bytes::Bytes;
-use mvcc::{Changes, HistoryCursor, Read as _, View};
+pub(super) use disk_waits::DiskWaits;
+use mvcc::{Changes, Read as _, View};
 use parts::UnfinishedResponse;
-use past::PastEvents;
+use past::{Cursor, PastEvents};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -60,6 +62,9 @@ pub(crate) struct Hub<O> {
     lagging: VecDeque<WatcherKey>,
     /// A cache of the batch of past events that was read last. `flush` clears it once no watcher lags.
     past: Option<PastEvents>,
+    /// Each watcher whose cursor has a plan owns a clone, which counts them.
+    plans: Arc<()>,
+    pub(super) disk_waits: DiskWaits,
     /// The number of watchers of all streams.
     watchers: usize,
     /// The number of watches so far that started more than `FAR_AHEAD_REVISIONS` ahead.
@@ -101,7 +106,7 @@ struct Watcher {
     /// Whether the watcher has received events since the last progress notification was due.
     had_events: bool,
     /// `None` unless the watcher lags.
-    cursor: Option<Box<HistoryCursor>>,
+    cursor: Option<Box<Cursor>>,
 }
 
 impl<O: WatchOutbox> Hub<O> {
@@ -113,6 +118,8 @@ impl<O: WatchOutbox> Hub<O> {
             ranges: WatchedRanges::default(),
             lagging: VecDeque::new(),
             past: None,
+            plans: Arc::default(),
+            disk_waits: DiskWaits::default(),
             watchers: 0,
             far_ahead_watches: 0,
             revision,
@@ -325,24 +332,28 @@ impl<O: WatchOutbox> Hub<O> {
                 if filter.needs_parts(accepted.clone().map(|change| change.previous)) {
                     return None;
                 }
-                let mut is_readable = true;
-                let events = accepted.map(|change| WatchEvent {
-                    tombstone: change.tombstone,
-                    record: change.record.clone(),
-                    previous: filter.previous(change.previous, view).unwrap_or_else(|_| {
-                        is_readable = false;
-                        None
-                    }),
+                let events = accepted.map(|change| {
+                    let location = change.previous.filter(|_| filter.prev_kv);
+                    if location
+                        .is_some_and(|location| !self.disk_waits.permit(location, view.reader()))
+                    {
+                        return None;
+                    }
+                    let previous = read_previous(location, view, &mut self.disk_waits).ok()?;
+                    Some(WatchEvent {
+                        tombstone: change.tombstone,
+                        record: change.record.clone(),
+                        previous,
+                    })
                 });
-                let events = WatchEvents::new(events.collect());
-                is_readable.then_some(events)
+                events.collect::<Option<_>>().map(WatchEvents::new)
             });
             if events.as_ref().is_some_and(|events| events.list().is_empty()) {
                 continue;
             }
             let (revision, fragment) = (changes.revision, watcher.options.fragment);
             let item = |events| WatchItem::Events { watch_id, revision, events, fragment };
-            // The watcher also lags if its response needs parts, and until a damaged previous value is repaired.
+            // The watcher also lags if its response needs parts, or a previous value waits for the disk or for its repair.
             if let Some(events) = events
                 && stream.waiting.is_empty()
                 && stream.unfinished.is_none()
@@ -494,22 +505,21 @@ impl EventFilter {
     fn accepts(self, tombstone: bool) -> bool {
         if tombstone { self.deletes } else { self.puts }
     }
+}
 
-    /// Reads the previous record of a key from `location`, if the watcher has requested `prev_kv`.
-    fn previous(
-        self,
-        location: Option<backend::Location>,
-        view: &View,
-    ) -> mvcc::Result<Option<Bytes>> {
-        let Some(location) = location.filter(|_| self.prev_kv) else { return Ok(None) };
-        match view.gather(&[location]) {
-            Ok(mut records) => Ok(records.pop()),
-            // Compat: a previous value that was compacted is omitted.
-            Err(
-                mvcc::Error::Compacted | mvcc::Error::Backend(backend::Error::Compacted { .. }),
-            ) => Ok(None),
-            Err(error) => Err(error),
+fn read_previous(
+    location: Option<backend::Location>,
+    view: &View,
+    waits: &mut DiskWaits,
+) -> mvcc::Result<Option<Bytes>> {
+    let Some(location) = location else { return Ok(None) };
+    match waits.measure(|| view.gather(&[location])) {
+        Ok(mut records) => Ok(records.pop()),
+        // Compat: a previous value that was compacted is omitted.
+        Err(mvcc::Error::Compacted | mvcc::Error::Backend(backend::Error::Compacted { .. })) => {
+            Ok(None)
         }
+        Err(error) => Err(error),
     }
 }
 

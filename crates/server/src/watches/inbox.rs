@@ -8,6 +8,7 @@ use crate::sync::{AtomicUsize, Parker, Receiver, bounded};
 use mvcc::{Changes, View};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
+use std::task::Wake;
 
 limits::limit! {
     /// Maximum number of requests and changes that wait for the watch thread. If the queue is full, a sender blocks its
@@ -90,6 +91,8 @@ pub(crate) enum Input {
     Close {
         id: u64,
     },
+    /// An outbox that was full has room again.
+    Room,
     Stop,
 }
 
@@ -117,6 +120,13 @@ impl Watches {
     pub(crate) fn stop(&self) {
         // The thread may have exited already.
         let _ = self.inputs.send(Input::Stop);
+    }
+}
+
+impl Wake for Watches {
+    fn wake(self: Arc<Self>) {
+        // If the queue is full, the thread tries all outboxes again a little later.
+        let _ = self.inputs.try_send(Input::Room);
     }
 }
 

@@ -5,7 +5,7 @@
 //! needs past events, which the thread reads from the store between inputs. Responses to requests, such as `Created`,
 //! *wait* in the hub while the outbox is full.
 
-use super::hub::Hub;
+use super::hub::{DiskWaits, Hub};
 use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
 use super::{ChangesSender, WatchOutbox, Watches};
 use crate::background::thread;
@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::{Duration, Instant};
 
-/// Time until the thread tries again to send responses and past events that did not fit into a full outbox.
+/// Time until the thread tries again to send responses and past events that did not fit into a full outbox, unless that
+/// outbox wakes it.
 const BLOCKED_RETRY: Duration = Duration::from_millis(10);
 
 /// The state of the watch thread: the hub, and the receiver of its queue. It is a *stage* (see `crate::stages`): a
@@ -33,6 +34,8 @@ pub(crate) struct HubStage {
     pub(super) inputs: Receiver<Input>,
     pub(super) parker: Parker,
     pub(super) streams: OpenStreams,
+    /// The time of the next attempt to send past events, while the outboxes of all lagging watchers are full.
+    pub(super) retry_at: Option<Instant>,
 }
 
 /// Creates a `HubStage`, and the senders of its queue. `revision` is the store's current revision, and `compacted` is
@@ -51,6 +54,7 @@ pub(crate) fn stage(
         inputs,
         parker,
         streams,
+        retry_at: None,
     };
     (watches, changes, stage)
 }
@@ -65,7 +69,7 @@ impl HubStage {
     /// Processes `first`, an input that the caller has already received, and then up to `WATCH_INPUTS_MAX` inputs from
     /// the queue, without waiting. Returns false if the thread must stop.
     pub(crate) fn process_inputs(&mut self, first: Option<Input>) -> bool {
-        let Self { hub, inputs, streams, views, .. } = self;
+        let Self { hub, inputs, streams, views, retry_at, .. } = self;
         for input in first.into_iter().chain(inputs.try_iter().take(WATCH_INPUTS_MAX.get())) {
             match input {
                 Input::Changed { changes, compacted, view } => {
@@ -89,6 +93,7 @@ impl HubStage {
                     hub.close(id);
                     streams.remove();
                 }
+                Input::Room => *retry_at = None,
                 // Dropping the hub ends every stream.
                 Input::Stop => return false,
             }
@@ -111,24 +116,23 @@ impl HubStage {
     }
 
     fn run(mut self) {
-        // The time of the next attempt to send past events. It is `Some` while the outboxes of all lagging watchers are
-        // full, so that the loop does not spin.
-        let mut retry_at: Option<Instant> = None;
         loop {
-            let deadline = match retry_at {
+            let deadline = match self.retry_at {
                 Some(retry_at) => Some(retry_at),
                 None if self.has_lagging() => Some(Instant::now()),
                 None if self.hub.has_waiting() => Some(Instant::now() + BLOCKED_RETRY),
                 None => None,
             };
             let first = receive(&self.inputs, &self.parker, deadline);
+            self.hub.disk_waits = DiskWaits::start();
             if matches!(first, Err(RecvTimeoutError::Disconnected))
                 || !self.process_inputs(first.ok())
             {
                 return;
             }
-            if retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) {
-                retry_at = self.catch_up().then(|| Instant::now() + BLOCKED_RETRY);
+            if self.retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) {
+                self.hub.disk_waits = DiskWaits::start();
+                self.retry_at = self.catch_up().then(|| Instant::now() + BLOCKED_RETRY);
             }
             update_metrics(self.hub.counts(), &self.metrics.watches);
         }

@@ -5,8 +5,11 @@
 
 use super::{ApplyStage, EventHandler};
 use crate::Fatal;
-use crate::queues::inputs::ApplyRequest;
+use crate::queues::inputs::Defragmentation;
+use crate::shared::Shared;
+use backend::THOROUGH_PERCENT;
 use mvcc::{KeyHash, Progress};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 limits::limit! {
@@ -20,6 +23,49 @@ limits::limit! {
 
 /// Minimum unused part of the current segment, in percent, for which a compaction seals the segment early.
 const UNUSED_PERCENT_MIN: u64 = 50;
+
+/// The rate of writes above which the interval between two steps shrinks in proportion. With the default interval, a compaction
+/// then reads the history at least five times as fast as clients write it.
+const UNHURRIED_BYTES_PER_SECOND: f64 = 20e6;
+
+/// Entries wait for about a millisecond in each turn.
+const TURNS_MAX: u128 = 16;
+
+/// The times at which the steps of compactions start.
+pub(super) struct Pace {
+    pub next_step: Instant,
+    measured_from: Instant,
+    /// The bytes of all applied entries at that time.
+    applied_bytes: u64,
+}
+
+impl Pace {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let measured_from = Instant::now();
+        let applied_bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed);
+        Self {
+            next_step: measured_from + shared.config.compaction_pause,
+            measured_from,
+            applied_bytes,
+        }
+    }
+
+    /// Returns the number of turns that are due. Above the unhurried rate, it includes those that a long batch has displaced.
+    pub(super) fn take_turns(&mut self, shared: &Shared) -> u128 {
+        let now = Instant::now();
+        // Entries arrive in batches, so a single interval does not show their rate.
+        let seconds = (now - self.measured_from).as_secs_f64().max(0.1);
+        let bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed) - self.applied_bytes;
+        let speedup = bytes as f64 / seconds / UNHURRIED_BYTES_PER_SECOND;
+        let interval = shared.config.compaction_pause.div_f64(speedup.max(1.0));
+        let missed = (now - self.next_step).as_micros().checked_div(interval.as_micros());
+        if seconds > 1.0 {
+            *self = Self::new(shared);
+        }
+        self.next_step = now + interval;
+        missed.filter(|_| speedup > 1.0).map_or(1, |missed| missed.clamp(1, TURNS_MAX))
+    }
+}
 
 impl<O: EventHandler> ApplyStage<O> {
     /// Ends (seals) the segment to which the store appends, and starts a new one, if the unused part reaches both
@@ -122,8 +168,16 @@ impl<O: EventHandler> ApplyStage<O> {
     /// Processes the defragmentation requests that waited for the end of a compaction. They wait again if another
     /// compaction is pending.
     pub(super) fn defragment_after_compaction(&mut self) {
-        for reply in std::mem::take(&mut self.waiting_defragmentations) {
-            self.handle_request(ApplyRequest::Defragment { reply });
+        for request in std::mem::take(&mut self.waiting_defragmentations) {
+            self.defragment(request);
         }
+    }
+
+    pub(super) fn defragment(&mut self, request: Defragmentation) {
+        if self.machine.mvcc().is_compacting() {
+            return self.waiting_defragmentations.push(request);
+        }
+        self.end_segment(1, if request.removes_all { 0 } else { THOROUGH_PERCENT });
+        self.store.defragment(request);
     }
 }

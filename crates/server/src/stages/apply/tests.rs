@@ -18,6 +18,7 @@ use api::etcdserverpb::{
 use api::membershippb::ClusterVersionSetRequest;
 use mvcc::{KeyRange, Read as _};
 use raftpb::SnapshotMetadata;
+use tokio::sync::oneshot;
 
 fn compaction(revision: i64) -> InternalRaftRequest {
     let compaction = Some(CompactionRequest { revision, physical: false });
@@ -122,7 +123,13 @@ fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
     assert!(single.member.with_machine(|machine| machine.mvcc().is_compacting()));
     let (reply, mut done) = oneshot::channel();
     assert!(
-        single.member.shared().queues.apply.try_send(ApplyRequest::Defragment { reply }).is_ok()
+        single
+            .member
+            .shared()
+            .queues
+            .apply
+            .try_send(ApplyRequest::Defragment(Defragmentation { removes_all: false, reply }))
+            .is_ok()
     );
     single.run(Stage::ApplyRequests);
     single.install(&database, metadata);
@@ -197,7 +204,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     // A simple auth token of the user `ann`, which the snapshot must revoke.
     shared.users.tokens.assign("letters.1", "ann", shared.now());
     let (reply, mut defragmented) = oneshot::channel();
-    single.with_store(|store| store.defragment(reply));
+    single.with_store(|store| store.defragment(Defragmentation { removes_all: false, reply }));
     single.install(&database, metadata);
     assert_eq!(defragmented.try_recv(), Ok(()), "the new store has no unused space");
     assert_eq!(
@@ -262,7 +269,13 @@ fn a_defragmentation_waits_for_the_end_of_a_compaction() {
     single.start_compaction();
     let (reply, mut done) = oneshot::channel();
     assert!(
-        single.member.shared().queues.apply.try_send(ApplyRequest::Defragment { reply }).is_ok()
+        single
+            .member
+            .shared()
+            .queues
+            .apply
+            .try_send(ApplyRequest::Defragment(Defragmentation { removes_all: false, reply }))
+            .is_ok()
     );
     single.run(Stage::ApplyRequests);
     let run_store = |single: &mut SingleMember| {

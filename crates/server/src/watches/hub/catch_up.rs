@@ -60,13 +60,20 @@ impl<O: WatchOutbox> Hub<O> {
         }
         let Some(watcher) = stream.watchers.get_mut(&watch_id) else { return Ok(Turn::Last) };
         let (revision, compacted) = (self.revision, self.compacted.max(view.compact_revision()));
-        let (filter, lagging) =
-            (watcher.options.event_filter(&stream.outbox), self.lagging.len() + 1);
+        let filter = watcher.options.event_filter(&stream.outbox);
         let cached =
             self.past.take().filter(|past| past.is_for(watcher, filter, compacted, revision));
         let past = self.past.insert(match cached {
             Some(past) => past,
-            None => PastEvents::read(watcher, filter, view, compacted, revision, lagging)?,
+            None => PastEvents::read(
+                watcher,
+                filter,
+                view,
+                compacted,
+                revision,
+                &self.plans,
+                &mut self.disk_waits,
+            )?,
         });
         let events = Arc::clone(&past.events);
         if past.needs_parts {

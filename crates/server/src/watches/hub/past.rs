@@ -1,9 +1,9 @@
 //! Reads past events from the store, for watchers that lag.
 
-use super::{EventFilter, Watcher};
+use super::{DiskWaits, EventFilter, Watcher, read_previous};
 use crate::watches::{WatchEvent, WatchEvents};
 use bytes::Bytes;
-use mvcc::{KeyRange, PastChanges, Read as _, View};
+use mvcc::{HistoryCursor, KeyRange, PastChange, PastChanges, Read as _, View};
 use std::sync::Arc;
 
 limits::limit! {
@@ -12,6 +12,18 @@ limits::limit! {
     pub(super) const WATCH_CATCH_UP_CHANGES: usize = 1000, random_min 1;
     /// Bytes of changes after which a lagging watcher receives no further transaction in the same turn.
     pub(super) const WATCH_CATCH_UP_BYTES: u64 = 1 << 20, random_min 1;
+}
+
+/// The changes whose records are read together.
+const GROUP_CHANGES: usize = 16;
+/// The changes whose records are requested from the disk at once. The writes of the log share its queue.
+const PREFETCHED_CHANGES: usize = 128;
+
+#[derive(Default)]
+pub(super) struct Cursor {
+    history: HistoryCursor,
+    /// A clone of `Hub::plans`, while there is a plan.
+    plan: Option<Arc<()>>,
 }
 
 /// A batch of the events that a watcher has missed. The hub caches the last batch. Other watchers often need the same
@@ -33,15 +45,15 @@ pub(super) struct PastEvents {
 }
 
 impl PastEvents {
-    /// Reads the next batch of the events that a watcher has missed, up to the revision `to`. `lagging` is the number of
-    /// lagging watchers.
+    /// Reads the next batch of the events that a watcher has missed, up to the revision `to`.
     pub(super) fn read(
         watcher: &mut Watcher,
         filter: EventFilter,
         view: &View,
         compacted: i64,
         to: i64,
-        lagging: usize,
+        plans: &Arc<()>,
+        waits: &mut DiskWaits,
     ) -> mvcc::Result<Self> {
         let (options, from) = (&watcher.options, watcher.next);
         if from < compacted {
@@ -51,26 +63,21 @@ impl PastEvents {
         // Read only up to the hub's revision `to`: once the watcher is synced, `Hub::changed` sends it the later
         // changes.
         let cursor = watcher.cursor.get_or_insert_default();
-        let mut past =
-            cursor.read(view, range, (from, to), WATCH_CATCH_UP_CHANGES.get(), lagging)?;
+        cursor.plan = None;
+        let mut past = cursor.history.read(
+            view,
+            range,
+            (from, to),
+            WATCH_CATCH_UP_CHANGES.get(),
+            Arc::strong_count(plans),
+        )?;
+        cursor.plan = cursor.history.has_plan().then(|| Arc::clone(plans));
         truncate_to_bytes(&mut past, WATCH_CATCH_UP_BYTES.get());
         let wanted: Vec<_> =
             past.changes.into_iter().filter(|change| filter.accepts(change.tombstone)).collect();
         let needs_parts = filter.needs_parts(wanted.iter().map(|change| change.previous));
-        let locations: Vec<_> = wanted.iter().map(|change| change.location).collect();
-        let records = view.gather(&locations)?;
-        let mut events = Vec::with_capacity(wanted.len());
-        for (change, record) in wanted.iter().zip(records) {
-            events.push(WatchEvent {
-                tombstone: change.tombstone,
-                record: if change.tombstone {
-                    deletion(&change.key, change.revision.main)
-                } else {
-                    record
-                },
-                previous: filter.previous(change.previous.filter(|_| !needs_parts), view)?,
-            });
-        }
+        let events = read_events(&wanted, filter.prev_kv && !needs_parts, view, waits)?;
+        let next = wanted.get(events.len()).map(|unread| unread.revision.main).or(past.next);
         Ok(Self {
             key: options.key.clone(),
             range_end: options.range_end.clone(),
@@ -80,7 +87,7 @@ impl PastEvents {
             compacted,
             events: WatchEvents::new(events),
             needs_parts,
-            next: past.next,
+            next,
         })
     }
 
@@ -100,6 +107,43 @@ impl PastEvents {
             && self.filter == filter
             && (&self.key, &self.range_end) == (&options.key, &options.range_end)
     }
+}
+
+/// Returns the events of all changes, or of the first transactions if the disk takes too long.
+fn read_events(
+    changes: &[PastChange],
+    with_previous: bool,
+    view: &View,
+    waits: &mut DiskWaits,
+) -> mvcc::Result<Vec<WatchEvent>> {
+    let previous = |change: &PastChange| change.previous.filter(|_| with_previous);
+    let mut events = Vec::with_capacity(changes.len());
+    let mut prefetched = 0;
+    for group in changes.chunks(GROUP_CHANGES) {
+        let locations = Vec::from_iter(group.iter().map(|change| change.location));
+        for (change, record) in group.iter().zip(waits.measure(|| view.gather(&locations))?) {
+            let PastChange { ref key, revision, tombstone, .. } = *change;
+            let (done, rest) = changes.split_at(events.len());
+            if waits.are_too_long()
+                && done.last().is_some_and(|last| last.revision.main < revision.main)
+            {
+                return Ok(events);
+            }
+            if waits.have_begun() && prefetched <= done.len() {
+                let next = rest.iter().take(PREFETCHED_CHANGES);
+                let locations =
+                    next.flat_map(|next| previous(next).into_iter().chain([next.location]));
+                locations.for_each(|location| view.reader().prefetch(location));
+                prefetched = done.len() + PREFETCHED_CHANGES;
+            }
+            events.push(WatchEvent {
+                tombstone,
+                record: if tombstone { deletion(key, revision.main) } else { record },
+                previous: read_previous(previous(change), view, waits)?,
+            });
+        }
+    }
+    Ok(events)
 }
 
 /// Keeps whole transactions until their total size exceeds `bytes_max`, and removes the rest.

@@ -1,6 +1,7 @@
 //! Tests the responses on one watch stream. The tests change a store directly, and run the watch stage on the
 //! test's thread.
 
+mod cold;
 mod model;
 mod parts;
 mod watchers;
@@ -53,14 +54,16 @@ struct Watching {
     changes: ChangesSender,
     client: Client,
     store: Store,
+    flusher: backend::Flusher,
     mvcc: Mvcc,
 }
 
 impl Watching {
     fn start() -> Self {
         let disk = Arc::new(vfs::MemFs::new());
+        disk.disable_cache();
         let opened = backend::open(disk, "/store".as_ref(), backend::Options::default());
-        let Opened { store, reader, restored, .. } = opened.expect("an empty disk");
+        let Opened { store, flusher, reader, restored, .. } = opened.expect("an empty disk");
         let started = mvcc::restore(restored, reader, store.buckets()).expect("an empty store");
         let (mvcc, views, client) = (started.mvcc, started.views, Client::default());
         let mut hub: Hub<Box<dyn WatchOutbox>> = Hub::new(mvcc.revision(), mvcc.compact_revision());
@@ -69,8 +72,16 @@ impl Watching {
         let (_, changes, inputs, streams) = inbox::channel(&parker);
         // Count the stream as open, because `ChangesSender::send` drops all changes while no stream is open.
         streams.add();
-        let stage = HubStage { hub, views, metrics: Arc::default(), inputs, parker, streams };
-        Self { stage, changes, client, store, mvcc }
+        let stage = HubStage {
+            hub,
+            views,
+            metrics: Arc::default(),
+            inputs,
+            parker,
+            streams,
+            retry_at: None,
+        };
+        Self { stage, changes, client, store, flusher, mvcc }
     }
 
     fn create(&mut self, options: WatchOptions) {
