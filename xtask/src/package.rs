@@ -16,7 +16,7 @@ mod platform;
 use crate::{root, shell};
 use anyhow::{Context, Result, ensure};
 use contents::{included_packages, libc_notice, licences, sbom};
-pub use platform::Platform;
+pub use platform::{Platform, Profile};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub fn run() -> Result<()> {
             let platform = image::processor(&program)?.parse().map_err(anyhow::Error::msg)?;
             Files::create(&out, platform, &program)?
         }
-        None => Files::build(&out, Platform::host()?)?,
+        None => Files::build(&out, Platform::host()?, Profile::None)?,
     };
     files.pack(&out)
 }
@@ -55,8 +55,8 @@ pub struct Files {
 
 impl Files {
     /// Builds the program, and creates the content of the archive in a folder in `home`.
-    pub fn build(home: &Path, platform: Platform) -> Result<Self> {
-        let program = platform.build(&commit_time()?)?;
+    pub fn build(home: &Path, platform: Platform, profile: Profile<'_>) -> Result<Self> {
+        let program = platform.build(&commit_time()?, profile)?;
         Self::create(home, platform, &program)
     }
 
@@ -125,7 +125,7 @@ pub const LICENCES: &str = "share/doc/quorate/licences.txt";
 pub const CHANGELOG: &str = "share/doc/quorate/CHANGELOG.md";
 pub const UPGRADING: &str = "share/doc/quorate/upgrading.md";
 
-fn commit_time() -> Result<String> {
+pub fn commit_time() -> Result<String> {
     shell::read(shell::command("git", &["log", "-1", "--format=%ct"]))
 }
 

@@ -4,9 +4,10 @@
 //! the lists of the libraries in the program, and the checksums of all files. `packaging/releasing.md` has the commands
 //! that publish them.
 
+mod profile;
 mod wheel;
 
-use crate::package::{Files, Platform, SBOM};
+use crate::package::{Files, Platform, Profile, SBOM};
 use crate::{root, shell};
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// Builds the files for the given processors, or for that of this machine. Returns an error if there are uncommitted
 /// changes, unless `dirty` is set.
-pub fn run(platforms: Vec<Platform>, dirty: bool) -> Result<()> {
+pub fn run(platforms: Vec<Platform>, dirty: bool, earlier_profile: Option<&Path>) -> Result<()> {
     ensure!(
         dirty || !shell::has_changes()?,
         "a release contains only committed changes: commit them, or pass --dirty"
@@ -27,13 +28,26 @@ pub fn run(platforms: Vec<Platform>, dirty: bool) -> Result<()> {
     }
     shell::read(shell::command("dpkg-deb", &["--version"])).context("install the package dpkg")?;
     wheel::install_tool(&home)?;
+    let profile = match platforms.iter().find(|platform| platform.is_host()) {
+        Some(host) => profile::obtain(*host, &home, earlier_profile)?,
+        None => None,
+    };
     let out = home.join("release");
     if out.exists() {
         fs::remove_dir_all(&out).context("removing the files of the previous release")?;
     }
     fs::create_dir_all(&out)?;
     for platform in platforms {
-        let files = Files::build(&home, platform)?;
+        // A profile refers to the names of symbols, which differ between processors.
+        let profile = profile.as_deref().filter(|_| platform.is_host());
+        let files = Files::build(&home, platform, profile.map_or(Profile::None, Profile::Use))?;
+        match profile {
+            Some(file) => _ = fs::copy(file, out.join(format!("{}.profdata", files.name()?)))?,
+            None => println!(
+                "the program for {} is built without a profile, and needs more processor time",
+                platform.arch
+            ),
+        }
         files.pack(&out)?;
         for archive in etcd_archives(&files, &out)? {
             println!("{}", archive.display());

@@ -14,6 +14,9 @@ enum Command {
         /// Build even if there are uncommitted changes
         #[arg(long)]
         dirty: bool,
+        /// The profile of an earlier build, to repeat that build; by default, a training collects one
+        #[arg(long)]
+        profile: Option<std::path::PathBuf>,
     },
     Mutants(mutants::Options),
 }
@@ -22,7 +25,9 @@ enum Command {
 pub fn run() -> Result<()> {
     match Command::parse() {
         Command::Package => package::run(),
-        Command::Release { platforms, dirty } => release::run(platforms, dirty),
+        Command::Release { platforms, dirty, profile } => {
+            release::run(platforms, dirty, profile.as_deref())
+        }
         Command::Mutants(options) => mutants::run(&options),
     }
 }

@@ -19,6 +19,15 @@ pub struct Platform {
     pub cpu: &'static str,
 }
 
+/// The role of a profile, which tells the compiler how often each branch runs.
+#[derive(Debug, Clone, Copy)]
+pub enum Profile<'a> {
+    None,
+    /// The program writes one when it exits.
+    Collect,
+    Use(&'a Path),
+}
+
 const PLATFORMS: [Platform; 2] =
     [Platform { arch: "amd64", cpu: "x86_64" }, Platform { arch: "arm64", cpu: "aarch64" }];
 
@@ -42,7 +51,7 @@ impl Platform {
         })
     }
 
-    fn is_host(self) -> bool {
+    pub fn is_host(self) -> bool {
         self.cpu == std::env::consts::ARCH
     }
 
@@ -96,12 +105,12 @@ impl Platform {
     }
 
     /// Builds the program without paths of this machine and without the time of day. `time` is that of the commit.
-    pub fn build(self, time: &str) -> Result<PathBuf> {
+    pub fn build(self, time: &str, profile: Profile<'_>) -> Result<PathBuf> {
         self.check_tools()?;
         let target = root().join("target/package/build");
         let maps = [(cargo_home()?, "/cargo"), (target.clone(), "/build"), (root(), "/quorate")]
             .map(|(from, to)| format!("{}={to}", from.display()));
-        let flags = maps.each_ref().map(|map| format!("--remap-path-prefix={map}"));
+        let mut flags = Vec::from(maps.each_ref().map(|map| format!("--remap-path-prefix={map}")));
         let c_flags = maps.each_ref().map(|map| format!("-ffile-prefix-map={map}"));
         // The path is relative, as the compiler's arguments influence the names of symbols.
         let object = format!("target/package/build/static-{}.o", self.arch);
@@ -113,6 +122,14 @@ impl Platform {
         cargo.args(["--bin", "quorate", "--config"]).arg(root().join("packaging/release.toml"));
         cargo.args(["--target", &self.target(), "--target-dir"]).arg(&target);
         cargo.args(["--", "-Ctarget-feature=+crt-static", &format!("-Clink-arg={object}")]);
+        match profile {
+            Profile::None => {}
+            Profile::Collect => {
+                flags.push("-Cprofile-generate".to_owned());
+                cargo.env("QUORATE_TRAINING", "1");
+            }
+            Profile::Use(file) => flags.push(format!("-Cprofile-use={}", text(file)?)),
+        }
         cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")).env("CFLAGS", c_flags.join(" "));
         if !self.is_host() {
             let linker = format!("CARGO_TARGET_{}_LINKER", self.target().to_uppercase());

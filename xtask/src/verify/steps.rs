@@ -112,7 +112,7 @@ pub fn of_release(scale: f64) -> Result<Vec<Step>> {
     let groups = [
         full_sizes(),
         simulators(),
-        beside_etcd(),
+        beside_etcd(scale),
         faults(scale),
         integrations(scale),
         packages(),
@@ -192,14 +192,14 @@ fn simulators() -> Vec<Step> {
     }))
 }
 
-fn beside_etcd() -> Vec<Step> {
+fn beside_etcd(scale: f64) -> Vec<Step> {
     let mut large = Step::with_server(
         "large-cluster",
         "large stores do their daily work; the long size needs 65 GB of disk space",
     );
-    for (subject, setup) in
-        [("", "3x0.5"), (WITH_ETCD, "3x0.5"), ("", "3x5"), (WITH_ETCD, "3x5"), ("", "1x30")]
-    {
+    large = large.build(r#"cargo build --release -p quorate -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#)
+.run(format!(r#"scripts/largest-kubernetes "$QUORATE_BIN" "$BIN/quorate-benchmark" {:.0}"#, (600.0 * scale).max(10.0)));
+    for (subject, setup) in [("", "3x0.5"), (WITH_ETCD, "3x0.5"), ("", "3x5"), (WITH_ETCD, "3x5")] {
         large = large.run(format!(
             "QUORATE_LARGE_STORE={setup} {subject} ./test -p quorate-process --test large_cluster measure -- --nocapture"
         ));
@@ -359,7 +359,9 @@ fn packages() -> Vec<Step> {
             .require(COMMITTED)
             .build(RELEASE)
             .run(
-                "rm -rf \"$STATE/clone\"; git clone --quiet . \"$STATE/clone\"; (cd \"$STATE/clone\"; cargo xtask release); \
+                "rm -rf \"$STATE/clone\"; git clone --quiet . \"$STATE/clone\"; \
+                 profile=$(find \"$PWD/target/package/release\" -name '*.profdata'); \
+                 (cd \"$STATE/clone\"; cargo xtask release ${profile:+--profile \"$profile\"}); \
                  diff target/package/release/SHA256SUMS \"$STATE/clone/target/package/release\"; rm -rf \"$STATE/clone\"",
             )
             .run(

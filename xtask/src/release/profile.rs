@@ -1,0 +1,72 @@
+//! The profile by which the compiler optimizes the program of a release.
+
+use crate::package::{Platform, Profile, commit_time};
+use crate::{root, shell};
+use anyhow::{Context as _, Result};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Returns a file in `home` with the `earlier` profile or a new one, or `None` if the tool for a new one is missing.
+pub fn obtain(host: Platform, home: &Path, earlier: Option<&Path>) -> Result<Option<PathBuf>> {
+    let file = home.join("training.profdata");
+    if let Some(earlier) = earlier {
+        fs::write(
+            &file,
+            fs::read(earlier)
+                .with_context(|| format!("reading --profile {}", earlier.display()))?,
+        )?;
+        return Ok(Some(file));
+    }
+    let Some(tool) = find_tool()? else { return Ok(None) };
+    shell::read(shell::command("openssl", &["version"])).context("install the package openssl")?;
+    shell::run(shell::cargo(&["build", "--release", "-p", "quorate", "-p", "quorate-benchmark"]))?;
+    let program = host.build(&commit_time()?, Profile::Collect)?;
+    let counts = tempfile::tempdir()?;
+    let mut train = std::process::Command::new(root().join("scripts/train"));
+    train.arg(program).arg(runner::Workspace::read()?.target.join("release/quorate-benchmark"));
+    train.env("LLVM_PROFILE_FILE", counts.path().join("%p.profraw"));
+    shell::run(train)?;
+    let mut merge = shell::command(&tool, &["merge", "--output"]);
+    merge.arg(&file).arg(counts.path());
+    shell::run(merge)?;
+    Ok(Some(file))
+}
+
+/// Returns an `llvm-profdata` with the compiler's version of LLVM.
+fn find_tool() -> Result<Option<String>> {
+    let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
+    let about = shell::read(shell::command(&rustc, &["-vV"]))?;
+    let major = llvm_major(&about).context("the compiler names no version of LLVM")?;
+    let libraries = shell::read(shell::command(&rustc, &["--print", "target-libdir"]))?;
+    let tools = [
+        format!("{libraries}/../bin/llvm-profdata"),
+        format!("llvm-profdata-{major}"),
+        "llvm-profdata".to_owned(),
+    ];
+    let tool = tools.into_iter().find(|tool| {
+        let about = shell::command(tool, &["merge", "--version"]).output();
+        about.is_ok_and(|about| llvm_major(&String::from_utf8_lossy(&about.stdout)) == Some(major))
+    });
+    if tool.is_none() {
+        println!(
+            "no profile is collected, because llvm-profdata {major} is missing: run `rustup component add llvm-tools`"
+        );
+    }
+    Ok(tool)
+}
+
+fn llvm_major(about: &str) -> Option<&str> {
+    about.split_once("LLVM version")?.1.trim_start_matches([':', ' ']).split('.').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_compiler_and_the_tool_name_their_versions_differently() {
+        assert_eq!(llvm_major("release: 1.95.0\nLLVM version: 22.1.2"), Some("22"));
+        assert_eq!(llvm_major("Debian LLVM version 14.0.6\n  Optimized build."), Some("14"));
+        assert_eq!(llvm_major("unknown option"), None);
+    }
+}
