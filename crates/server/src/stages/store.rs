@@ -393,6 +393,7 @@ mod tests {
             single.advance_clock(Duration::from_millis(100));
             let step = single.with_store(|store| {
                 store.write()?;
+                store.sync()?;
                 store.file_bytes = store.shared.file_bytes().saturating_sub(written);
                 store.rewrite()
             });
