@@ -202,27 +202,31 @@ impl Reader {
     #[doc(hidden)]
     #[must_use]
     pub fn has_space(&self, bytes: u64, quota: u64) -> bool {
-        self.excess(bytes, quota).is_none_or(|excess| {
-            let unused: u64 = self.shared.snapshot().files().map(|file| file.unused_bytes()).sum();
-            // With fewer unused records, no file may be due. The excess has a limit, because rewrites can fail.
-            unused >= self.file_bytes() / 100 * THOROUGH_PERCENT && excess < unused.min(quota / 4)
-        })
+        self.excess(bytes, quota).is_none_or(|excess| excess.is_temporary(quota))
     }
 
     /// Returns true if the store has reached `quota` only because of records that rewrites are about to remove.
     #[doc(hidden)]
     #[must_use]
     pub fn is_making_room(&self, quota: u64) -> bool {
-        self.excess(0, quota).is_some() && self.has_space(0, quota)
+        self.excess(0, quota).is_some_and(|excess| excess.is_temporary(quota))
     }
 
     /// Returns by how much the store exceeds `quota` with `bytes` more. Revoked leases and the like do not count, because no
     /// compaction is needed to free their space.
-    fn excess(&self, bytes: u64, quota: u64) -> Option<u64> {
-        let excess = self.file_bytes().saturating_add(bytes).checked_sub(quota)?;
-        excess.checked_sub(
-            self.shared.snapshot().files().map(|file| self.shared.outdated_bytes(file)).sum(),
-        )
+    fn excess(&self, bytes: u64, quota: u64) -> Option<Excess> {
+        if self.file_bytes().saturating_add(bytes) < quota {
+            return None;
+        }
+        // All sums are of the same files, although a rewrite can end at any time.
+        let state = self.shared.snapshot();
+        let file_bytes = state.file_bytes();
+        let outdated: u64 = state.files().map(|file| self.shared.outdated_bytes(file)).sum();
+        Some(Excess {
+            bytes: file_bytes.saturating_add(bytes).checked_sub(quota)?.checked_sub(outdated)?,
+            unused_bytes: state.files().map(|file| file.unused_bytes()).sum(),
+            file_bytes,
+        })
     }
 
     /// Returns false if a read of the record is known to wait for the disk.
@@ -258,6 +262,26 @@ impl Reader {
     #[must_use]
     pub fn usage(&self) -> Usage {
         self.shared.usage()
+    }
+}
+
+/// The part of a store above its quota.
+#[derive(Debug)]
+pub(crate) struct Excess {
+    pub bytes: u64,
+    pub unused_bytes: u64,
+    pub file_bytes: u64,
+}
+
+impl Excess {
+    /// The writes that were admitted below the quota reach the files later, however small the quota is.
+    const ADMITTED_BYTES: u64 = 256 << 20;
+
+    /// Returns true if rewrites are about to remove it.
+    pub(crate) fn is_temporary(&self, quota: u64) -> bool {
+        // With fewer unused records, no file may be due. The excess has a limit, because rewrites can fail.
+        self.unused_bytes >= self.file_bytes / 100 * THOROUGH_PERCENT
+            && self.bytes < self.unused_bytes.min((quota / 4).max(Self::ADMITTED_BYTES))
     }
 }
 

@@ -370,7 +370,7 @@ impl State {
         firsts.map(|(_, slot)| &slot.segment)
     }
 
-    fn file_bytes(&self) -> u64 {
+    pub(crate) fn file_bytes(&self) -> u64 {
         self.files().map(|segment| segment.frames_end()).sum()
     }
 

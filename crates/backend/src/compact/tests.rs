@@ -497,7 +497,10 @@ fn unused_values_may_exceed_the_quota_by_a_limited_share() {
     let mut store = mostly_unused_store();
     let reader = store.opened.reader.clone();
     assert!(reader.has_space(1000, 1_900_000) && reader.is_making_room(1_900_000));
-    assert!(!reader.has_space(1000, 1_000_000) && !reader.is_making_room(1_000_000));
+    assert!(reader.has_space(1000, 1_000_000), "one burst of writes can double a small store");
+    let doubled =
+        crate::read::Excess { bytes: 1 << 30, unused_bytes: 2 << 30, file_bytes: 2 << 30 };
+    assert!(!doubled.is_temporary(1 << 30));
     while step(&mut store, u64::MAX) != Step::Idle {}
     assert!(reader.has_space(1000, 1_000_000) && !reader.is_making_room(1_000_000));
     assert!(!reader.has_space(0, 19_000), "the live records count");
