@@ -36,6 +36,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception { cause: "a member of etcd sends no client on", applies: meets_other_program },
     Exception { cause: "a member of etcd keeps a renewal waiting", applies: renews_through_etcd },
     Exception { cause: "a leader of etcd needs longer", applies: catches_up_from_etcd },
+    Exception { cause: "a follower of etcd stays behind", applies: stays_behind_etcd },
 ];
 
 /// The clients of such a member, behind a balancer without backups, until they have connected again.
@@ -119,6 +120,20 @@ fn catches_up_from_etcd(suspect: &Suspect<'_>) -> bool {
                 .leader_at(event.time)
                 .is_some_and(|leader| scenario.neighbour(leader).is_some())
     })
+}
+
+/// The clients that can meet such a follower of an etcd leader, for as long again as its log has hung.
+fn stays_behind_etcd(suspect: &Suspect<'_>) -> bool {
+    let Suspect { scenario, report, call, .. } = suspect;
+    let is_behind = |member| {
+        let hung = || report.phases.iter().filter(|phase| phase.has(member, &[Kind::HangingLog]));
+        let length: f64 = hung().map(|phase| phase.end - phase.start).sum();
+        scenario.neighbour(member).is_some()
+            && hung().any(|phase| (phase.end..phase.end + length).contains(&call.start))
+    };
+    scenario.transfer > 0
+        && report.leader_at(call.start).is_some_and(|leader| scenario.neighbour(leader).is_some())
+        && (call.endpoint().is_some_and(is_behind) || suspect.may_meet(is_behind))
 }
 
 impl Suspect<'_> {

@@ -133,4 +133,5 @@ fn a_hundred_generated_days_have_each_kind_and_balancer() {
     for balancer in [Balancer::Unchecked, Balancer::Checked, Balancer::WithBackups] {
         assert!(days.iter().any(|day| day.balancer == balancer), "{balancer:?}");
     }
+    assert!(days.iter().any(|day| day.load == Load::LargeValues));
 }
