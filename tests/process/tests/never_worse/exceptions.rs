@@ -37,6 +37,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception { cause: "a member of etcd keeps a renewal waiting", applies: renews_through_etcd },
     Exception { cause: "a leader of etcd needs longer", applies: catches_up_from_etcd },
     Exception { cause: "a follower of etcd stays behind", applies: stays_behind_etcd },
+    Exception { cause: "a leader of etcd renews no lease", applies: renews_at_stalled_etcd },
 ];
 
 /// The clients of such a member, behind a balancer without backups, until they have connected again.
@@ -134,6 +135,15 @@ fn stays_behind_etcd(suspect: &Suspect<'_>) -> bool {
     scenario.transfer > 0
         && report.leader_at(call.start).is_some_and(|leader| scenario.neighbour(leader).is_some())
         && (call.endpoint().is_some_and(is_behind) || suspect.may_meet(is_behind))
+}
+
+/// All leases, while the store of such a leader hangs.
+fn renews_at_stalled_etcd(suspect: &Suspect<'_>) -> bool {
+    let Suspect { scenario, report, promise, call } = suspect;
+    matches!(call.action, Action::Renewal | Action::HoldLock)
+        && report.leader_at(call.start).is_some_and(|leader| {
+            scenario.neighbour(leader).is_some() && promise.phase.has(leader, &[Kind::HangingStore])
+        })
 }
 
 impl Suspect<'_> {
