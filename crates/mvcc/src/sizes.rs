@@ -77,8 +77,9 @@ impl View {
         // The index is sorted, so the keys of a row follow each other. `is_folder` is true if the name of `row` is a
         // prefix that further keys can share.
         let (mut row, mut is_folder) = (KeySizes::default(), false);
+        let first = std::cmp::max(&query.prefix[..], b"\0");
         // The argument `since` of `visit` is 0, so that no key is skipped because of its age.
-        let visited = self.scope().index.visit(KeyRange::From(&query.prefix), 0, |key, history| {
+        let visited = self.scope().index.visit(KeyRange::From(first), 0, |key, history| {
             if !key.starts_with(&query.prefix) || is_cancelled() {
                 return ControlFlow::Break(());
             }

@@ -163,7 +163,8 @@ impl<'a> Selection<'a> {
         mut skip: impl FnMut(&[u8], i64) -> bool,
         mut take: impl FnMut(&[u8], &Item) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.ranges.within(from, end).try_for_each(|range| {
+        // A restore raises the revision with a record of the empty key, which no client can read.
+        self.ranges.within(from.max(b"\0"), end).try_for_each(|range| {
             if !self.with_deleted {
                 return self.index.visit_live(range, self.at, &mut skip, &mut take);
             }
