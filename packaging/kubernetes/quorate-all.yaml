@@ -1342,6 +1342,16 @@ spec:
       for: 30m
       labels:
         severity: warning
+    - alert: quorateBackupIsShared
+      annotations:
+        description: '{{ $labels.instance }} in {{ $labels.job }} has found another
+          cluster, such as the old hosts after a recovery. Clients may write to both.
+          `quoratectl doctor` names it.'
+        summary: Two running clusters write to one backup.
+      expr: quorate_backup_is_shared{namespace="default",job="quorate-peers"} > 0
+      for: 1m
+      labels:
+        severity: critical
     - alert: quorateCertificateExpires
       annotations:
         description: A {{ $labels.holder }} certificate at {{ $labels.instance }} in

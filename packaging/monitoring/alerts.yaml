@@ -313,6 +313,17 @@ groups:
             {{ $labels.instance }} in {{ $labels.job }} may be unable to take over the backup, or to delete its old
             objects. It logs the reason in the line "failed to write the backup".
 
+      - alert: quorateBackupIsShared
+        expr: quorate_backup_is_shared{job=~".*(etcd|quorate).*"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Two running clusters write to one backup.
+          description: >-
+            {{ $labels.instance }} in {{ $labels.job }} has found another cluster, such as the old hosts after a recovery.
+            Clients may write to both. `quoratectl doctor` names it.
+
       - alert: quorateCertificateExpires
         expr: quorate_certificate_expiry_timestamp_seconds{job=~".*(etcd|quorate).*"} - time() < 14 * 86400
         for: 1h

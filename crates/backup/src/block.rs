@@ -59,6 +59,9 @@ pub(crate) struct Header {
     /// See [`lineage::History::beginning`]. It distinguishes clusters with equal ids.
     #[prost(message, optional, tag = "15")]
     pub beginning: Option<lineage::History>,
+    /// See [`owner`](crate::owner()). Empty if it is not recorded.
+    #[prost(string, tag = "16")]
+    pub owner: String,
 }
 
 /// The time at which the writer's member had applied an entry, and the revision after it.

@@ -22,7 +22,7 @@ const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(3);
 const ERROR_AGE_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The time between two log lines with the same error.
-const LOG_PERIOD: Duration = Duration::from_secs(60);
+pub(crate) const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// Only the last batch of each such period has a note.
 const RESOLUTION_MILLIS: i64 = 100;
@@ -47,6 +47,8 @@ pub struct Status {
     pub last_error: String,
     /// Describes an earlier backup in the target on which an operator must decide.
     pub conflict: Option<String>,
+    /// Describes another cluster that writes to the same target.
+    pub rival: Option<String>,
 }
 
 /// The backup of an earlier cluster that this one would hide, or whose encryption it would end.
@@ -95,6 +97,8 @@ pub(crate) struct State {
     pub base: Option<Name>,
     pub history: History,
     pub conflict: Option<Conflict>,
+    /// The time until which another cluster counts as running, and its description.
+    pub rival: Option<(Duration, String)>,
     in_doubt_since: Option<Duration>,
     failures: u64,
     last_error: Option<(Duration, String)>,
@@ -264,6 +268,7 @@ impl Feed {
             saved_index: state.saved.max(state.saved_by_peers),
             is_writing: state.is_writing(now),
             failures: state.failures,
+            rival: state.rival.clone().filter(|(until, _)| now < *until).map(|(_, text)| text),
             conflict: state.conflict.as_ref().map(|conflict| conflict.text.clone()),
             last_error: recent.map(|(_, text)| text.clone()).unwrap_or_default(),
         }

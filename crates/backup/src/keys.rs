@@ -54,6 +54,14 @@ fn read_keys(path: &Path, prefix: Hrp, expected: &str) -> Result<Vec<Vec<u8>>> {
             _ => return Err(invalid(format!("line {number} is not {expected}"))),
         }
     }
+    // The first line of a private key's file. It counts only alone, because a comment can also disable a key.
+    let copied =
+        text.trim().strip_prefix("# public key:").and_then(|key| bech32::decode(key.trim()).ok());
+    keys.extend(
+        copied
+            .filter(|(found, key)| *found == prefix && key.len() == KEY_BYTES)
+            .map(|(_, key)| key),
+    );
     keys.sort();
     if keys.is_empty() {
         Err(invalid(format!("the file must contain {expected}")))

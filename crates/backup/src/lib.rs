@@ -39,7 +39,7 @@ pub use peers::Report;
 pub use plan::Goal;
 pub use replay::{Replayed, replay};
 pub use select::{Request, locate};
-pub use summary::Summary;
+pub use summary::{Summary, owner};
 pub use target::{Folder, Notify, Patient, Target, open};
 pub use verify::verify;
 pub use writer::{Job, Source, Step, Writer};

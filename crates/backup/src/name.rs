@@ -112,6 +112,13 @@ impl Name {
         self.kind == Kind::Part && self.after == self.end.index
     }
 
+    /// Returns a text that sorts just before all names with this `run` and `after`.
+    pub(crate) fn stem(&self) -> String {
+        let Run { root, id, parent, start } = self.run;
+        // With the padding, new parts sort last, so that a listing in pages skips none.
+        format!("{root}/{id:016x}-{parent:x}-{start}-{:014}", self.after)
+    }
+
     pub(crate) fn damaged(&self, reason: &'static str) -> crate::Error {
         crate::Error::Damaged(self.to_string(), reason)
     }
@@ -119,17 +126,7 @@ impl Name {
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            run: Run { root, id, parent, start },
-            after,
-            end: Position { index, revision, time },
-            kind,
-        } = self;
-        let kind = KINDS[*kind as usize].1;
-        // With the padding, new parts sort last, so that a listing in pages skips none.
-        write!(
-            f,
-            "{root}/{id:016x}-{parent:x}-{start}-{after:014}-{index}-{revision}-{time}.{kind}"
-        )
+        let Position { index, revision, time } = self.end;
+        write!(f, "{}-{index}-{revision}-{time}.{}", self.stem(), KINDS[self.kind as usize].1)
     }
 }

@@ -33,6 +33,8 @@ pub struct Replayed {
     pub timeline: u64,
     /// The id of the cluster that has written the backup, or 0 if it is not recorded.
     pub cluster_id: u64,
+    /// Its [`owner`](crate::owner()), which can be empty.
+    pub owner: String,
     /// The state that the goal has selected.
     pub position: Position,
     /// The highest revision in the whole backup.
@@ -99,7 +101,7 @@ impl Reader<'_, '_> {
             opened.flusher.sync_on_request();
             Ok(opened)
         };
-        let Header { min_lease_ttl, cluster_id, .. } = self.import(plan.base, open()?)?;
+        let Header { min_lease_ttl, cluster_id, owner, .. } = self.import(plan.base, open()?)?;
         let settings = apply::Settings {
             min_lease_ttl,
             max_learners: usize::MAX,
@@ -110,6 +112,7 @@ impl Reader<'_, '_> {
             store: StateMachine::restore(open()?, settings).map_err(Error::other)?,
             timeline: plan.base.run.id,
             cluster_id,
+            owner,
             position: plan.base.end,
             highest_revision: self
                 .catalog

@@ -3,6 +3,14 @@
 use crate::{Result, Target, Timeline, block, keys};
 use std::fmt;
 
+/// Returns the text by which a prepared folder recognizes its backup: a hash of the cluster's token, a slash, and the name of
+/// the recovery that has extended the token.
+#[must_use]
+pub fn owner(token: &str) -> String {
+    let (token, recovery) = token.split_once('/').unwrap_or((token, ""));
+    format!("{}/{recovery}", keys::hex(&block::checksum(token.as_bytes())[..8]))
+}
+
 /// The description of a timeline, from the header of its last object.
 pub struct Summary(block::Header);
 
@@ -10,6 +18,12 @@ impl Summary {
     /// Downloads the last object of a timeline.
     pub fn read(target: &dyn Target, timeline: &Timeline) -> Result<Self> {
         block::last_block(target, timeline.last_object).map(|block| Self(block.header))
+    }
+
+    /// Returns the [`owner`] of the timeline, which can be empty.
+    #[must_use]
+    pub fn owner(&self) -> &str {
+        &self.0.owner
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use vfs::{Fs, MemFs};
 
 mod members;
+mod pace;
 mod timelines;
 
 const SECOND: u64 = 1000;
@@ -110,6 +111,8 @@ impl Site {
             (generate_keys().unwrap(), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, format!("\u{feff}# a comment\r\n\r\n {public}\r\n")).unwrap();
         self.settings.keys = PublicKey::read(file.path()).unwrap();
+        std::fs::write(&file, format!("# public key: {public}\n")).unwrap();
+        assert_eq!(PublicKey::read(file.path()).unwrap(), self.settings.keys);
         std::fs::write(&file, &private).unwrap();
         self.private_keys = PrivateKey::read(file.path()).unwrap();
         assert!(!PublicKey::read(file.path()).unwrap_err().to_string().contains(&private));
@@ -144,6 +147,7 @@ impl Site {
             log_dir: "/wal".into(),
             cluster_id: member.cluster_id,
             name: "m".into(),
+            owner: String::new(),
             min_lease_ttl: 1,
             waits_for_restore: member.waits_for_restore,
         };
@@ -352,6 +356,7 @@ fn clones_that_continue_one_timeline_are_never_mixed() {
         site.write(&mut clone, [1000 + index]);
         site.write(&mut original, [index]);
     }
+    assert!([&original, &clone].iter().all(|member| member.feed().status().rival.is_some()));
     let timelines = site.catalog().timelines();
     assert_eq!((timelines[0].folder(), site.problems()), (timelines[1].folder(), String::new()));
     for (timeline, offset) in timelines.iter().zip([1000, 0]) {

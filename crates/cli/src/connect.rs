@@ -165,19 +165,27 @@ impl Call {
         if let Some(tls) = tls {
             config = config.tls(tls);
         }
-        let either = |names: [&str; 2]| {
-            names.into_iter().map(|name| self.variable(name)).find(|value| !value.is_empty())
-        };
-        if let Some(url) = either(["HTTPS_PROXY", "https_proxy"]) {
-            config = config.http_proxy(url, either(["NO_PROXY", "no_proxy"]).unwrap_or_default());
-        }
         // With a token, the client does not log in.
         if !token.is_empty() {
             config = config.token(token);
         } else if let Some((name, password)) = user {
             config = config.user(name, password);
         }
-        Ok(config)
+        Ok(self.with_proxy(config))
+    }
+
+    /// Applies the variables `HTTPS_PROXY` and `NO_PROXY`.
+    #[doc(hidden)]
+    pub fn with_proxy(&self, config: Config) -> Config {
+        let either = |names: [&str; 2]| {
+            names.into_iter().map(|name| self.variable(name)).find(|value| !value.is_empty())
+        };
+        match either(["HTTPS_PROXY", "https_proxy"]) {
+            Some(url) => {
+                config.http_proxy(url, either(["NO_PROXY", "no_proxy"]).unwrap_or_default())
+            }
+            None => config,
+        }
     }
 
     /// Returns the time limit for connecting and logging in. As in etcdctl, `--dial-timeout=0` means no limit.

@@ -306,10 +306,17 @@ fn read_map(
         } else if !is_removed_flag_with_default(&key_path, &value) {
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
             collected.enables_v2 |= key_path == "enable-v2";
+            let misplaced =
+                FLAGS.iter().map(|flag| flag.row()).find(|row| row.name.eq_ignore_ascii_case(&key));
             let reason = match (Successor::find(&key_path), nearest(&key_path, keys)) {
                 (Some((_, Successor::Ignored(_, why) | Successor::Rejected(_, why))), _) => {
                     why.to_owned()
                 }
+                _ if let Some(flag) = misplaced => match flag.key.rsplit_once('.') {
+                    Some((map, key)) => format!("write it as {key}, indented below {map}"),
+                    None if flag.key.is_empty() => "it exists only as a flag".to_owned(),
+                    None => format!("write it as {}, without indentation", flag.key),
+                },
                 (_, Some(key)) => format!("did you mean {key}?"),
                 _ => "no setting has this name".to_owned(),
             };

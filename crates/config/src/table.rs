@@ -186,6 +186,8 @@ flags! {
         "With 'auto', create no cluster beside a backup";
     StayRemoved: Switch, "stay-removed" = "false",
         "With 'auto', do not rejoin after `member remove`";
+    DiscardedRecovery: Exact, "discarded-recovery" = "",
+        "Serve the data that this recovery has replaced";
     InitialClusterToken: Exact, "initial-cluster-token" = "etcd-cluster",
         "Unique token of the new cluster";
     AdvertiseClientUrls: Urls, "advertise-client-urls" = "http://localhost:2379",

@@ -63,7 +63,10 @@ fn describe(target: &dyn Target, catalog: &Catalog) -> String {
         format!("  gap         {}  to  {}  {reason}\n", time_text(from), time_text(to))
     };
     let (mut text, mut covered_to) = (String::new(), None);
-    for timeline in catalog.timelines() {
+    let mut timelines = catalog.timelines();
+    // Two running clusters would otherwise change places with each sign of life.
+    timelines.sort_by_key(|timeline| timeline.end.time);
+    for timeline in timelines {
         text += &format!("timeline {:016x}, in the folder {}\n", timeline.id, timeline.folder());
         text += &match Summary::read(target, &timeline) {
             Ok(summary) => format!("  cluster     {summary}\n"),
@@ -199,6 +202,17 @@ impl Selection {
             cluster_id: *cluster_id,
             keys,
         }
+    }
+
+    /// Returns the [`backup::owner`] of each timeline that can be read.
+    pub fn owners(&self) -> Result<Vec<String>, Exit> {
+        // A bucket has a runtime of its own.
+        tokio::task::block_in_place(|| {
+            let timelines = Catalog::read(&*self.target).map_err(failed)?.timelines();
+            let summaries =
+                timelines.iter().flat_map(|timeline| Summary::read(&*self.target, timeline));
+            Ok(summaries.map(|summary| summary.owner().to_owned()).collect())
+        })
     }
 
     /// See [`backup::locate`].

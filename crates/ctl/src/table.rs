@@ -10,6 +10,7 @@ mod additional;
 mod cluster;
 mod console;
 mod explore;
+mod folder;
 mod keys;
 mod rehearse;
 pub(crate) mod requests;
@@ -69,6 +70,7 @@ pub static ROOT: Command = {
             &explore::UNDO,
             &rehearse::REHEARSE,
             &console::CONSOLE,
+            &folder::COMPARE,
         ],
     );
     root.flags = GLOBAL;

@@ -37,6 +37,8 @@ pub struct Access {
 pub struct Cluster {
     /// Empty if no member has sent the list.
     pub members: Vec<Member>,
+    /// The result of the comparison with a prepared folder, if the caller has one.
+    pub folder_differences: Vec<crate::folder::Difference>,
     /// The endpoints that have not sent it, with the reasons.
     pub(crate) failures: Vec<String>,
     /// The endpoints whose metrics show no leader, with the ids of the members to which they have no connection.
@@ -104,7 +106,7 @@ impl Observation {
     }
 }
 
-fn reason(error: Error) -> String {
+pub(crate) fn reason(error: Error) -> String {
     match error {
         Error::TimedOut { cause, .. } => cause.as_deref().unwrap_or("no response").to_owned(),
         error => error.to_string(),
@@ -284,6 +286,7 @@ impl Access {
         });
         Cluster {
             members: Vec::new(),
+            folder_differences: Vec::new(),
             failures: vec![format!("{}: {}", self.endpoints.join(", "), reason(error))],
             without_leader: join_all(pages).await.into_iter().flatten().collect(),
         }

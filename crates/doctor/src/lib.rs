@@ -5,6 +5,7 @@
 
 mod checks;
 mod examine;
+pub mod folder;
 mod metrics;
 mod overview;
 mod texts;
@@ -40,6 +41,8 @@ pub enum Verdict {
     Well,
     /// There is no problem in the facts, but some facts are missing.
     PartlyExamined,
+    /// There is no problem, but the cluster is not what its prepared folder describes.
+    DiffersFromFolder,
     /// At least one finding is a problem.
     Problems,
 }
@@ -74,16 +77,17 @@ impl Report {
             },
         );
         json!({
-            // Scripts use this field like the exit code.
-            "well": self.verdict != Verdict::Problems,
-            "verdict": match self.verdict {
-                Verdict::Well => "well",
-                Verdict::PartlyExamined => "partly-examined",
-                Verdict::Problems => "problems",
-            },
-            "summary": self.summary,
-            "tolerated_failures": self.tolerated_failures,
-            "findings": Vec::from_iter(findings),
-        })
+                    // Scripts use this field like the exit code.
+                    "well": self.verdict != Verdict::Problems,
+                    "verdict": match self.verdict {
+                        Verdict::Well => "well",
+                        Verdict::PartlyExamined => "partly-examined",
+        Verdict::DiffersFromFolder => "differs-from-folder",
+                        Verdict::Problems => "problems",
+                    },
+                    "summary": self.summary,
+                    "tolerated_failures": self.tolerated_failures,
+                    "findings": Vec::from_iter(findings),
+                })
     }
 }

@@ -32,12 +32,18 @@ impl HttpProxy {
         Self { url: url.trim().into(), exceptions: exceptions.to_lowercase().into() }
     }
 
-    pub(crate) fn tunnel(&self, authority: &str) -> Option<Tunnel> {
+    /// Returns true if connections to this host and port use no proxy.
+    #[must_use]
+    pub fn excludes(&self, authority: &str) -> bool {
         let (host, port) = host_and_port(authority);
         let mut exceptions =
             self.exceptions.split(',').chain(["127.0.0.0/8", "::1"]).map(str::trim);
         let host = host.to_lowercase();
-        if host == "localhost" || exceptions.any(|exception| excludes(exception, &host, port)) {
+        host == "localhost" || exceptions.any(|exception| excludes(exception, &host, port))
+    }
+
+    pub(crate) fn tunnel(&self, authority: &str) -> Option<Tunnel> {
+        if self.excludes(authority) {
             return None;
         }
         let rest = self.url.split_once("://").map_or(&*self.url, |(_, rest)| rest);

@@ -101,7 +101,7 @@ impl Opened {
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;
-        let setup = Setup::new(&checked, &ports);
+        let setup = Setup::new(&checked, &options, &ports);
         // The audit log is opened after the ports, so that a second process with the same flags fails on the ports
         // before it writes to the log.
         let audit = checked.audit.clone();

@@ -26,6 +26,8 @@ pub struct Options {
     pub waits_for_restore: bool,
     /// Keeps this member from joining again after an operator has removed it.
     pub stays_removed: bool,
+    /// The name of a recovery whose replacement of the data directory is undone, or nothing.
+    pub discarded_recovery: String,
     /// The URLs on which the member listens for peers and clients.
     pub listen_urls: Vec<String>,
     /// The path of the configuration file, for the doctor.

@@ -1,12 +1,8 @@
 //! Checks the names of members and hosts, which become names of folders, and words of commands.
 
 use cli::Exit;
+pub(crate) use doctor::folder::is_word;
 use std::net::IpAddr;
-
-pub(crate) fn is_word(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-}
 
 pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
     let is_valid = match host.parse::<IpAddr>() {

@@ -4,13 +4,13 @@
 //! cluster.yml, admin/  ->  Folder  ->  Plan  ->  a folder for each host, and the next steps
 //! ```
 
+mod cancel;
 mod cluster_file;
 mod folder;
 mod host;
 mod next_steps;
 mod plan;
 mod recover;
-mod settings;
 
 use crate::cluster_key::DAYS;
 use cli::{Call, Command, Exit, Flag, block_on};
@@ -24,7 +24,7 @@ const FLAGS: &[Flag] = &[
         "target of the continuous backup: s3://bucket/prefix, or a folder that all hosts share",
     ),
     Flag::text(
-        folder::PUBLIC_KEY_SETTING,
+        doctor::folder::PUBLIC_KEY_SETTING,
         "file on this computer with the key that encrypts the backup",
     ),
     Flag::new(
@@ -45,6 +45,14 @@ const STATE_FLAGS: &[Flag] = &[
     Flag::number("to-revision", "revision to restore"),
     Flag::text("from", "continuous backup, if its location here is not the members' backup-to"),
     TIMELINE,
+    Flag::switch("dry-run", "only shows the cluster, the moment and the size"),
+    Flag::switch("other-cluster", "accepts the backup of another cluster than the folder's"),
+    Flag::switch(
+        "force",
+        "continues although a server that cannot be examined runs at a member's address",
+    ),
+    Flag::switch("cancel", "returns the folder to its state before the last recovery"),
+    Flag::text("discard", "for --cancel: the name of a recovery that may have served clients"),
 ];
 
 static RECOVER_FLAGS: [Flag; STATE_FLAGS.len() + FLAGS.len()] = Flag::concat(STATE_FLAGS, FLAGS);
@@ -63,7 +71,7 @@ pub(crate) static RECOVER: Command = Command::leaf(|call| block_on(recover::reco
     "The folder is that of `prepare`. Name the members only if they change. It and TMPDIR each need as\n\
      much space as the store. No host gets the private key, and no data on a host is deleted.",
 )
-.examples(&["recover cluster --private-key-file backup.key # also prints the next steps"])
+.examples(&["recover cluster --private-key-file backup.key # also prints the next steps", "recover cluster --cancel"])
 .flags(&RECOVER_FLAGS)
 .only_in_quorate();
 

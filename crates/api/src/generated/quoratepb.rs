@@ -1361,7 +1361,7 @@ pub struct FactsRequest {
     /// Keeps the fields of warnings that can name keys.
     #[prost(bool, tag = "2")]
     pub key_names: bool,
-    /// Returns only the settings and the state of the backup, at once, and sends no entry.
+    /// Returns only the settings, the generations of the key and the state of the backup, at once, and sends no entry.
     #[prost(bool, tag = "3")]
     pub only_backup: bool,
 }
@@ -1504,6 +1504,12 @@ pub struct FactsResponse {
     /// The paths of copies of the data that no compaction changes.
     #[prost(string, repeated, tag = "53")]
     pub old_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Describes another cluster that writes to the same backup.
+    #[prost(string, tag = "54")]
+    pub backup_rival: ::prost::alloc::string::String,
+    /// For a member with a cluster key: `<key>=<hash of the value>` for each setting that its file had at its start.
+    #[prost(string, repeated, tag = "55")]
+    pub setting_hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The members, as `owner` lists them after a linearizable read.
 #[derive(Clone, PartialEq, ::prost::Message)]

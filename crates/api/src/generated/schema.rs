@@ -658,6 +658,8 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 51, name: "v2_keys", json_name: "v2Keys", kind: Kind::Uint64, repeated: false, oneof: None },
         Field { number: 52, name: "v2_keys_file", json_name: "v2KeysFile", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 53, name: "old_copies", json_name: "oldCopies", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 54, name: "backup_rival", json_name: "backupRival", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 55, name: "setting_hashes", json_name: "settingHashes", kind: Kind::String, repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use vfs::{Fs, OpenMode};
 
 pub(crate) const UNFINISHED_SUFFIX: &str = ".tmp";
+const PAGE_NAMES: usize = 1000;
 
 /// A target in a file system.
 #[derive(Debug)]
@@ -21,21 +22,23 @@ pub struct Folder {
 }
 
 impl Folder {
-    fn files(&self) -> vfs::Result<Vec<(String, u64)>> {
-        let mut files = Vec::new();
+    fn names(&self) -> vfs::Result<Vec<String>> {
+        let mut names = Vec::new();
         for folder in or_default_if_missing(self.fs.read_dir(&self.dir))? {
             if Root::parse(&folder).is_none() {
-                files.extend((folder != "lost+found").then_some((folder, 0)));
+                names.extend((folder != "lost+found").then_some(folder));
                 continue;
             }
-            for file in or_default_if_missing(self.fs.read_dir(&self.dir.join(&folder)))? {
-                let name = format!("{folder}/{file}");
-                let size =
-                    self.fs.open(&self.dir.join(&name), OpenMode::Read).and_then(|file| file.len());
-                files.push((name, size.unwrap_or_default()));
-            }
+            let files = or_default_if_missing(self.fs.read_dir(&self.dir.join(&folder)))?;
+            names.extend(files.iter().map(|file| format!("{folder}/{file}")));
         }
-        Ok(files)
+        Ok(names)
+    }
+
+    fn with_size(&self, name: String) -> (String, u64) {
+        let open = || self.fs.open(&self.dir.join(&name), OpenMode::Read)?.len();
+        let size = if name.contains('/') { open().unwrap_or_default() } else { 0 };
+        (name, size)
     }
 
     fn write(&self, path: &Path, content: &[u8]) -> vfs::Result<()> {
@@ -65,7 +68,17 @@ fn read_error(name: &str, error: vfs::Error) -> Error {
 
 impl Target for Folder {
     fn list(&self) -> Result<Vec<(String, u64)>> {
-        self.files().map_err(Error::other)
+        let names = self.names().map_err(Error::other)?;
+        Ok(names.into_iter().map(|name| self.with_size(name)).collect())
+    }
+
+    fn list_after(&self, start: &str) -> Result<(Vec<(String, u64)>, bool)> {
+        let mut names = self.names().map_err(Error::other)?;
+        names.retain(|name| **name > *start);
+        names.sort();
+        let has_more = names.len() > PAGE_NAMES;
+        names.truncate(PAGE_NAMES);
+        Ok((names.into_iter().map(|name| self.with_size(name)).collect(), has_more))
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
@@ -132,6 +145,14 @@ impl Target for MountedFolder {
 
     fn list(&self) -> Result<Vec<(String, u64)>> {
         self.mounted()?.list()
+    }
+
+    fn list_after(&self, name: &str) -> Result<(Vec<(String, u64)>, bool)> {
+        self.mounted()?.list_after(name)
+    }
+
+    fn concurrency(&self) -> usize {
+        4
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {

@@ -21,6 +21,16 @@ pub trait Target: Send + Sync {
     /// Returns the names and sizes of all objects.
     fn list(&self) -> Result<Vec<(String, u64)>>;
 
+    /// Returns the next objects after a name, and whether more follow. It may also return all objects.
+    fn list_after(&self, _name: &str) -> Result<(Vec<(String, u64)>, bool)> {
+        Ok((self.list()?, false))
+    }
+
+    /// Returns the number of small requests that should run at the same time.
+    fn concurrency(&self) -> usize {
+        1
+    }
+
     /// Fails with [`Error::Missing`] if the object does not exist.
     fn get(&self, name: &str) -> Result<Bytes>;
 

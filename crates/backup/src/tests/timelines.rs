@@ -69,9 +69,9 @@ fn an_idle_cluster_shows_once_that_it_is_not_an_ancestor() {
     site.write(&mut original, 1..=3);
     site.write(&mut copy, 2001..=2002);
     (0..100).for_each(|_| site.idle(&mut original));
+    assert_eq!(site.names().iter().filter(|name| name.is_sign_of_life()).count(), 1);
     site.write(&mut copy, [2003]);
     assert!(site.error(Goal::Newest).contains(SEVERAL));
-    assert_eq!(site.names().iter().filter(|name| name.is_sign_of_life()).count(), 1);
     assert_eq!(
         (site.value_of(Some(1), Goal::Newest, None), site.problems()),
         (Ok(3), String::new())
@@ -142,4 +142,34 @@ fn a_backup_that_appears_during_the_first_upload_is_reported() {
     assert_eq!(new.feed().status().conflict, None);
     site.idle(&mut new);
     assert!(new.feed().status().conflict.is_some_and(|text| text.contains("began empty")));
+}
+
+#[test]
+fn two_idle_clusters_report_each_other_until_one_stops() {
+    let site = Site::new();
+    let mut clusters = [Member::new(), copy()];
+    site.write(&mut clusters[0], 1..=3);
+    clusters[0].process = None;
+    site.write(&mut clusters[1], 2001..=2010);
+    assert_eq!(clusters[1].feed().status().rival, None, "an ancestor is no rival");
+
+    site.write(&mut clusters[0], [4]);
+    for round in 0..30 {
+        for cluster in &mut clusters {
+            site.idle(cluster);
+            assert!(round < 5 || cluster.feed().status().rival.is_some(), "round {round}");
+        }
+    }
+    (0..20).for_each(|_| site.idle(&mut clusters[1]));
+    assert_eq!((clusters[1].feed().status().rival, site.problems()), (None, String::new()));
+}
+
+#[test]
+fn members_of_one_cluster_are_no_rivals() {
+    let site = Site::new();
+    let mut members = Member::three();
+    for value in 1..40 {
+        site.write_together(&mut members, [value], value % 20 < 10);
+        assert!(members.iter().all(|member| member.feed().status().rival.is_none()), "{value}");
+    }
 }

@@ -2,20 +2,35 @@
 //! shows whether the timeline is still complete.
 
 use super::base::Base;
-use super::{Context, FAILURE_PAUSE, Step, conflict, retention};
+use super::{Context, FAILURE_PAUSE, Step, conflict, listing, merge, retention, rival};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Header};
-use crate::catalog::{Part, pieces};
+use crate::catalog::pieces;
 use crate::feed::Note;
 use crate::name::{Kind, Name, Run};
 use crate::{Catalog, Error, Feed, Position, Result, Timeline};
 use apply::Image;
 use bolt::Source as _;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 const CLEANUP_PERIOD_MAX: Duration = Duration::from_secs(600);
 const INTERVALS_PER_CLEANUP: u32 = 600;
 const CHECKS_PER_CLEANUP: u32 = 10;
+
+/// Another cluster responds to a sign of life with its next check.
+const CHECKS_FOR_A_RESPONSE: u32 = 3;
+
+/// The state that one job leaves for the next.
+#[derive(Default, Clone)]
+struct Progress {
+    catalog: Arc<Catalog>,
+    /// The other runs that have grown while no peer was writing.
+    suspects: BTreeSet<u64>,
+    /// The index that an unfinished round of merging has reached.
+    merged: Option<u64>,
+}
 
 /// The base that the job has found in the target for its run.
 type Outcome = OnceLock<Result<(Run, Option<Base>)>>;
@@ -39,6 +54,8 @@ pub(super) struct Jobs {
     check_at: Duration,
     idle_since: Duration,
     last_base: Position,
+    was_base: bool,
+    progress: Arc<Mutex<Progress>>,
 }
 
 impl Jobs {
@@ -55,6 +72,8 @@ impl Jobs {
             check_at: feed.now().monotonic + cleanup_period / CHECKS_PER_CLEANUP,
             idle_since: feed.now().monotonic,
             last_base: Position::default(),
+            was_base: false,
+            progress: Arc::default(),
         }
     }
 
@@ -62,8 +81,15 @@ impl Jobs {
         self.running.is_none() && now >= self.paused_until
     }
 
-    pub(super) fn is_cleanup_due(&self, now: Duration) -> bool {
-        now >= self.cleanup_at
+    /// A base comes first, unless the last job was one, or the cleanup may find that of an earlier run.
+    pub(super) fn is_cleanup_due(&self, now: Duration, needs_base: bool) -> bool {
+        (now >= self.cleanup_at || self.progress.lock().merged.is_some())
+            && (!needs_base || self.was_base || self.cleanup_at.is_zero())
+    }
+
+    pub(super) fn listed(&mut self, catalog: &Arc<Catalog>) {
+        self.progress =
+            Arc::new(Mutex::new(Progress { catalog: Arc::clone(catalog), ..Progress::default() }));
     }
 
     pub(super) fn is_check_due(&self, now: Duration) -> bool {
@@ -87,7 +113,9 @@ impl Jobs {
         mut task: Task,
     ) -> Step {
         let now = context.feed.now().monotonic;
-        self.check_at = now + self.cleanup_period / CHECKS_PER_CLEANUP;
+        let check_period = self.cleanup_period / CHECKS_PER_CLEANUP;
+        self.check_at = now + check_period;
+        self.was_base = matches!(task, Task::Base(..));
         if !matches!(task, Task::Check) {
             self.idle_since = now;
         } else if now >= self.idle_since + self.cleanup_period {
@@ -105,7 +133,15 @@ impl Jobs {
             }
         }
         let outcome = Arc::downgrade(self.running.insert(Arc::default()));
-        Step::Start(Box::new(Job { context: context.clone(), run, uploaded, task, outcome }))
+        Step::Start(Box::new(Job {
+            context: context.clone(),
+            run,
+            uploaded,
+            task,
+            outcome,
+            check_period,
+            progress: Arc::clone(&self.progress),
+        }))
     }
 
     pub(super) fn take_result(&mut self, now: Duration) -> Option<(Run, Option<Base>)> {
@@ -129,18 +165,22 @@ pub struct Job {
     uploaded: Position,
     task: Task,
     outcome: Weak<Outcome>,
+    check_period: Duration,
+    progress: Arc<Mutex<Progress>>,
 }
 
 impl Job {
     /// Does the work, and reports a failure to the feed.
     pub fn run(mut self) {
-        let result = self.work().map(|base| (self.run, base));
+        let mut progress = self.progress.lock().clone();
+        let result = self.work(&mut progress).map(|base| (self.run, base));
+        *self.progress.lock() = progress;
         if let Some(outcome) = self.outcome.upgrade() {
             outcome.get_or_init(|| result.inspect_err(|error| self.context.feed.failed(error)));
         }
     }
 
-    fn work(&mut self) -> Result<Option<Base>> {
+    fn work(&mut self, progress: &mut Progress) -> Result<Option<Base>> {
         let (is_base, is_check) =
             (matches!(self.task, Task::Base(..)), matches!(self.task, Task::Check));
         let shows_life = matches!(self.task, Task::ShowLife);
@@ -157,13 +197,10 @@ impl Job {
             })?;
             tracing::info!(revision = name.end.revision, "uploaded a base of the backup");
         }
-        let catalog = Catalog::read(&*self.context.target)?;
-        // A run has no objects until its first upload.
-        let timeline = catalog.timeline(self.run.id).or_else(|| catalog.timeline(self.run.parent));
-        let is_complete = |timeline: &Timeline| {
-            timeline.end.index >= self.uploaded.index && timeline.current_base().is_some()
-        };
-        let Some(timeline) = timeline.filter(is_complete) else {
+        let refreshed = (is_check || shows_life).then(|| self.refresh(&progress.catalog)).flatten();
+        let catalog = Arc::new(refreshed.map_or_else(|| Catalog::read(&*self.context.target), Ok)?);
+        let earlier = std::mem::replace(&mut progress.catalog, Arc::clone(&catalog));
+        let Some(timeline) = self.complete_timeline(&catalog) else {
             let reason = "objects of the newest state have disappeared from the target: uploading a new base";
             self.context.feed.failed(&Error::Other(reason.to_owned()));
             return Ok(None);
@@ -175,14 +212,19 @@ impl Job {
         {
             self.context.feed.lock().conflict = found;
         }
+        // For the same reason, the objects that are new beside a first base can be old.
+        if self.timeline(&earlier).is_some() {
+            self.look_for_rival(&rival::new_objects(&earlier, &catalog, &timeline), progress);
+        }
         let cleaned = if is_base {
             retention::expire(&self.context, &catalog, &timeline)
-        } else if is_check {
+        } else if is_check || (shows_life && self.context.feed.status().rival.is_some()) {
             Ok(())
         } else if shows_life {
             self.show_life(&catalog, &timeline)
         } else {
-            self.merge(&catalog, &timeline)
+            let deadline = self.context.feed.now().monotonic + self.check_period;
+            merge::merge(&self.context, &catalog, &timeline, &mut progress.merged, deadline)
         };
         // The backup continues if the target permits no deletions.
         let error = cleaned.inspect_err(|error| self.context.feed.failed(error)).err();
@@ -195,16 +237,57 @@ impl Job {
         Ok(Base::of(&catalog, &timeline).filter(|_| !needs_base))
     }
 
+    fn timeline(&self, catalog: &Catalog) -> Option<Timeline> {
+        // A run has no objects until its first upload.
+        catalog.timeline(self.run.id).or_else(|| catalog.timeline(self.run.parent))
+    }
+
+    fn complete_timeline(&self, catalog: &Catalog) -> Option<Timeline> {
+        self.timeline(catalog).filter(|timeline| {
+            timeline.end.index >= self.uploaded.index && timeline.current_base().is_some()
+        })
+    }
+
+    /// Returns `None` in case of doubt. Only a whole listing proves a loss.
+    fn refresh(&self, known: &Catalog) -> Option<Catalog> {
+        let base = self.timeline(known)?.current_base()?;
+        let catalog = listing::refresh(&*self.context.target, known, base)?;
+        (self.complete_timeline(&catalog)?.current_base() == Some(base)).then_some(catalog)
+    }
+
+    /// Responds to another cluster with a sign of life, so that both keep finding each other while they are idle.
+    fn look_for_rival(&self, new_objects: &[Name], progress: &mut Progress) {
+        let Some(text) = new_objects
+            .iter()
+            .find_map(|object| rival::describe(&self.context, *object, &mut progress.suspects))
+        else {
+            return;
+        };
+        let feed = &self.context.feed;
+        if feed.status().rival.is_none() {
+            tracing::warn!(evidence = text, "another cluster writes to the target of the backup");
+        }
+        let until =
+            feed.now().monotonic + self.check_period * CHECKS_FOR_A_RESPONSE + FAILURE_PAUSE;
+        feed.lock().rival = Some((until, text));
+        self.upload_sign_of_life().unwrap_or_else(|error| feed.failed(&error));
+    }
+
     /// Uploads a sign of life if another timeline has begun since the last object. Otherwise, this idle cluster would
     /// look like the ancestor of that one.
     fn show_life(&self, catalog: &Catalog, own: &Timeline) -> Result<()> {
-        let Context { target, feed, header } = &self.context;
-        let now = feed.now();
+        let now = self.context.feed.now();
         let is_new = |other: &Timeline| {
             other.root() != own.root()
                 && (own.alive_until..now.unix_millis).contains(&other.began())
         };
-        if feed.lock().clock.trusts(now) && catalog.timelines().iter().any(is_new) {
+        if catalog.timelines().iter().any(is_new) { self.upload_sign_of_life() } else { Ok(()) }
+    }
+
+    fn upload_sign_of_life(&self) -> Result<()> {
+        let Context { target, feed, header } = &self.context;
+        let now = feed.now();
+        if feed.lock().clock.trusts(now) {
             let end = Position { time: now.unix_millis, ..self.uploaded };
             let name = Name { run: self.run, after: end.index, end, kind: Kind::Part };
             block::upload(&**target, name, header.clone(), &[], &feed.settings.keys)?;
@@ -244,67 +327,5 @@ impl Job {
             visited.map_err(Error::other)?;
         }
         upload(&mut items, Kind::LastBasePiece)
-    }
-
-    /// Concatenates small parts. They are deleted in the next round, so that a running restore can still read them.
-    fn merge(&self, catalog: &Catalog, timeline: &Timeline) -> Result<()> {
-        let (mut result, mut bytes) = (Ok(()), 0);
-        let is_small = |part: &Part| {
-            part.name.kind == Kind::Part
-                && catalog.bytes([part.name]) < BACKUP_OBJECT_BYTES.get() as u64 / 2
-        };
-        let groups = timeline.parts.chunk_by(|part, next| {
-            bytes += catalog.bytes([part.name]);
-            let follows = (part.name.run, part.end.index) == (next.name.run, next.name.after);
-            let joins = follows
-                && is_small(part)
-                && is_small(next)
-                && bytes < BACKUP_OBJECT_BYTES.get() as u64 / 2;
-            bytes *= u64::from(joins);
-            joins
-        });
-        for group in groups {
-            let merged = match group {
-                [part] if part.name.kind == Kind::Merged => {
-                    self.delete_originals(catalog, part.name)
-                }
-                [_, _, _, ..] => self.concatenate(group),
-                _ => Ok(()),
-            };
-            match merged {
-                Err(error) if error.bad_object().is_some() => result = Err(error),
-                merged => merged?,
-            }
-        }
-        result
-    }
-
-    fn concatenate(&self, parts: &[Part]) -> Result<()> {
-        debug_assert!(
-            parts.is_sorted_by(|part, next| part.end.index == next.name.after),
-            "a merged object has no gap"
-        );
-        let mut content = Vec::new();
-        for part in parts {
-            let bytes = self.context.target.get(&part.name.to_string())?;
-            content.extend_from_slice(&bytes);
-            block::blocks(part.name, bytes).try_for_each(|block| block.map(drop))?;
-        }
-        let name = Name { end: parts[parts.len() - 1].end, kind: Kind::Merged, ..parts[0].name };
-        self.context.target.put(&name.to_string(), content.into())
-    }
-
-    fn delete_originals(&self, catalog: &Catalog, merged: Name) -> Result<()> {
-        let later = catalog
-            .sizes
-            .range(Name { end: Position::default(), ..merged }..)
-            .map(|(name, _)| name);
-        let within =
-            later.take_while(|name| name.run == merged.run && name.after < merged.end.index);
-        let mut originals = within.filter(|name| name.kind == Kind::Part).peekable();
-        if originals.peek().is_some() {
-            block::last_block(&*self.context.target, merged)?;
-        }
-        originals.try_for_each(|name| self.context.target.delete(&name.to_string()))
     }
 }

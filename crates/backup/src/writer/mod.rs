@@ -12,8 +12,11 @@
 mod base;
 mod conflict;
 mod job;
+mod listing;
+mod merge;
 mod probe;
 mod retention;
+mod rival;
 mod run;
 
 pub use job::Job;
@@ -93,6 +96,8 @@ pub struct Source {
     pub log_dir: PathBuf,
     /// The id of the member's cluster.
     pub cluster_id: u64,
+    /// The [`owner`](crate::owner()) of a prepared cluster, or nothing.
+    pub owner: String,
     /// The member's name.
     pub name: String,
     /// The shortest time to live of a lease, in seconds. A replay needs it.
@@ -122,13 +127,15 @@ pub struct Writer {
 impl Writer {
     /// Creates a writer. `random` makes the names of its runs unique.
     pub fn new(feed: Arc<Feed>, target: Arc<dyn Target>, source: Source, random: u64) -> Self {
-        let Source { fs, log_dir, cluster_id, name, min_lease_ttl, waits_for_restore } = source;
+        let Source { fs, log_dir, cluster_id, owner, name, min_lease_ttl, waits_for_restore } =
+            source;
         let header = Header {
             min_lease_ttl,
             release: api::version::QUORATE_VERSION.to_owned(),
             recipients: crate::keys::recipients(&feed.settings.keys),
             cluster_id,
             writer_name: name,
+            owner,
             ..Header::default()
         };
         Self {
@@ -248,8 +255,9 @@ impl Writer {
 
     fn take_over(&mut self) -> Result<Step> {
         self.saved_by_peers = self.context.feed.lock().saved_by_peers;
-        let catalog = Catalog::read(&*self.context.target)?;
+        let catalog = Arc::new(Catalog::read(&*self.context.target)?);
         let timelines = catalog.timelines();
+        self.jobs.listed(&catalog);
         let timelines = &timelines[timelines.len().saturating_sub(CANDIDATES_MAX)..];
         self.context.header.beginning = Some(self.context.feed.lock().history.beginning());
         // The last header of this cluster, or else of the newest timeline.

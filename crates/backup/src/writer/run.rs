@@ -6,7 +6,7 @@ use super::probe::Probe;
 use super::{Context, Step};
 use crate::block::{self, BACKUP_OBJECT_BYTES, Checksum, Header, Mark};
 use crate::clock_check::{SET_BACK_MAX_MILLIS, TOLERANCE_MILLIS};
-use crate::feed::Note;
+use crate::feed::{LOG_PERIOD, Note};
 use crate::name::{Kind, Name, Run};
 use crate::{Error, POLL_PERIOD, Position, Result};
 use apply::Image;
@@ -34,6 +34,8 @@ pub(super) struct OpenRun {
     pub is_log_unreadable: bool,
     waits_for_log_since: Option<Duration>,
     next_part_at: Duration,
+    /// The time at which the next base is reported as overdue.
+    overdue_at: Option<Duration>,
 }
 
 impl OpenRun {
@@ -56,6 +58,7 @@ impl OpenRun {
             is_log_unreadable: false,
             waits_for_log_since: None,
             next_part_at: Duration::ZERO,
+            overdue_at: None,
         }
     }
 
@@ -67,7 +70,11 @@ impl OpenRun {
     ) -> Result<Step> {
         let (now, start) = (context.feed.now().monotonic, self.end.index);
         match jobs.take_result(now) {
-            Some((run, base)) if run == self.run => self.base = base,
+            Some((run, base)) if run == self.run => {
+                self.overdue_at
+                    .take_if(|_| base.map(|new| new.name) != self.base.map(|old| old.name));
+                self.base = base;
+            }
             Some((run, Some(_))) if run.root == self.run.root => jobs.request_cleanup(),
             _ => {}
         }
@@ -86,11 +93,12 @@ impl OpenRun {
                 || self.end.time - base.name.end.time
                     > context.header.retention_millis / BASES_PER_RETENTION
         });
+        self.report_overdue_base(context, needs_base);
         if !jobs.can_start(now) || !needs_base {
             self.image = None;
         }
         if jobs.can_start(now) {
-            if self.end.index > start && jobs.is_cleanup_due(now) {
+            if self.end.index > start && jobs.is_cleanup_due(now, needs_base) {
                 return Ok(jobs.start(context, self.run, self.end, Task::Cleanup));
             } else if let Some((image, note)) =
                 self.image.take_if(|(_, note)| note.position.index <= self.end.index)
@@ -110,6 +118,21 @@ impl OpenRun {
         Ok(Step::Wait(
             self.next_part_at.saturating_sub(context.feed.now().monotonic).min(POLL_PERIOD),
         ))
+    }
+
+    /// Without any base, the lag shows the trouble.
+    fn report_overdue_base(&mut self, context: &Context, needs_base: bool) {
+        let now = context.feed.now().monotonic;
+        let period = Duration::from_millis(
+            (context.header.retention_millis / BASES_PER_RETENTION).unsigned_abs(),
+        );
+        self.overdue_at =
+            self.overdue_at.or(Some(now + period)).filter(|_| needs_base && self.base.is_some());
+        if self.overdue_at.is_some_and(|at| now > at) {
+            self.overdue_at = Some(now + LOG_PERIOD);
+            let text = "a base is overdue, so nothing expires and restores take longer: check the speed of the target";
+            context.feed.failed(&Error::Other(text.to_owned()));
+        }
     }
 
     /// Tells the feed what can be restored.

@@ -35,6 +35,7 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
         .any(|stage| raw.get(Flag::V2Deprecation).eq_ignore_ascii_case(stage));
     options.waits_for_restore = raw.is_on(Flag::WaitForRestore);
     options.stays_removed = raw.is_on(Flag::StayRemoved);
+    raw.get(Flag::DiscardedRecovery).clone_into(&mut options.discarded_recovery);
     options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {
         "" => None,
         path if raw.get(Flag::InitialClusterState).eq_ignore_ascii_case("auto") => {

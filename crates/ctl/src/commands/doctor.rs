@@ -2,6 +2,7 @@
 
 mod bundle;
 
+use super::folder::with_comparison;
 use super::no_arguments;
 use crate::backups::reject_flags;
 use crate::key_text::message_text;
@@ -32,7 +33,8 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
             )
         )
     }));
-    let access = Access::new(call.prepare_config()?)?;
+    let config = call.prepare_config()?;
+    let access = Access::new(config.clone())?;
     let is_json = call.is_format(Format::Json);
     if !is_json && !call.is_format(Format::Simple) {
         return Err(Exit::bad_flag_value("--write-out must be simple or json"));
@@ -42,15 +44,17 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
         key_names: call.switch("include-key-names"),
         only_backup: false,
     };
-    let cluster = doctor::examine(&access, request).await.map_err(|error| {
-        let lacks_user =
-            matches!(error, Error::Refused(refusal) if refusal != EtcdError::AuthFailed);
-        Exit::from(error)
-            .map_text(|text| {
-                format!("{text}{}", if lacks_user { ": specify --user root" } else { "" })
-            })
-            .with_code(2)
-    })?;
+    let cluster = with_comparison(call, config, doctor::examine(&access, request)).await.map_err(
+        |error| {
+            let lacks_user =
+                matches!(error, Error::Refused(refusal) if refusal != EtcdError::AuthFailed);
+            Exit::from(error)
+                .map_text(|text| {
+                    format!("{text}{}", if lacks_user { ": specify --user root" } else { "" })
+                })
+                .with_code(2)
+        },
+    )?;
 
     if let Some(path) = &bundle_path {
         let archive =

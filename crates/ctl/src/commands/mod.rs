@@ -10,6 +10,7 @@ pub(crate) mod doctor;
 pub(crate) mod endpoint;
 pub(crate) mod explore;
 pub(crate) mod files;
+pub(crate) mod folder;
 pub(crate) mod history;
 pub(crate) mod import;
 mod key_note;

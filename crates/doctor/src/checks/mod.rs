@@ -15,7 +15,9 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 32] = [
+const CHECKS: [fn(&mut Checks<'_>); 34] = [
+    settings::folder,
+    settings::shared_backup,
     members::quorum,
     migration::member_lists,
     members::damage,
@@ -112,6 +114,10 @@ impl Cluster {
         let tolerated_failures = self.tolerated_failures();
         let (verdict, mut summary) =
             match findings.iter().filter(|finding| finding.is_problem).count() {
+                0 if !self.folder_differences.is_empty() => (
+                    Verdict::DiffersFromFolder,
+                    "The cluster has no known problem, but differs from its folder.".to_owned(),
+                ),
                 0 if self.voters().all(Member::is_fully_examined) => {
                     (Verdict::Well, "The cluster is well.".to_owned())
                 }

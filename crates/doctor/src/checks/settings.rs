@@ -1,6 +1,7 @@
 //! Backups, clocks, ports, and differences between the members.
 
 use super::{Checks, duration, join, size};
+use crate::folder::{Difference, Kind};
 use std::collections::BTreeMap;
 
 pub(super) const DAY: f64 = 86_400.0;
@@ -46,6 +47,23 @@ pub(super) fn earlier_backup(checks: &mut Checks<'_>) {
         checks.problem("earlier-backup", "The target of the backup has the data of another cluster.")
 .evidence(&facts.backup_conflict)
 .remedy(cluster.if_prepared("`quorateutl recover <folder>` restores a backup, and `quorateutl prepare <folder>` accepts --backup-to and --backup-public-key-file: see docs/production.md.", "Give each cluster its own --backup-to, unless it was restored from that backup."));
+    }
+}
+
+pub(super) fn shared_backup(checks: &mut Checks<'_>) {
+    if let Some((_, _, facts)) =
+        checks.cluster.facts().find(|(_, _, facts)| !facts.backup_rival.is_empty())
+    {
+        checks
+            .problem("shared-backup", "Another cluster runs with the same backup, so clients may write to both.")
+            .evidence(&facts.backup_rival)
+            .remedy("After a recovery, stop and disable the old hosts. Give a drill its own backup-to. This finding ends within four minutes.");
+    }
+}
+
+pub(super) fn folder(checks: &mut Checks<'_>) {
+    for Difference { kind, text, evidence, remedy, .. } in &checks.cluster.folder_differences {
+        checks.add("folder", *kind == Kind::OtherCluster, text).evidence(evidence).remedy(*remedy);
     }
 }
 

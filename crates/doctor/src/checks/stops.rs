@@ -55,6 +55,12 @@ impl Cluster {
         largest_group(&Vec::from_iter(self.voters())).len().saturating_sub(self.majority())
     }
 
+    /// Returns true if a member's data may exist only as long as its process.
+    #[must_use]
+    pub fn has_deleted_log(&self) -> bool {
+        self.members.iter().any(Member::has_deleted_log)
+    }
+
     /// Returns whether the cluster keeps its quorum without a member, and the reason. Only proven members count.
     ///
     /// # Errors
@@ -121,7 +127,7 @@ impl Cluster {
             };
             format!("{} is not ready: {reason}.", other.name())
         }));
-        if self.members.iter().any(Member::has_deleted_log) {
+        if self.has_deleted_log() {
             reasons.insert(
                 0,
                 "A log was deleted: save a snapshot before you stop any member.".to_owned(),

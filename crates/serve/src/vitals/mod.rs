@@ -34,6 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
     pub flags: String,
+    setting_hashes: Vec<String>,
     pub certificates: Certificates,
     /// URLs that other machines can use without a certificate.
     open_client_urls: Vec<String>,
@@ -43,7 +44,8 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    pub(crate) fn new(settings: &ServerSettings, ports: &Ports) -> Self {
+    pub(crate) fn new(settings: &ServerSettings, options: &server::Options, ports: &Ports) -> Self {
+        let file = options.config_file.as_ref().filter(|_| options.cluster_key.is_some());
         let (client, peer) = (&ports.client_tls, &ports.peer_tls);
         let authorities = client.trusted_ca_file.as_ref().zip(peer.trusted_ca_file.as_ref());
         let is_remote = |url: &&Url| matches!(&url.address.endpoint, Endpoint::Tcp(address) if !address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback()));
@@ -58,6 +60,9 @@ impl Setup {
             if settings.console.allows_without_auth { &settings.console.urls[..] } else { &[] };
         Self {
             flags: String::new(),
+            setting_hashes: file
+                .map(|file| doctor::folder::hashes_of_member(file.as_ref()))
+                .unwrap_or_default(),
             certificates: Certificates {
                 paths: [client, peer]
                     .iter()
@@ -223,8 +228,6 @@ impl Vitals {
         let (growth_bytes_per_second, growth_seconds) = series.growth(end);
         let open_client_urls =
             self.setup.open_client_urls.iter().filter(|_| !server.is_auth_enabled());
-        let (key_generations, key_error) =
-            server.options().member_key.as_ref().map(|(key, _)| key.status()).unwrap_or_default();
         let (options, has_root_password) = (server.options(), config.root_password_file.is_some());
         FactsResponse {
             is_prepared: options.config_file.is_some()
@@ -241,8 +244,6 @@ impl Vitals {
                 .as_ref()
                 .and_then(|(key, _)| key.newest_generation())
                 .unwrap_or_default(),
-            key_generations,
-            key_error: key_error.unwrap_or_default(),
             first_expiring_client: self.setup.certificates.first_expiring_client(),
             shares_authority: self.setup.shares_authority,
             handover: server
@@ -326,7 +327,13 @@ impl Vitals {
     pub(crate) fn backup_facts(&self) -> FactsResponse {
         let (config, backup) =
             (self.server.config(), self.server.backup_status().unwrap_or_default());
+        let key = self.server.options().member_key.as_ref();
+        let (key_generations, key_error) = key.map(|(key, _)| key.status()).unwrap_or_default();
         FactsResponse {
+            key_generations,
+            key_error: key_error.unwrap_or_default(),
+            setting_hashes: self.setup.setting_hashes.clone(),
+            backup_rival: backup.rival.unwrap_or_default(),
             shared_settings: shared_settings(config),
             is_serving: self.server.has_leader(),
             has_continuous_backup: config.backup.is_some(),

@@ -143,6 +143,10 @@ pub(crate) fn backup_writer(
         fs: Arc::clone(&shared.dirs.history_fs),
         log_dir: shared.dirs.wal.clone(),
         cluster_id: shared.cluster_id,
+        owner: match shared.options().cluster_key {
+            Some(_) => backup::owner(&shared.config.initial_cluster_token),
+            None => String::new(),
+        },
         name: shared.config.name.clone(),
         min_lease_ttl: shared.config.min_lease_ttl(),
         waits_for_restore: shared.options().waits_for_restore,

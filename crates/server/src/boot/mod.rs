@@ -14,6 +14,7 @@ pub(crate) mod network;
 pub(crate) mod opening;
 pub mod preflight;
 mod recover;
+mod replaced;
 mod restored;
 mod table;
 pub(crate) mod without_log;

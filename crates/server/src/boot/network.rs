@@ -81,8 +81,14 @@ pub(crate) async fn open(
             "a read has failed: repeating it for up to a minute"
         );
     });
-    let config = config.clone();
-    let opening = spawn_blocking(move || Opening::new(config, dirs, repairs, random, retries));
+    let opening = spawn_blocking({
+        let config = config.clone();
+        let options = options.clone();
+        move || {
+            super::replaced::check(&*dirs.history_fs, &config.data_dir, &options)?;
+            Opening::new(config, dirs, repairs, random, retries)
+        }
+    });
     // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
     let mut opening = opening.await.map_err(Fatal::ended("start"))??;
     opening.set_options(options, backup);

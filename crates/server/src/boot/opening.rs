@@ -9,7 +9,7 @@ use super::bootstrap::Files;
 use super::disk::Disk;
 use super::founding::Founding;
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
-use super::{etcd_directory, history_record, without_log};
+use super::{etcd_directory, history_record, replaced, without_log};
 use crate::booted::Booted;
 use crate::damage::finding::Wait;
 use crate::data_dir::{Dirs, history_file};
@@ -417,6 +417,9 @@ impl Opening {
         if facts.plan == Plan::Admitted {
             // Otherwise, only the new log would have the new id.
             history_file::write(dirs, &record)?;
+        }
+        if self.options.initial_snapshot.is_some() {
+            replaced::mark_others(&*dirs.history_fs, &config.data_dir);
         }
         repairs.opened(intent.is_forced());
         journal::save(dirs, repairs)?;

@@ -3,9 +3,9 @@
 //!
 //! Invariant: the configuration of any one host has everything from which those of all hosts follow.
 
-use super::host::{CLUSTER_FILE, Host, KEY_FILE, PASSWORD_FILE};
-use super::settings::{Entry, Settings};
+use super::host::{Host, PASSWORD_FILE};
 use cli::Exit;
+use doctor::folder::{CLUSTER_FILE, Entry, KEY_FILE, Settings};
 use go::quote_json as quoted;
 use std::path::Path;
 

@@ -1,18 +1,20 @@
 //! [`Folder`]: the files of a cluster that are not derived from others. Missing ones are taken from a host's folder.
 
 use super::cluster_file::ClusterFile;
-use super::host::{ADMIN, CLUSTER_FILE, CONFIG_FILE, Host, KEY_FILE, PASSWORD_FILE};
-use super::settings::{Entry, Settings, read_text};
+use super::host::{Host, PASSWORD_FILE};
 use crate::cluster_key::failed;
 use crate::names::check_host;
 use cli::{Call, Exit, path};
+use doctor::folder::{
+    ADMIN, CLUSTER_FILE, CONFIG_FILE, Entry, Journal, KEY_FILE, PUBLIC_KEY_SETTING, Settings,
+    client_url, hashes,
+};
 use net::ClusterKey;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub(super) const TOKEN_FILE: &str = "token";
-pub(super) const PUBLIC_KEY_SETTING: &str = "backup-public-key-file";
 
 pub(super) struct Folder {
     pub path: PathBuf,
@@ -24,6 +26,8 @@ pub(super) struct Folder {
     /// Whether `file` was derived from the hosts' folders, and so has their edits.
     pub is_derived: bool,
     pub key: ClusterKey,
+    /// It includes the files that the hosts' folders have now.
+    pub journal: Journal,
     pub password: String,
     /// The file with the backup's public keys, and its name on the hosts.
     pub public_key: Option<(PathBuf, String)>,
@@ -34,8 +38,28 @@ fn random_text() -> Result<String, Exit> {
     Ok(format!("{:016x}{:016x}", random()?, random()?))
 }
 
-fn read_settings(path: &Path) -> Result<Option<Settings>, Exit> {
-    read_text(path)?.map(|text| Settings::parse(&text, path)).transpose()
+pub(super) fn read_text(path: &Path) -> Result<Option<String>, Exit> {
+    doctor::folder::read_text(path).map_err(Exit::error)
+}
+
+/// Earlier releases keep no journal, and a rebuilt folder has lost it.
+fn read_journal(path: &Path, host_folders: &[PathBuf]) -> Result<Journal, Exit> {
+    let mut journal = Journal::read(path).map_err(Exit::error)?;
+    for dir in host_folders {
+        if let Ok(Some(config)) = read_settings(&dir.join(CONFIG_FILE)) {
+            let settings = hashes(&config, |file| read_text(&dir.join(file.file_name()?)).ok()?);
+            journal.add_host(&client_url(&config), &settings);
+            config.text("backup-to").inspect(|target| journal.add(Journal::BACKUP, target));
+        }
+        for id in ClusterKey::read(&dir.join(KEY_FILE)).iter().flat_map(ClusterKey::generations) {
+            journal.add(Journal::GENERATION, &id);
+        }
+    }
+    Ok(journal)
+}
+
+pub(super) fn read_settings(path: &Path) -> Result<Option<Settings>, Exit> {
+    read_text(path)?.map(|text| Settings::parse(&text, path).map_err(Exit::error)).transpose()
 }
 
 impl Folder {
@@ -123,7 +147,8 @@ impl Folder {
                 std::iter::once(&admin).chain(&host_folders).map(|folder| folder.join(name));
             Some((copies.find(|copy| copy.exists())?, name.to_owned()))
         });
-        Ok(Self { path, admin, host_folders, file, is_derived, key, password, public_key })
+        let journal = read_journal(&path, &host_folders)?;
+        Ok(Self { path, admin, journal, host_folders, file, is_derived, key, password, public_key })
     }
 
     /// Puts the members and the flags of the command line into the cluster's file.

@@ -1,14 +1,10 @@
-//! A member and its address, and the names of the files.
+//! A member and its address.
 
 use crate::names::{check_host, is_word};
 use cli::Exit;
+use doctor::folder::{ADMIN, CLUSTER_FILE};
 use std::net::SocketAddr;
 
-/// The folder with the files of the administrator, and with the originals of the secrets.
-pub(super) const ADMIN: &str = "admin";
-pub(super) const CLUSTER_FILE: &str = "cluster.yml";
-pub(super) const CONFIG_FILE: &str = "quorate.yml";
-pub(super) const KEY_FILE: &str = "cluster.pem";
 pub(super) const PASSWORD_FILE: &str = "root-password";
 
 #[derive(Clone)]

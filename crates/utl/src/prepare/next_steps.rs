@@ -1,9 +1,10 @@
 //! Prints which hosts have changed, and the commands that bring the changes to them.
 
 use super::folder::Folder;
-use super::host::{ADMIN, CLUSTER_FILE, CONFIG_FILE, Host, KEY_FILE, PASSWORD_FILE};
+use super::host::{Host, PASSWORD_FILE};
 use super::plan::{Action, HostChange, Plan, UNREPORTED};
 use cli::{Call, Exit};
+use doctor::folder::{ADMIN, CLUSTER_FILE, CONFIG_FILE, KEY_FILE};
 use go::shell_word;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,6 +13,7 @@ fn word(path: &Path) -> String {
     shell_word(&path.to_string_lossy())
 }
 
+/// Returns one chain, so that a refusal stops the copy and the restart.
 fn commands(folder: &Folder, Host { name, address }: &Host, action: Action) -> String {
     let dir = folder.path.join(name);
     let optional =
@@ -22,17 +24,18 @@ fn commands(folder: &Folder, Host { name, address }: &Host, action: Action) -> S
             .map(|file| format!(" {}", shell_word(&file))),
     );
     let copy = format!(
-        "  tar -c -C {} --owner=quorate:0 --group=quorate:0 {CONFIG_FILE} {KEY_FILE} {PASSWORD_FILE}{optional} | ssh {address} sudo tar -x -C {}\n",
+        "tar -c -C {} --owner=quorate:0 --group=quorate:0 {CONFIG_FILE} {KEY_FILE} {PASSWORD_FILE}{optional} | ssh {address} sudo tar -x -C {}",
         word(&dir),
         shell_word(&shell_word(&folder.file.dir("config-dir")))
     );
+    let compare = format!("  quoratectl compare {} {name}={address}", word(&folder.path));
+    let restart = format!("ssh {address} sudo systemctl restart");
     match action {
-        Action::None | Action::Copy => copy,
-        Action::Restart => format!(
-            "{copy}  quoratectl doctor --before-stop {name} && ssh {address} sudo systemctl restart quorate\n"
-        ),
-        Action::Start => {
-            format!("{copy}  ssh {address} sudo systemctl restart --no-block quorate\n")
+        Action::None | Action::Copy => format!("{compare} && {copy}\n"),
+        Action::Restart => format!("{compare} --restart && {copy} && {restart} quorate\n"),
+        Action::Start => format!("{compare} --restart && {copy} && {restart} --no-block quorate\n"),
+        Action::EndWait => {
+            format!("{compare} --only-waiting && {copy} && {restart} --no-block quorate\n")
         }
     }
 }
@@ -55,7 +58,7 @@ pub(super) fn print(
         .iter()
         .filter(|dir| plan.hosts.iter().all(|change| !dir.ends_with(&change.host.name)))
     {
-        warnings.insert(format!("{} belongs to no listed member. Remove that one if `quoratectl member list` has it, and delete the folder", dir.display()));
+        warnings.insert(format!("{} belongs to no listed member. If that is a mistake, name all members. Otherwise, remove that one if `quoratectl member list` has it, and delete the folder", dir.display()));
     }
     warnings.iter().for_each(|warning| call.io.print_error(&format!("Warning: {warning}")));
 
@@ -81,12 +84,15 @@ pub(super) fn print(
             "No host has changed.\n"
         })?;
         section(
-            "For a host that lacks its files, these are its copy and its start. Restart a running member only after\n`quoratectl doctor --before-stop <name>` agrees:",
+            "For a host that lacks its files or a restart, run its line:",
             plan.hosts.iter().map(|change| commands(folder, &change.host, Action::Start)).collect(),
         );
     } else {
         let describe = |HostChange { host, action, changed }: &HostChange| match action {
             Action::None => format!("{} is unchanged.\n", host.name),
+            Action::Start if changed.iter().any(|key| key == "initial-cluster-token") => {
+                format!("{} changes to other data.\n", host.name)
+            }
             Action::Start => format!("{} is new.\n", host.name),
             _ if changed.is_empty() => format!("{} has changed in its comments.\n", host.name),
             _ => format!("{} has changed in {}.\n", host.name, changed.join(", ")),
@@ -96,9 +102,24 @@ pub(super) fn print(
             "With Quorate's package on each host, copy its files and start it:",
             with(Action::Start),
         );
-        section("Copy these files. The members need no restart:", with(Action::Copy));
         section(
-            "Copy these files, and restart one member after the other. Repeat a restart that the doctor has refused:",
+            "Copy these files. The members of a running cluster need no restart:",
+            with(Action::Copy),
+        );
+        let has_new_list = |change: &&HostChange| {
+            change.action == Action::Copy
+                && change.changed.iter().any(|key| key == "initial-cluster")
+        };
+        section(
+            "If the cluster has not started yet, its members still wait for the earlier list. Restart them:",
+            plan.hosts
+                .iter()
+                .filter(has_new_list)
+                .map(|change| commands(folder, &change.host, Action::EndWait))
+                .collect(),
+        );
+        section(
+            "Copy these files, and restart one member after the other. Repeat a line that has waited for the others in vain:",
             with(Action::Restart),
         );
     }

@@ -4,12 +4,15 @@
 //! - Nothing is written before all hosts are checked.
 //! - Each file is replaced in one step, and in an order that lets a repeated command complete an interrupted one.
 
-use super::folder::{Folder, PUBLIC_KEY_SETTING, TOKEN_FILE};
-use super::host::{CLUSTER_FILE, CONFIG_FILE, Host, KEY_FILE, PASSWORD_FILE};
-use super::settings::{Settings, read_text};
+use super::folder::{Folder, TOKEN_FILE, read_text};
+use super::host::{Host, PASSWORD_FILE};
 use crate::cluster_key::{client_files, end_of_validity};
 use crate::new_files;
 use cli::{Call, Exit};
+use doctor::folder::{
+    CLUSTER_FILE, CONFIG_FILE, Journal, KEY_FILE, KEYS_WITHOUT_RESTART, PUBLIC_KEY_SETTING,
+    Settings, VARIABLE, client_url, hashes,
+};
 use go::shell_word;
 use net::PortKind;
 use std::path::{Path, PathBuf};
@@ -19,9 +22,6 @@ const CHECKSUM: &str = "# Checksum: ";
 
 /// This file exists from the first write until the next steps are printed.
 pub(super) const UNREPORTED: &str = "unreported";
-
-/// These settings apply only to a member without data.
-const KEYS_WITHOUT_RESTART: [&str; 3] = ["initial-cluster", "wait-for-restore", "stay-removed"];
 
 /// The treatment of an edited configuration, and of an unknown key.
 #[derive(Clone, Copy, PartialEq)]
@@ -37,6 +37,8 @@ pub(super) enum Action {
     Copy,
     Restart,
     Start,
+    /// A restart of a member that has not found its cluster.
+    EndWait,
 }
 
 pub(super) struct HostChange {
@@ -94,6 +96,7 @@ impl Plan {
             plan.files.extend(root.into_iter().rev());
         }
         plan.add_variables(&hosts, admin)?;
+        plan.add_journal(folder, &hosts);
         for host in &hosts {
             let config = file.configuration(host, &hosts);
             plan.check(folder, config.clone()).map_err(|error| {
@@ -123,9 +126,27 @@ impl Plan {
         {
             return Err(Exit::error(format!(
                 "{} has another recovery or token than {CLUSTER_FILE}, so its host would start with other data. If {CLUSTER_FILE} \
- is outdated, delete it. If the hosts have never used that recovery, or this folder is outdated, delete this folder",
+ is outdated, delete it. If this host's folder is outdated, delete that. `recover --cancel` cancels a recovery",
                 dir(change).display()
             )));
+        }
+        let journal = &folder.journal;
+        let used = Vec::from_iter(
+            journal.values(Journal::COPIED).filter(|name| !journal.has(Journal::CANCELED, name)),
+        );
+        if !used.is_empty() && folder.file.snapshot_name().is_none() {
+            return Err(Exit::error(format!(
+                "the hosts have received {}, but {CLUSTER_FILE} has no recovery, so they would return to older data. Add the line \
+                 `recovery: <name>` with the name in a host's data-dir. `recover --cancel` cancels a recovery",
+                used.join(" and ")
+            )));
+        }
+        if !folder.host_folders.is_empty() && self.hosts.iter().all(|change| !dir(change).exists())
+        {
+            self.warnings.push(
+                "these members replace all earlier ones. To add members, name the present ones too"
+                    .to_owned(),
+            );
         }
         if let Some(snapshot) = folder
             .file
@@ -134,7 +155,7 @@ impl Plan {
         {
             self.warnings.push(format!(
 "these files belong to a recovery, and a host that gets them leaves its earlier data. If the recovery is complete, \
- delete the files {snapshot}. To cancel it, remove its line from {CLUSTER_FILE}"));
+ delete the files {snapshot}. To cancel it, run `quorateutl recover <folder> --cancel`"));
         }
         Ok(())
     }
@@ -202,7 +223,7 @@ impl Plan {
         let mut content = with_checksum(&config.to_string());
         let mut action = Action::Start;
         if let Some(old_text) = read_text(&path)? {
-            let old = Settings::parse(&old_text, &path)?;
+            let old = Settings::parse(&old_text, &path).map_err(Exit::error)?;
             let mut keys = old.differing_keys(config);
             let is_edited = !folder.is_derived
                 && old_text
@@ -250,16 +271,39 @@ impl Plan {
         Ok(())
     }
 
+    fn add_journal(&mut self, folder: &Folder, hosts: &[Host]) {
+        let mut journal = folder.journal.clone();
+        for config in hosts.iter().map(|host| folder.file.configuration(host, hosts)) {
+            let settings = hashes(&config, |_| read_text(&folder.public_key.as_ref()?.0).ok()?);
+            journal.add_host(&client_url(&config), &settings);
+        }
+        folder.key.generations().iter().for_each(|id| journal.add(Journal::GENERATION, id));
+        folder
+            .file
+            .settings
+            .text("backup-to")
+            .inspect(|target| journal.add(Journal::BACKUP, target));
+        journal.set_prepared_from(&folder.file.settings);
+        self.files.push((journal.path.clone(), journal.text()));
+    }
+
     /// Keeps the other lines of the file `env`.
     fn add_variables(&mut self, hosts: &[Host], admin: &Path) -> Result<(), Exit> {
         let path = admin.join("env");
         let mut lines =
             Vec::from_iter(read_text(&path)?.unwrap_or_default().lines().map(str::to_owned));
         let endpoints = Vec::from_iter(hosts.iter().map(|host| host.url(2379))).join(",");
-        let files = [("CACERT", "ca.crt"), ("CERT", "root.crt"), ("KEY", "root.key")]
-            .map(|(name, file)| (name, admin.join(file).display().to_string()));
-        for (name, value) in [("ENDPOINTS", endpoints)].into_iter().chain(files) {
-            let start = format!("export ETCDCTL_{name}=");
+        let files = [
+            ("ETCDCTL_CACERT", "ca.crt"),
+            ("ETCDCTL_CERT", "root.crt"),
+            ("ETCDCTL_KEY", "root.key"),
+        ]
+        .map(|(name, file)| (name, admin.join(file).display().to_string()));
+        let folder = admin.parent().unwrap_or(admin).display().to_string();
+        for (name, value) in
+            [("ETCDCTL_ENDPOINTS", endpoints)].into_iter().chain(files).chain([(VARIABLE, folder)])
+        {
+            let start = format!("export {name}=");
             let new = start.clone() + &shell_word(&value);
             match lines.iter_mut().find(|line| line.starts_with(&start)) {
                 Some(line) if *line == new => {}

@@ -1,20 +1,20 @@
 //! `recover`: adds a state of the backup to the hosts' files, as the data of a new cluster.
 
-use super::folder::{Folder, PUBLIC_KEY_SETTING};
-use super::next_steps;
+use super::folder::Folder;
+use super::host::Host;
 use super::plan::{OnSuspect, Plan};
+use super::{cancel, next_steps};
 use crate::restore::progress_logger;
+use backup::Replayed;
 use cli::{Call, Exit};
 use ctl::backups::{
-    PRIVATE_KEY_FILE, Selection, TEMPORARY_STORE, describe_state, terminal_progress,
+    PRIVATE_KEY_FILE, Selection, TEMPORARY_STORE, describe_state, reject_flags, terminal_progress,
 };
+use doctor::folder::{Journal, PUBLIC_KEY_SETTING, State, client_url, observe_all};
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
-use std::time::Duration;
-
-/// The time within which a running member responds.
-const RESPONSE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
     let mut folder = Folder::read(call)?;
@@ -24,12 +24,16 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
             folder.path.display()
         )));
     }
-    let (old_target, mut hosts) = (folder.file.settings.text("backup-to"), folder.file.hosts()?);
+    if call.switch("cancel") {
+        return cancel::cancel(call, folder).await;
+    }
+    reject_flags(call, &["discard"], "requires --cancel")?;
+    let before = folder.file.clone();
     folder.apply_arguments(call)?;
     let location = call
         .optional_text("from")?
         .map(str::to_owned)
-        .or(old_target)
+        .or(before.settings.text("backup-to"))
         .or(folder.file.settings.text("backup-to"));
     let location = location.ok_or_else(|| {
         Exit::bad_args("the cluster has no backup-to: name the backup with --from")
@@ -44,22 +48,28 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
     }
     // The restore takes long, so the mistakes in the folder come first.
     Plan::new(call, &folder, OnSuspect::Fail)?;
-    hosts.extend(folder.file.hosts()?);
-    check_is_down(hosts.iter().map(|host| host.url(2379)), &folder.admin).await?;
+    let is_dry_run = call.switch("dry-run");
+    if !is_dry_run {
+        check_is_down(call, observe(call, &folder, &before.hosts()?).await?)?;
+    }
 
-    let (replayed, temporary) = selection.replay_temporarily(terminal_progress()).await?;
-    let description = format!(
-        "The backup has {}: {} keys. The new cluster starts with this state, at a revision that is a billion higher.\n\n",
-        describe_state(&replayed),
-        replayed.key_count()
-    );
+    let (replayed, temporary) = selection.clone().replay_temporarily(terminal_progress()).await?;
+    let is_own = is_own(&folder, &replayed) || is_new_folder(&folder, &location, &selection)?;
+    let description = describe(&replayed);
+    let foreign = "This is another cluster than the folder's: check --from and --timeline. To give its data and its users to these hosts, add --other-cluster";
+    if is_dry_run {
+        let note = if is_own { String::new() } else { format!("{foreign}.\n") };
+        return call.io.print(format!("{description}{note}Nothing was changed.\n"));
+    } else if !is_own && !call.switch("other-cluster") {
+        call.io.print(description)?;
+        return Err(Exit::error(foreign));
+    }
     // The same state gets the same name, so a repeated command changes no host.
     let point =
         format!("{}-{}-{}", replayed.timeline, replayed.position.index, replayed.highest_revision);
-    folder
-        .file
-        .settings
-        .set("recovery", &format!("recovery-{:08x}", crc32c::crc32c(point.as_bytes())));
+    let canceled = String::from_iter(folder.journal.values(Journal::CANCELED));
+    let name = format!("recovery-{:08x}", crc32c::crc32c((point + &canceled).as_bytes()));
+    folder.file.settings.set("recovery", &name);
     let plan = Plan::new(call, &folder, OnSuspect::Fail)?;
 
     let unfinished = folder.admin.join("recovery.tmp");
@@ -81,30 +91,82 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
             .map_err(|error| Exit::error(go::path_error_text("write", &path, &error)))?;
     }
     fs::remove_file(&unfinished).map_err(|error| Exit::from_error(&error))?;
+    cancel::remember(&folder, &name, &before)?;
     plan.write()?;
-    call.io.print(description)?;
+    call.io.print(format!("{description}The new cluster starts with this state, at a revision that is a billion higher.\n\n"))?;
     next_steps::print(call, &folder, &plan, false)?;
-    call.io.print("The files recovery-*.db have the data without encryption. Delete them here and on the hosts after `quoratectl rehearse` succeeds.\n")
+    call.io.print("The files recovery-*.db have the data without encryption. Delete them here and on the hosts after `quoratectl rehearse` succeeds.\nKeep the old hosts off. `quorateutl recover <folder> --cancel` cancels this recovery.\n")
+}
+
+fn describe(replayed: &Replayed) -> String {
+    let members = replayed
+        .store
+        .machine
+        .cluster()
+        .members()
+        .map(|member| format!("{}={}", member.name, member.peer_urls.join(",")));
+    format!(
+        "The backup has {}: {} keys. Its store has {}.\nAt its last base, the members were {}.\n",
+        describe_state(replayed),
+        replayed.key_count(),
+        cli::size(replayed.store.reader.usage().in_use_bytes().cast_signed()),
+        Vec::from_iter(BTreeSet::from_iter(members)).join(" ").escape_debug()
+    )
+}
+
+fn is_own(folder: &Folder, replayed: &Replayed) -> bool {
+    if !replayed.owner.is_empty() {
+        return replayed.owner.starts_with(&backup::owner(&folder.file.token));
+    }
+    // Compat: earlier releases record no owner.
+    let mut urls =
+        replayed.store.machine.cluster().members().flat_map(|member| &member.client_urls);
+    urls.any(|url| folder.journal.has(Journal::HOST, url))
+}
+
+/// Returns true if the folder was prepared for this target, and its hosts have never written to it. Then it replaces a lost one.
+fn is_new_folder(folder: &Folder, location: &str, selection: &Selection) -> Result<bool, Exit> {
+    let own = backup::owner(&folder.file.token);
+    Ok(folder.journal.values(Journal::BACKUP).eq([location])
+        && selection.owners()?.iter().all(|owner| !owner.starts_with(&own)))
+}
+
+/// Returns the states of the folder's hosts, and of `others`.
+pub(super) async fn observe(
+    call: &Call,
+    folder: &Folder,
+    others: &[Host],
+) -> Result<Vec<(String, State)>, Exit> {
+    let hosts = [&folder.file.hosts()?, others].concat();
+    let urls = BTreeSet::from_iter(
+        hosts.iter().map(|host| client_url(&folder.file.configuration(host, &hosts))),
+    );
+    let file = |name| folder.admin.join(name);
+    let tls = client::Tls::default()
+        .ca_file(file("ca.crt"))
+        .certificate(file("root.crt"), file("root.key"));
+    let direct = client::Config::new(&urls).tls(tls);
+    Ok(observe_all(urls.into_iter().collect(), &[call.with_proxy(direct.clone()), direct]).await)
 }
 
 /// A running member can have writes that the backup lacks.
-async fn check_is_down(endpoints: impl Iterator<Item = String>, admin: &Path) -> Result<(), Exit> {
-    let tls = client::Tls::default()
-        .ca_file(admin.join("ca.crt"))
-        .certificate(admin.join("root.crt"), admin.join("root.key"));
-    let Ok(status) =
-        client::Config::new(endpoints).tls(tls).timeout(RESPONSE_TIME).connect()?.status().await
-    else {
-        return Ok(());
-    };
-    let alternative = match status.leader {
-        0 => "To continue with its data, see \"Most hosts are lost\" in docs/production.md",
-        _ => "To bring back some keys, use `quoratectl undo --from`",
-    };
-    Err(Exit::error(format!(
-        "a member still runs, at revision {}. {alternative}. To replace all data with the backup's, stop all members first",
-        status.header.unwrap_or_default().revision
-    )))
+pub(super) fn check_is_down(call: &Call, states: Vec<(String, State)>) -> Result<(), Exit> {
+    states.into_iter().try_for_each(|(url, state)| match state {
+        State::Running(running) => {
+            let alternative = match running.status.leader {
+                0 => "To continue with its data, see \"Most hosts are lost\" in docs/production.md",
+                _ => "To bring back some keys, use `quoratectl undo --from`",
+            };
+            Err(Exit::error(format!(
+                "a member still runs at {url}, at revision {}. {alternative}. To replace all its data, stop all members first",
+                running.status.header.unwrap_or_default().revision
+            )))
+        }
+        State::Unverified(reason) if !call.switch("force") => Err(Exit::error(format!(
+            "a server still runs at {url}, and cannot be examined ({reason}). Stop all members first. If it is no member, add --force"
+        ))),
+        _ => Ok(()),
+    })
 }
 
 fn link_or_copy(source: &Path, path: &Path) -> std::io::Result<()> {

@@ -55,6 +55,7 @@ fn an_invalid_file_changes_no_host() {
     let folder = Folder::new();
     for (line, expected) in [
         ("quota-backend-byte: 1", "did you mean quota-backend-bytes"),
+        ("cert-file: x", "indented below client-transport-security"),
         ("max-txn-ops: many", "max-txn-ops"),
         ("3/backup-interval: 1h", "from 10ms to 1m"),
         ("backup-to: gs://x", "must be a folder or s3"),
@@ -98,7 +99,10 @@ fn a_folder_without_the_cluster_file_keeps_the_edits_of_its_hosts() {
     let folder = Folder::new();
     folder.run("rm c/cluster.yml; sed -i '1d; /stay-rem/d; /wait-for/d; /^auto-compaction/d; $a max-txn-ops: 9' c/*/*.yml; echo leader-priority: 1 >>c/a/quorate.yml").unwrap();
     let printed = folder.run("prepare a=10.0.0.1 B=db.test d=10.0.0.4").unwrap();
-    assert_eq!(printed.matches("systemctl").count(), 1, "{printed}");
+    let restarts = printed
+        .lines()
+        .filter(|line| line.contains("systemctl") && !line.contains("--only-waiting"));
+    assert_eq!(restarts.count(), 1, "{printed}");
     assert_eq!(
         folder
             .run("grep -E '^(max-txn|leader-|auto-comp)' c/[ad]/*.yml | cut -d : -f 1,2")

@@ -3,6 +3,7 @@
 mod access;
 mod hosts;
 mod sequences;
+mod slips;
 mod worst_day;
 
 use client::{Config, Tls};

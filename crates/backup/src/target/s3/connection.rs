@@ -1,16 +1,17 @@
-//! Wraps the library's HTTP client, to limit the time without progress, and to correct listings.
+//! Wraps the library's HTTP client, to limit the time without progress, to correct listings, and to apply `NO_PROXY` as Go does.
 //!
 //! The library can only limit the time of a whole upload. It also rejects a whole listing for one unusual name.
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
+use net::HttpProxy;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
 use object_store::path::Path;
-use object_store::{ClientOptions, PutPayload};
+use object_store::{ClientConfigKey, ClientOptions, PutPayload};
 use quick_xml::escape::{escape, unescape};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -32,12 +33,29 @@ pub(super) struct Connector;
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let client = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(Connection(client)))
+        let direct = match options.get_config_value(&ClientConfigKey::ProxyUrl) {
+            Some(_) => client.clone(),
+            // The library ignores the variables only if it has a proxy of its own. This one applies to no host.
+            None => ReqwestConnector::default().connect(
+                &options
+                    .clone()
+                    .with_proxy_url("http://127.0.0.1:0")
+                    .with_proxy_excludes("*,0.0.0.0/0,::/0"),
+            )?,
+        };
+        let mut values = ["NO_PROXY", "no_proxy"].into_iter().flat_map(std::env::var);
+        let exceptions = values.find(|value| !value.is_empty()).unwrap_or_default();
+        Ok(HttpClient::new(Connection { client, direct, proxy: HttpProxy::new("", &exceptions) }))
     }
 }
 
 #[derive(Debug)]
-struct Connection(HttpClient);
+struct Connection {
+    client: HttpClient,
+    /// For the hosts that `proxy` excludes.
+    direct: HttpClient,
+    proxy: HttpProxy,
+}
 
 /// A part of an upload. The client drops it once the system has accepted it.
 struct Chunk {
@@ -73,7 +91,14 @@ impl Connection {
             )
             .into();
         }
-        let mut response = std::pin::pin!(self.0.execute(HttpRequest::from_parts(head, body)));
+        let port = head.uri.port_u16().unwrap_or(if head.uri.scheme_str() == Some("https") {
+            443
+        } else {
+            80
+        });
+        let authority = format!("{}:{port}", head.uri.host().unwrap_or_default());
+        let client = if self.proxy.excludes(&authority) { &self.direct } else { &self.client };
+        let mut response = std::pin::pin!(client.execute(HttpRequest::from_parts(head, body)));
         let (mut chunks, mut quiet) = (0, Duration::ZERO);
         while quiet < STALL_MAX + HIDDEN_CHUNK_TIME * chunks.min(HIDDEN_CHUNKS_MAX) {
             if let Ok(result) = timeout(HIDDEN_CHUNK_TIME, &mut response).await {

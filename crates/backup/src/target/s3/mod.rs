@@ -11,9 +11,9 @@ use bytes::Bytes;
 use failure::Failure;
 use futures_util::TryStreamExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
-use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
@@ -78,6 +78,19 @@ impl Bucket {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
 
+    fn entry(&self, object: &ObjectMeta) -> (String, u64) {
+        let name = object.location.as_ref();
+        let name = name.strip_prefix(self.prefix.as_ref()).unwrap_or(name);
+        (name.trim_start_matches('/').to_owned(), object.size)
+    }
+
+    fn page(&self, options: PaginatedListOptions) -> Result<PaginatedListResult> {
+        let prefix = format!("{}/", self.prefix);
+        let prefix = Some(&*prefix).filter(|prefix| *prefix != "/");
+        self.send(self.with_checksums.list_paginated(prefix, options))
+            .map_err(|failure| self.error(failure))
+    }
+
     fn send<T>(
         &self,
         request: impl Future<Output = object_store::Result<T>>,
@@ -101,17 +114,13 @@ impl Bucket {
 
     /// Blames a refused read on the object only if the bucket can be listed.
     fn read_error(&self, name: &str, failure: Failure) -> Error {
-        let can_list = || {
-            let prefix = format!("{}/", self.prefix);
-            let options =
-                PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
-            let prefix = Some(&*prefix).filter(|prefix| *prefix != "/");
-            self.send(self.with_checksums.list_paginated(prefix, options)).is_ok()
-        };
+        let one = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
         match failure.status {
             Some(404) => Error::Missing(name.to_owned()),
             Some(416) => Error::Damaged(name.to_owned(), "it is empty"),
-            Some(400 | 403) if can_list() => Error::Unreadable(name.to_owned(), failure.text),
+            Some(400 | 403) if self.page(one.clone()).is_ok() => {
+                Error::Unreadable(name.to_owned(), failure.text)
+            }
             _ => self.error(failure),
         }
     }
@@ -119,12 +128,20 @@ impl Bucket {
 
 impl Target for Bucket {
     fn list(&self) -> Result<Vec<(String, u64)>> {
-        let objects = self.with_checksums.list(Some(&self.prefix)).map_ok(|object| {
-            let name = object.location.as_ref();
-            let name = name.strip_prefix(self.prefix.as_ref()).unwrap_or(name);
-            (name.trim_start_matches('/').to_owned(), object.size)
-        });
+        let objects =
+            self.with_checksums.list(Some(&self.prefix)).map_ok(|object| self.entry(&object));
         self.send(objects.try_collect()).map_err(|failure| self.error(failure))
+    }
+
+    fn list_after(&self, name: &str) -> Result<(Vec<(String, u64)>, bool)> {
+        let offset = (!name.is_empty()).then(|| self.path(name).into());
+        let page = self.page(PaginatedListOptions { offset, ..PaginatedListOptions::default() })?;
+        let objects = page.result.objects.iter().map(|object| self.entry(object));
+        Ok((objects.collect(), page.page_token.is_some()))
+    }
+
+    fn concurrency(&self) -> usize {
+        16
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {

@@ -8,6 +8,8 @@ pub(super) fn render(page: &mut Page, status: &backup::Status) {
     page.gauge("quorate_backup_lag_seconds", help, status.lag.as_secs_f64());
     let help = "Whether this member writes the continuous backup.";
     page.gauge("quorate_backup_is_writer", help, bool_value(status.is_writing));
+    let help = "Whether this member has found another cluster that writes to the same backup.";
+    page.gauge("quorate_backup_is_shared", help, bool_value(status.rival.is_some()));
     let help = "Number of failed attempts to write or clean up the continuous backup.";
     page.counter("quorate_backup_failures_total", help, status.failures);
 }

@@ -1,9 +1,12 @@
 //! Runs the commands that `prepare` prints. The disk of a host is a folder with its address as the name.
 
 use super::{DOCTOR, QUORATE, Site};
+use quorate_process::TIMEOUT;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
-const SSH: &str = r#"ssh() { mkdir -p $1; (cd $1; shift 2; "$@"); }"#;
+const SSH: &str =
+    r#"ssh() { mkdir -p $1; (cd $1; shift 2; "$@"); }; systemctl() { echo restarting; }"#;
 pub const PREPARE: &str = "quorateutl prepare cluster";
 pub const RECOVER: &str = "quorateutl recover cluster --private-key-file backup.key";
 pub const REHEARSE: &str = "quoratectl rehearse --private-key-file backup.key";
@@ -21,13 +24,18 @@ pub fn list(hosts: &[u8]) -> String {
 impl Hosts {
     /// Starts a cluster with an encrypted backup.
     pub fn first_day(hosts: &[u8]) -> Self {
-        let mut all = Self { site: Site::new(), processes: BTreeMap::new() };
-        all.follow(&format!(
-            "quorate backup keygen backup.key >backup.pub
-             {PREPARE} {} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub",
-            list(hosts)
-        ));
+        let all = Self::start(&list(hosts), |_| true);
         all.wait_until_well(hosts.len());
+        all
+    }
+
+    pub fn start(members: &str, exists: impl Fn(u8) -> bool) -> Self {
+        let mut all = Self { site: Site::new(), processes: BTreeMap::new() };
+        let printed = all.site.run(&format!(
+            "quorate backup keygen backup.key >backup.pub
+             {PREPARE} {members} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub"
+        ));
+        all.install(&printed, exists);
         all
     }
 
@@ -40,6 +48,12 @@ impl Hosts {
             let process = &mut self.site.members[place];
             process.kill().and_then(|()| process.wait()).expect("the process is ours");
         }
+    }
+
+    pub fn stop_all_but(&mut self, kept: &[u8]) {
+        let others =
+            Vec::from_iter(self.processes.keys().copied().filter(|host| !kept.contains(host)));
+        others.into_iter().for_each(|host| self.stop(host));
     }
 
     pub fn lose(&mut self, hosts: &[u8]) {
@@ -68,27 +82,38 @@ impl Hosts {
         self.install(&self.site.run(script), |_| true);
     }
 
+    /// Runs the printed lines, and repeats those that were refused.
     pub fn install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) {
+        let mut refused = self.try_install(printed, is_selected);
+        let started = Instant::now();
+        while !refused.is_empty() {
+            assert!(started.elapsed() < TIMEOUT, "{refused}");
+            refused = self.try_install(&refused, |_| true);
+        }
+    }
+
+    /// Runs each printed line once. Returns those that were refused, with their output.
+    pub fn try_install(&mut self, printed: &str, is_selected: impl Fn(u8) -> bool) -> String {
+        let mut refused = String::new();
         for line in printed.lines() {
-            let Some((before, rest)) = line.split_once(&format!(" ssh {}.", self.site.network))
-            else {
-                continue;
-            };
-            let host = rest
-                .split(' ')
-                .next()
-                .and_then(|host| host.parse().ok())
-                .expect("it is an address");
-            if !is_selected(host) {
-                continue;
-            } else if let Some(check) = before.strip_suffix("&&") {
-                self.site.wait_for(&format!("{check} && echo agreed"), "agreed");
-            }
-            if rest.contains("systemctl restart") {
-                self.restart(host);
-            } else {
-                self.site.run(&format!("set -o pipefail; {SSH}; {line}"));
+            let rest = line.split_once(&format!(" ssh {}.", self.site.network));
+            let host = rest.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+            let Some(host) = host.filter(|host| is_selected(*host)) else { continue };
+            match self.site.attempt(&format!("set -o pipefail; {SSH}; {line}")) {
+                Ok(output) if output.contains("restarting") => self.restart(host),
+                Err(output) if !output.contains("needs no restart") => {
+                    refused += &format!("{line}\n{output}")
+                }
+                _ => {}
             }
         }
+        refused
+    }
+
+    /// Like [`Hosts::follow`], for a command that may be refused. Returns the refusals.
+    pub fn try_follow(&mut self, script: &str) -> String {
+        self.site
+            .attempt(script)
+            .map_or_else(|refusal| refusal, |printed| self.try_install(&printed, |_| true))
     }
 }

@@ -1,14 +1,31 @@
-//! Random sequences of the page's procedures, whose commands are repeated, left out and killed.
+//! Random sequences of the page's procedures, whose commands are repeated, left out and killed, and of slips.
 
 use super::DOCTOR;
 use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, list};
 use parking_lot::Mutex;
 use testkit::Rng;
 
-const PROCEDURES: usize = 4;
+const STEPS: usize = 4;
+
+type Procedure = (&'static str, fn(&mut Operator));
+
+const PROCEDURES: &[Procedure] = &[
+    ("change setting", Operator::change_setting),
+    ("replace key", Operator::replace_key),
+    ("lose one", Operator::lose_one),
+    ("lose two", Operator::lose_two),
+    ("lose all", Operator::lose_all),
+    ("lose folder", Operator::lose_folder),
+    ("use older folder", Operator::use_older_folder),
+    ("use no folder", Operator::use_no_folder),
+    ("name only new members", Operator::name_only_new_members),
+    ("mistype address", Operator::mistype_address),
+    ("let old hosts return", Operator::let_old_hosts_return),
+    ("cancel second recovery", Operator::cancel_second_recovery),
+];
 
 /// A sequence mostly waits.
-const CONCURRENT_SEQUENCES: usize = 5;
+const CONCURRENT_SEQUENCES: usize = 10;
 
 struct Operator {
     hosts: Hosts,
@@ -16,6 +33,7 @@ struct Operator {
     members: Vec<u8>,
     last_host: u8,
     quota: u64,
+    keys: usize,
     /// The folders with certificates of root from keys that were replaced.
     old_certificates: Vec<String>,
 }
@@ -166,14 +184,98 @@ impl Operator {
         self.carelessly(PREPARE);
     }
 
-    fn check(&self, keys: usize) {
-        let site = &self.hosts.site;
+    fn use_older_folder(&mut self) {
+        self.hosts.site.run("rm -rf copy; cp -a cluster copy");
+        self.rng.pick(&[Self::change_setting, Self::replace_key, Self::lose_all])(self);
         self.hosts.wait_until_well(3);
+        let refused = self
+            .hosts
+            .try_follow("echo max-txn-ops: 256 >>copy/cluster.yml; quorateutl prepare copy");
+        if refused.is_empty() {
+            // The copy was not outdated, or has only reached hosts that are no longer in use.
+            self.hosts.site.run("echo max-txn-ops: 256 >>cluster/cluster.yml");
+            self.hosts.stop_all_but(&self.members);
+            self.check_data();
+            self.hosts.follow(PREPARE);
+        }
+    }
+
+    fn use_no_folder(&mut self) {
+        self.hosts.try_follow(&format!(
+            "rm -rf new; quorateutl prepare new {} --config-dir . --data-dir data",
+            list(&self.members)
+        ));
+    }
+
+    /// A backup would make the new hosts wait.
+    fn name_only_new_members(&mut self) {
+        self.hosts.try_follow("rm -rf copy; cp -a cluster copy; sed -i /^backup-/d copy/cluster.yml; quorateutl prepare copy a=$NET.201 b=$NET.202");
+        let read = self
+            .hosts
+            .site
+            .attempt("quoratectl get key1 --endpoints $NET.201:2379 --command-timeout 8s");
+        assert_ne!(read, Ok(String::new()), "a second cluster serves");
+    }
+
+    fn mistype_address(&mut self) {
+        let right = format!("{} ", list(&self.members));
+        let wrong = right.replace(&format!(".{} ", self.any_member()), ".200 ");
+        self.hosts.try_follow(&format!("{PREPARE} {wrong}"));
+        self.hosts.follow(&format!("{PREPARE} {right}"));
+    }
+
+    fn stop_all(&mut self) {
+        self.hosts.site.run(REHEARSE);
+        self.hosts.stop_all_but(&[]);
+    }
+
+    fn let_old_hosts_return(&mut self) {
+        self.stop_all();
+        self.last_host += 3;
+        let old = std::mem::replace(
+            &mut self.members,
+            Vec::from_iter(self.last_host - 2..=self.last_host),
+        );
+        self.hosts.follow(&format!(
+            "echo backup-interval: 100ms >>cluster/cluster.yml; {RECOVER} {}",
+            list(&self.members)
+        ));
+        self.hosts.site.wait_for(REHEARSE, "hash equals");
+        old.iter().for_each(|host| self.hosts.restart(*host));
+        self.hosts.site.wait_for(DOCTOR, "PROBLEM  Another cluster runs");
+        self.hosts.lose(&old);
+        // Otherwise, a later recovery would need `--timeline`.
+        self.hosts.site.run("cd mount/backup; ls | sort -t _ -k 2 -n | head -n -1 | xargs rm -r");
+    }
+
+    fn cancel_second_recovery(&mut self) {
+        self.stop_all();
+        self.hosts.follow(RECOVER);
+        self.hosts.wait_until_well(3);
+        self.put();
+        self.stop_all();
+        self.hosts.site.run(&format!("{RECOVER}; cp cluster/cluster.yml saved"));
+        let by_hand =
+            format!("sed -i /^recovery:/d cluster/cluster.yml; rm -r cluster/m*; {PREPARE}");
+        if self.rng.one_in(2) {
+            self.hosts.follow(&format!("{RECOVER} --cancel"));
+        } else if !self.hosts.try_follow(&by_hand).is_empty() {
+            self.hosts.follow(&format!("cp saved cluster/cluster.yml; {RECOVER} --cancel --discard $(grep '^recovery:' saved | cut -d '\"' -f 2)"));
+        }
+    }
+
+    fn put(&mut self) {
+        self.keys += 1;
+        self.hosts.site.run(&format!("quoratectl put key{} value", self.keys));
+    }
+
+    fn check_data(&self) {
+        let Self { hosts: Hosts { site, .. }, keys, .. } = self;
         for host in &self.members {
             let at_host = format!("ETCDCTL_ENDPOINTS=https://$NET.{host}:2379 quoratectl");
             assert_eq!(
                 site.run(&format!("{at_host} get key --prefix --print-value-only")),
-                "value\n".repeat(keys)
+                "value\n".repeat(*keys)
             );
             assert!(
                 site.run(&format!("{at_host} endpoint status -w json"))
@@ -191,26 +293,31 @@ impl Operator {
 
 fn run(seed: u64) {
     let members = vec![1, 2, 3];
+    let mut rng = Rng::new(seed);
+    let third = rng.pick(&[3, 3, 3, 200]);
+    let mut hosts = Hosts::start(&format!("m1=$NET.1 m2=$NET.2 m3=$NET.{third}"), |host| host <= 3);
+    if third != 3 {
+        println!("seed {seed}: a wrong address on the first day");
+        hosts.wait_for_log(2, ".200");
+        hosts.follow(&format!("{PREPARE} {}", list(&members)));
+    }
+    hosts.wait_until_well(3);
     let mut operator = Operator {
-        hosts: Hosts::first_day(&members),
-        rng: Rng::new(seed),
+        hosts,
+        rng,
+        keys: 0,
         members,
         last_host: 3,
         quota: 2 << 30,
         old_certificates: Vec::new(),
     };
-    let procedures = [
-        Operator::change_setting,
-        Operator::replace_key,
-        Operator::lose_one,
-        Operator::lose_two,
-        Operator::lose_all,
-        Operator::lose_folder,
-    ];
-    for number in 1..=PROCEDURES {
-        operator.hosts.site.run(&format!("quoratectl put key{number} value"));
-        operator.rng.pick(&procedures)(&mut operator);
-        operator.check(number);
+    for _ in 0..STEPS {
+        let (name, procedure) = operator.rng.pick(PROCEDURES);
+        println!("seed {seed}: {name}");
+        operator.put();
+        procedure(&mut operator);
+        operator.hosts.wait_until_well(3);
+        operator.check_data();
     }
 }
 

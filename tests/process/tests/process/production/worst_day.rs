@@ -8,14 +8,21 @@ fn a_recovery_returns_to_a_moment_on_the_same_hosts_and_is_not_used_twice() {
     let mut hosts = Hosts::first_day(&[1, 2, 3]);
     hosts.site.run(&format!("quoratectl put key early; quoratectl put key late; {REHEARSE}"));
     assert!(hosts.site.attempt(RECOVER).unwrap_err().contains("still runs"));
+    let names = hosts.site.run("quoratectl ls --rev 2");
     (1..=3).for_each(|host| hosts.stop(host));
     let printed = hosts.site.run(&format!("{RECOVER} --to-revision 2"));
     (2..=3).for_each(|host| hosts.restart(host));
-    hosts.install(&printed, |host| host == 1);
+    hosts.site.wait_for("quoratectl get key", "late");
+    assert!(
+        hosts.try_install(&printed, |host| host == 1).contains("from before this folder's last")
+    );
+    hosts.install(&printed.replace("--restart", "--force"), |host| host == 1);
     hosts.wait_for_log(1, "still runs the cluster");
+    (2..=3).for_each(|host| hosts.stop(host));
     hosts.install(&printed, |host| host != 1);
     hosts.wait_until_well(3);
     assert_eq!(hosts.site.run("quoratectl get key"), "key\nearly\n");
+    assert_eq!(hosts.site.run("quoratectl ls"), names);
     hosts.site.run(&format!(
         "{REHEARSE}; test -d $NET.1/data/m1/member; ! grep -ri age-secret cluster $NET.*"
     ));
@@ -94,7 +101,7 @@ fn a_removed_host_stays_out_until_the_operator_takes_the_way_back() {
         hosts.wait_for_log(3, "does not join again by itself");
         hosts.restart(3);
         hosts.wait_for_log(3, "move data/m3/member.removed away");
-        hosts.wait_until_well(2);
+        hosts.site.wait_for(DOCTOR, "no known problem, but differs from its folder. 2 of 2");
         hosts.site.run("rm -r $NET.3/data/m3/member.removed");
         hosts.restart(3);
         hosts.wait_until_well(3);

@@ -1,19 +1,18 @@
 //! [`Settings`]: the top-level keys of a YAML file, with their text. Libraries for YAML drop the operator's comments.
 
-use cli::Exit;
 use saphyr::{LoadableYamlNode as _, Yaml};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Settings {
+pub struct Settings {
     pub entries: Vec<Entry>,
     pub last_comment: String,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Entry {
+pub struct Entry {
     /// The comments and empty lines before the key.
     pub comment: String,
     pub key: String,
@@ -21,23 +20,30 @@ pub(super) struct Entry {
     pub value: String,
 }
 
+/// Returns true for a text that can be a key, or the name of a member.
+#[must_use]
+pub fn is_word(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
 /// Returns `None` if the file does not exist.
-pub(super) fn read_text(path: &Path) -> Result<Option<String>, Exit> {
+pub fn read_text(path: &Path) -> Result<Option<String>, String> {
     match std::fs::read(path) {
         Ok(bytes) => match net::decode_text(&bytes) {
             Ok(text) => Ok(Some(text.replace("\r\n", "\n").replace('\r', "\n"))),
-            Err(reason) => Err(Exit::error(format!("{}: {reason}", path.display()))),
+            Err(reason) => Err(format!("{}: {reason}", path.display())),
         },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Exit::error(go::path_error_text("open", path, &error))),
+        Err(error) => Err(go::path_error_text("open", path, &error)),
     }
 }
 
 impl Settings {
     /// `path` is for errors.
-    pub(super) fn parse(text: &str, path: &Path) -> Result<Self, Exit> {
+    pub fn parse(text: &str, path: &Path) -> Result<Self, String> {
         let (mut entries, mut comment) = (Vec::<Entry>::new(), String::new());
-        let is_key = |key: &str| key.split('/').all(crate::names::is_word);
+        let is_key = |key: &str| key.split('/').all(is_word);
         for (number, line) in (1..)
             .zip(text.lines().map(str::trim_end))
             .filter(|(_, line)| !["---", "..."].contains(line))
@@ -65,10 +71,10 @@ impl Settings {
                     });
                 }
                 _ => {
-                    return Err(Exit::error(format!(
+                    return Err(format!(
                         "{}: line {number} must be like `key: value`, with an ordinary space after the colon",
                         path.display()
-                    )));
+                    ));
                 }
             }
         }
@@ -78,17 +84,19 @@ impl Settings {
         .err()
         .filter(|error| !error.info().contains("duplicate"))
         .map_or(Ok(Self { entries, last_comment: comment }), |error| {
-            Err(Exit::error(format!("{}: {error}", path.display())))
+            Err(format!("{}: {error}", path.display()))
         })
     }
 
     /// As for a member, the last of several equal keys counts.
-    pub(super) fn get(&self, key: &str) -> Option<&Entry> {
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&Entry> {
         self.entries.iter().rfind(|entry| entry.key == key)
     }
 
     /// Returns a value without its quotes and its comment, unless it is empty.
-    pub(super) fn text(&self, key: &str) -> Option<String> {
+    #[must_use]
+    pub fn text(&self, key: &str) -> Option<String> {
         let value = &self.get(key)?.value;
         let text =
             match Yaml::load_from_str(value).unwrap_or_default().first().and_then(Yaml::as_str) {
@@ -100,7 +108,7 @@ impl Settings {
     }
 
     /// An existing key keeps its place and its comment.
-    pub(super) fn insert(&mut self, new: Entry) {
+    pub fn insert(&mut self, new: Entry) {
         match self.entries.iter_mut().rfind(|entry| entry.key == new.key) {
             Some(entry) => entry.value = new.value,
             None => self.entries.push(Entry {
@@ -110,7 +118,7 @@ impl Settings {
         }
     }
 
-    pub(super) fn set(&mut self, key: &str, text: &str) {
+    pub fn set(&mut self, key: &str, text: &str) {
         if self.text(key).as_deref() != Some(text) {
             self.insert(Entry {
                 comment: String::new(),
@@ -120,11 +128,12 @@ impl Settings {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &str) {
+    pub fn remove(&mut self, key: &str) {
         self.entries.retain(|entry| entry.key != key);
     }
 
-    pub(super) fn differing_keys(&self, other: &Self) -> Vec<String> {
+    #[must_use]
+    pub fn differing_keys(&self, other: &Self) -> Vec<String> {
         let keys =
             BTreeSet::from_iter(self.entries.iter().chain(&other.entries).map(|entry| &entry.key));
         keys.into_iter().filter(|key| self.text(key) != other.text(key)).cloned().collect()

@@ -1,0 +1,307 @@
+//! [`Comparison`]: the differences between a folder and its hosts.
+
+use super::journal::PUBLIC_KEYS;
+use super::{Folder, Host, Journal, Running, State, TOKEN_SETTING, observe_all};
+use std::collections::BTreeSet;
+
+/// Each recovery continues above this revision.
+const RECOVERED_REVISION: i64 = 1_000_000_000;
+
+const ROLL_OUT: &str =
+    "Run `quorateutl prepare <folder>`, and the line that it prints for this host.";
+const USE_NEWEST: &str = "Use the newest copy of the folder, or rebuild it: see \"The folder is lost\" in docs/production.md.";
+const NAME_ALL: &str =
+    "Run `quorateutl prepare <folder>` with all members and their right addresses.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A change of the folder has not reached the cluster yet.
+    Pending,
+    /// A copy would undo something, or its effect is unknown.
+    Harmful,
+    /// The folder describes other data than the members serve.
+    OtherCluster,
+}
+
+#[derive(Debug, Clone)]
+pub struct Difference {
+    pub kind: Kind,
+    /// The member whose copy it concerns, or `None` for all.
+    pub member: Option<String>,
+    pub text: String,
+    pub evidence: String,
+    pub remedy: &'static str,
+}
+
+impl Difference {
+    #[must_use]
+    pub fn new(
+        kind: Kind,
+        text: impl Into<String>,
+        evidence: impl Into<String>,
+        remedy: &'static str,
+    ) -> Self {
+        Self { kind, member: None, text: text.into(), evidence: evidence.into(), remedy }
+    }
+
+    fn of(self, host: &Host) -> Self {
+        Self { member: Some(host.name.clone()), ..self }
+    }
+
+    /// Returns true if the files of this member must not be copied.
+    #[must_use]
+    pub fn stops(&self, name: &str) -> bool {
+        self.kind != Kind::Pending && self.member.as_ref().is_none_or(|member| member == name)
+    }
+}
+
+pub struct Comparison<'a> {
+    pub(super) folder: &'a Folder,
+    /// By URL.
+    pub(super) states: Vec<(String, State)>,
+}
+
+impl<'a> Comparison<'a> {
+    /// Contacts the listed hosts. If one of them does not run, its member may still be at a former address.
+    pub async fn new(folder: &'a Folder, accesses: &[client::Config]) -> Self {
+        let urls = folder.hosts.iter().map(|host| host.url.clone()).collect();
+        let mut all = Self { folder, states: observe_all(urls, accesses).await };
+        if all.running().count() < folder.hosts.len() {
+            let former = folder.journal.values(Journal::HOST).filter(|url| all.host(url).is_none());
+            let former = observe_all(former.map(str::to_owned).collect(), accesses).await;
+            all.states.extend(former);
+        }
+        all
+    }
+
+    #[must_use]
+    pub fn state(&self, url: &str) -> &State {
+        self.states
+            .iter()
+            .find(|(known, _)| known == url)
+            .map_or(&State::Silent, |(_, state)| state)
+    }
+
+    fn host(&self, url: &str) -> Option<&Host> {
+        self.folder.hosts.iter().find(|host| host.url == url)
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&Host, &Running)> {
+        self.folder.hosts.iter().filter_map(|host| match self.state(&host.url) {
+            State::Running(running) => Some((host, &**running)),
+            _ => None,
+        })
+    }
+
+    #[must_use]
+    pub fn differences(&self) -> Vec<Difference> {
+        let mut all =
+            Vec::from_iter(self.states.iter().filter_map(|(url, state)| self.of_state(url, state)));
+        for (host, running) in self.running() {
+            match self.of_identity(host, running) {
+                Some(difference) => all.push(difference),
+                None => all.extend(
+                    self.of_key(host, running).into_iter().chain(self.of_settings(host, running)),
+                ),
+            }
+        }
+        if all.iter().all(|difference| difference.kind != Kind::OtherCluster) {
+            all.extend(self.of_members());
+        }
+        all.extend((!self.folder.is_prepared).then(|| {
+            let evidence = "cluster.yml has changed";
+            Difference::new(
+                Kind::Pending,
+                "The files for the hosts lack a change.",
+                evidence,
+                "Run `quorateutl prepare <folder>`.",
+            )
+        }));
+        all
+    }
+
+    fn of_state(&self, url: &str, state: &State) -> Option<Difference> {
+        let is_alone = self.running().next().is_none();
+        match (self.host(url), state) {
+            (Some(host), State::Unverified(reason)) => {
+                let text = format!(
+                    "A server runs at the address of {}, but cannot be examined with this folder's key.",
+                    host.name
+                );
+                let remedy = "Check the address, and use the newest copy of the folder. If this host has missed a round of the \
+                              key's replacement, stop it. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.";
+                let difference = Difference::new(Kind::Harmful, text, reason, remedy);
+                Some(if is_alone { difference } else { difference.of(host) })
+            }
+            (Some(host), State::Waiting) => Some(Difference::new(
+                Kind::Pending,
+                format!("{} waits for its cluster, or hangs.", host.name),
+                format!("{url} accepts connections, but does not respond"),
+                "Its log has the reason. A new cluster starts when all members have started with the same list.",
+            )),
+            (None, State::Running(_)) if is_alone => Some(Difference::new(
+                Kind::OtherCluster,
+                "The listed hosts would form a second cluster.",
+                format!("a member runs at {url}, which the folder no longer lists"),
+                "To add members, give `quorateutl prepare` the present ones too. For a recovery, stop and disable the old hosts.",
+            )),
+            _ => None,
+        }
+    }
+
+    fn of_identity(&self, host: &Host, running: &Running) -> Option<Difference> {
+        let Host { name, url, .. } = host;
+        let differs = |key| {
+            running.settings.get(key).is_some_and(|value| Some(value) != host.settings.get(key))
+        };
+        let header = running.status.header.unwrap_or_default();
+        let evidence = format!(
+            "{url} has the cluster {:x} at revision {}",
+            header.cluster_id, header.revision
+        );
+        let is_unrecovered = running.settings.is_empty()
+            && self.folder.recovery.is_some()
+            && header.revision < RECOVERED_REVISION;
+        let is_known = self.folder.journal.has_setting(
+            url,
+            TOKEN_SETTING,
+            running.settings.get(TOKEN_SETTING),
+        );
+        let (text, remedy) = if is_unrecovered || (differs(TOKEN_SETTING) && is_known) {
+            (
+                format!("{name} serves the data from before this folder's last `recover`."),
+                "To replace that data, stop this member first. To keep it, run `quorateutl recover <folder> --cancel`.",
+            )
+        } else if differs(TOKEN_SETTING) {
+            (
+                format!("{name} serves a cluster or a recovery that this folder does not know."),
+                USE_NEWEST,
+            )
+        } else if differs("name") {
+            (format!("Another member runs at the address of {name}."), NAME_ALL)
+        } else if self.running().any(|(_, other)| {
+            other.status.header.unwrap_or_default().cluster_id != header.cluster_id
+                && other.settings.get(TOKEN_SETTING) == running.settings.get(TOKEN_SETTING)
+        }) {
+            (
+                format!("{name} is in another cluster than some listed members."),
+                "Stop the members of the wrong cluster, and move their data away.",
+            )
+        } else {
+            return None;
+        };
+        Some(Difference::new(Kind::OtherCluster, text, evidence, remedy))
+    }
+
+    fn of_key(&self, host: &Host, running: &Running) -> Option<Difference> {
+        let Host { name, generations: wanted, newest_generation, .. } = host;
+        let present = &running.generations;
+        let signing = present.first().filter(|_| present != wanted)?;
+        let is_unknown =
+            |id: &String| !wanted.contains(id) && !self.folder.journal.has(Journal::GENERATION, id);
+        let is_retired = |id: &String| {
+            !present.contains(id) && newest_generation.as_ref().is_some_and(|newest| newest != id)
+        };
+        let evidence = format!(
+            "it has {}, and the folder {}; the first one signs",
+            present.join(" and "),
+            wanted.join(" and ")
+        );
+        Some(if present.iter().any(is_unknown) || wanted.iter().any(is_retired) {
+            Difference::new(
+                Kind::Harmful,
+                format!("{name} has a newer cluster key than this folder."),
+                evidence,
+                USE_NEWEST,
+            )
+        } else if !wanted.contains(signing) || !present.contains(&wanted[0]) {
+            let remedy = "The members would reject each other. Stop this one before the copies, or first give it the file of that round.";
+            Difference::new(
+                Kind::Harmful,
+                format!("{name} has missed a round of the key's replacement."),
+                evidence,
+                remedy,
+            )
+        } else {
+            Difference::new(
+                Kind::Pending,
+                format!("{name} does not have the folder's key yet."),
+                evidence,
+                ROLL_OUT,
+            )
+        })
+    }
+
+    fn of_settings(&self, host: &Host, running: &Running) -> Option<Difference> {
+        let Host { name, url, settings: wanted, .. } = host;
+        let present = Some(&running.settings).filter(|settings| !settings.is_empty())?;
+        let mut keys = BTreeSet::from_iter(wanted.keys().chain(present.keys()).map(String::as_str));
+        // The hosts can get the backup's public keys in another way.
+        keys.retain(|key| {
+            wanted.get(*key) != present.get(*key)
+                && (*key != PUBLIC_KEYS || wanted.contains_key(*key))
+        });
+        let (known, unknown): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| {
+            *key == "force-new-cluster"
+                || self.folder.journal.has_setting(url, key, present.get(*key))
+        });
+        if unknown.is_empty() {
+            let text = format!("{name} does not run with the folder's settings yet.");
+            return (!known.is_empty())
+                .then(|| Difference::new(Kind::Pending, text, known.join(", "), ROLL_OUT));
+        }
+        let text = format!(
+            "{name} runs with settings that this folder has never had, and a copy would undo them."
+        );
+        let remedy = "Use the newest copy of the folder. If they were changed on the host, put them into cluster.yml, and run `quorateutl prepare <folder>`.";
+        Some(Difference::new(Kind::Harmful, text, unknown.join(", "), remedy).of(host))
+    }
+
+    fn of_members(&self) -> Vec<Difference> {
+        let lists = self
+            .running()
+            .map(|(_, running)| running)
+            .filter(|running| !running.members.is_empty());
+        let Some(Running { members, .. }) =
+            lists.max_by_key(|running| running.status.raft_applied_index)
+        else {
+            return Vec::new();
+        };
+        let mut all = Vec::new();
+        for host in &self.folder.hosts {
+            if members.iter().all(|member| !member.client_urls.contains(&host.url)) {
+                let remedy = "Start it with its line from `quorateutl prepare <folder>`, or leave it out of the folder's members.";
+                let evidence = format!("no member has the URL {}", host.url);
+                all.push(Difference::new(
+                    Kind::Pending,
+                    format!("{} is not in the cluster.", host.name),
+                    evidence,
+                    remedy,
+                ));
+            }
+        }
+        for member in members
+            .iter()
+            .filter(|member| member.client_urls.iter().all(|url| self.host(url).is_none()))
+        {
+            let Some(url) = member.client_urls.first() else { continue };
+            let name = &member.name;
+            let evidence = format!("the member {:x} has the URL {url}", member.id);
+            let text = format!("The cluster has a member {name}, which the folder does not list.");
+            all.push(match self.folder.hosts.iter().find(|host| host.name == *name) {
+                Some(host) if matches!(self.state(url), State::Running(_)) => {
+                    Difference::new(Kind::Harmful, format!("{name} runs at another address than the folder has."), evidence, NAME_ALL).of(host)
+                }
+                _ if self.folder.journal.has(Journal::HOST, url) => {
+                    let remedy = "Give `quorateutl prepare <folder>` all members, or remove this one with `quoratectl member remove <id>`.";
+                    Difference::new(Kind::Pending, text, evidence, remedy)
+                }
+                _ => {
+                    let remedy = "Use the newest copy of the folder, or give `quorateutl prepare <folder>` all members.";
+                    Difference::new(Kind::Harmful, text, evidence, remedy)
+                }
+            });
+        }
+        all
+    }
+}

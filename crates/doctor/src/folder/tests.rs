@@ -1,0 +1,90 @@
+use super::*;
+
+fn settings(text: &str) -> Hashes {
+    let text = format!("name: a\ninitial-cluster-token: t\n{text}");
+    hashes(&Settings::parse(&text, "".as_ref()).unwrap(), |_| None)
+}
+
+/// Each letter is a generation, and later letters are newer.
+fn generations(letters: &str) -> Vec<String> {
+    letters.chars().map(String::from).collect()
+}
+
+/// Returns a folder with the host `a` that has written these keys and settings in turn.
+fn folder(history: &[(&str, &str)]) -> Folder {
+    let mut journal = Journal::default();
+    for (key, text) in history {
+        journal.add_host("a", &settings(text));
+        generations(key).iter().for_each(|id| journal.add(Journal::GENERATION, id));
+    }
+    let (key, text) = history[history.len() - 1];
+    let host = Host {
+        name: "a".into(),
+        address: "a".into(),
+        url: "a".into(),
+        settings: settings(text),
+        generations: generations(key),
+        newest_generation: generations(key).into_iter().max(),
+    };
+    Folder { hosts: vec![host], recovery: None, journal, is_prepared: true }
+}
+
+fn running(key: &str, text: &str) -> State {
+    State::Running(Box::new(Running {
+        status: <_>::default(),
+        access: client::Config::new(["a"]),
+        members: Vec::new(),
+        settings: settings(text),
+        generations: generations(key),
+    }))
+}
+
+fn kind(folder: &Folder, url: &str, state: State) -> Option<Kind> {
+    Comparison { folder, states: vec![(url.into(), state)] }
+        .differences()
+        .first()
+        .map(|found| found.kind)
+}
+
+#[test]
+fn a_key_advances_one_round_at_a_time_and_never_returns() {
+    let rounds = ["a", "ab", "ba", "b"].map(|key| (key, ""));
+    // A row is the round of the folder, and a column that of the member. `switch --back` makes two rounds equivalent.
+    for (round, expected) in ["=!!!", ".=.!", "!.=!", "!!.="].into_iter().enumerate() {
+        let folder = folder(&rounds[..=round]);
+        let found = rounds.map(|(key, _)| match kind(&folder, "a", running(key, "")) {
+            None => '=',
+            Some(Kind::Pending) => '.',
+            Some(_) => '!',
+        });
+        assert_eq!(String::from_iter(found), expected, "round {round}");
+    }
+    let abandoned = folder(&[("ab", ""), ("a", "")]);
+    assert_eq!(kind(&abandoned, "a", running("ab", "")), Some(Kind::Pending));
+}
+
+#[test]
+fn only_settings_that_the_folder_has_had_may_be_replaced() {
+    let folder = folder(&[("a", "x: 1"), ("a", "x: 2\ny: 1")]);
+    for (text, expected) in [
+        ("y: \"1\"\r\nX: 2 # comment\ninitial-cluster: other", None),
+        ("x: 1", Some(Kind::Pending)),
+        ("x: 3", Some(Kind::Harmful)),
+        ("y: 1", Some(Kind::Harmful)),
+        ("x: 2\ny: 1\nz: 1", Some(Kind::Harmful)),
+        ("initial-cluster-token: t/recovery", Some(Kind::OtherCluster)),
+        ("name: b", Some(Kind::OtherCluster)),
+    ] {
+        assert_eq!(kind(&folder, "a", running("a", text)), expected, "{text}");
+    }
+}
+
+#[test]
+fn only_a_response_stops_a_copy() {
+    let folder = folder(&[("a", "")]);
+    assert_eq!(kind(&folder, "a", State::Silent), None);
+    assert_eq!(kind(&folder, "a", State::Waiting), Some(Kind::Pending));
+    assert_eq!(kind(&folder, "a", State::Unverified(String::new())), Some(Kind::Harmful));
+    assert_eq!(kind(&folder, "former", State::Unverified(String::new())), None);
+    assert_eq!(kind(&folder, "former", running("a", "")), Some(Kind::OtherCluster));
+}
