@@ -83,7 +83,7 @@ pub use error::{Error, Result};
 pub use explore::Search;
 pub use keep_alive::KeepAlive;
 pub use kubernetes::{ChangeResult, Kubernetes, Page};
-pub use kv::{Compare, Delete, Get, KeyProperty, Kv, Put, Txn, Watch, prefix_end};
+pub use kv::{Compare, Delete, Get, IntoBytes, KeyProperty, Kv, Put, Txn, Watch, prefix_end};
 pub use leasing::Leasing;
 pub use maintenance::{RangeStream, Snapshot};
 pub use mirror::Mirror;

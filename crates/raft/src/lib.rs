@@ -1,6 +1,33 @@
 //! The raft consensus algorithm (Ongaro and Ousterhout 2014, Ongaro's thesis 2014) as a pure state machine, with the
 //! protocol and behaviour of etcd-io/raft v3.7.
 //!
+//! This cluster of one node commits one proposal:
+//!
+//! ```
+//! use quorate_raft::{Bytes, Config, MemoryStorage, RawNode, pb};
+//!
+//! let mut storage = MemoryStorage::new();
+//! storage.set_conf_state(pb::ConfState { voters: vec![1], ..Default::default() });
+//! let config = Config { id: 1, election_tick: 10, heartbeat_tick: 1, max_inflight_msgs: 256, ..Config::default() };
+//! let mut node = RawNode::new(config, storage)?;
+//! let mut proposal = Some(Bytes::from("hello"));
+//! let mut applied = Vec::new();
+//! while applied.is_empty() {
+//!     node.tick();
+//!     // A proposal fails until the node has elected itself.
+//!     proposal.take_if(|data| node.propose(data.clone()).is_ok());
+//!     while node.has_ready() {
+//!         let ready = node.ready();
+//!         // A real node syncs these and `ready.hard_state` to its disk, and then sends `ready.messages`.
+//!         node.storage_mut().append(&ready.entries);
+//!         applied.extend(ready.committed_entries.into_iter().filter_map(|entry| entry.data).filter(|data| !data.is_empty()));
+//!         node.advance();
+//!     }
+//! }
+//! assert_eq!(applied, ["hello"]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! The crate has no I/O, clock, threads, locks or global randomness: the same seed and the same calls always produce
 //! the same results. The application owns a [`RawNode`]; in Quorate's server, the owner is the driver
 //! (`crates/server/src/stages/driver.rs`). It advances the time with [`RawNode::tick`], delivers received messages with
@@ -24,6 +51,7 @@ mod status;
 mod storage;
 pub mod tracker;
 
+pub use bytes::Bytes;
 pub use config::{Config, ConfigError, ReadOnlyOption};
 pub use describe::{
     describe_conf_state, describe_entries, describe_entry, describe_hard_state, describe_message,
@@ -34,6 +62,13 @@ pub use raw_node::RawNode;
 pub use ready::{Peer, ReadState, Ready, SnapshotStatus, SoftState, StateType};
 pub use status::{BasicStatus, Status};
 pub use storage::{Storage, StorageError};
+
+/// The messages, entries and states that the functions take.
+pub mod pb {
+    /// Encodes and decodes them.
+    pub use prost::Message as Codec;
+    pub use raftpb::*;
+}
 
 /// The id that means "no node".
 pub const NONE: u64 = 0;

@@ -218,6 +218,7 @@ impl Opened {
                 http2: settings.http2,
                 console: settings.console,
             },
+            client_addresses: ports.clients.iter().map(|port| port.address.clone()).collect(),
             ports: Some(ports),
             peer_addresses,
             in_process: Arc::new(in_process),
@@ -245,6 +246,7 @@ pub struct Member {
     /// `None` after [`serve`](Member::serve) was called.
     ports: Option<Ports>,
     peer_addresses: Vec<String>,
+    client_addresses: Vec<String>,
     in_process: Arc<InProcessListener>,
     stop: watch::Sender<bool>,
     /// The tasks of the ports for peers and metrics.
@@ -260,6 +262,12 @@ impl Member {
     #[must_use]
     pub fn server(&self) -> &Server {
         &self.server
+    }
+
+    /// Returns the local addresses of the client ports. For the port 0 in a URL, they have the one that the system has chosen.
+    #[must_use]
+    pub fn client_addresses(&self) -> &[String] {
+        &self.client_addresses
     }
 
     /// Returns the local addresses of the peer ports.

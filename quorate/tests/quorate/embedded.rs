@@ -82,3 +82,17 @@ async fn a_port_in_use_is_reported() {
     let error = Config::new(folder.path()).client_url(url).start().await.unwrap_err();
     assert!(matches!(error, Error::Start(_)) && error.to_string().contains("in use"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_reports_the_port_that_the_system_has_chosen() {
+    let folder = tempfile::tempdir().unwrap();
+    let member = Config::new(folder.path().join("data"))
+        .client_url("http://127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
+    let key = String::from("key");
+    Client::connect(member.client_addresses()).unwrap().put(&key, &key).await.unwrap();
+    assert_eq!(member.client().get(&key).await.unwrap().kvs[0].value, key);
+    member.stop().await;
+}

@@ -113,12 +113,23 @@ fn incompatible(
         line.split(" = ").next().unwrap_or(line)
     }
     let comparable = |line: &String| source::without_irrelevant_names(line, aliases);
+    // `IntoBytes` accepts every `Into<Vec<u8>>`.
+    let narrowed = |line: &String| {
+        let pairs = [
+            ("IntoBytes<M>", "Into<Vec<u8>>"),
+            ("IntoBytes<N>", "Into<Vec<u8>>"),
+            ("<M>(", "("),
+            ("<M, N>(", "("),
+        ];
+        pairs.iter().fold(line.clone(), |line, (wide, narrow)| line.replace(wide, narrow))
+    };
     // `comparable` replaces an alias at every path, also at one that no longer exports it.
     let is_removed_alias = |line: &str| {
         item(line).rsplit("::").next().is_some_and(|name| aliases.contains_key(name))
             && present.iter().all(|other| item(other) != item(line))
     };
-    let present_comparable: BTreeSet<String> = present.iter().map(comparable).collect();
+    let present_comparable: BTreeSet<String> =
+        present.iter().flat_map(|line| [comparable(line), comparable(&narrowed(line))]).collect();
     let error = |line: &String| match Parts::parse(line) {
         Some(released) => released.incompatibility(present),
         None if is_removed_alias(line) || !present_comparable.contains(&comparable(line)) => Some(

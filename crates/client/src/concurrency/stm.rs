@@ -2,6 +2,7 @@
 //! repeats the closure after a conflict.
 
 use super::queue::range_result;
+use crate::IntoBytes;
 use crate::{Client, Compare, Get, Kv, Put, Result, Txn};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp};
@@ -63,13 +64,40 @@ impl Client {
     /// The error that `work` returns, and the errors of the store. After an [uncertain](crate::Error::is_uncertain)
     /// error, the changes may have been applied.
     pub async fn atomically<T>(&self, work: impl AsyncFn(&Stm) -> Result<T>) -> Result<T> {
+        self.try_atomically(&work).await
+    }
+
+    /// Like [`atomically`](Client::atomically), with the application's own type of errors. Its closure can also borrow variables
+    /// within a spawned task, which the compiler does not accept for `atomically`.
+    ///
+    /// ```no_run
+    /// # fn run(client: quorate_client::Client, key: String) {
+    /// type Error = Box<dyn std::error::Error + Send + Sync>;
+    ///
+    /// tokio::spawn(async move {
+    ///     let increment = client.try_atomically(async |keys| -> Result<(), Error> {
+    ///         let count: u64 = str::from_utf8(&keys.get(&key).await?.ok_or("no count")?)?.parse()?;
+    ///         keys.put(&key, (count + 1).to_string());
+    ///         Ok(())
+    ///     });
+    ///     increment.await
+    /// });
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as `atomically`.
+    pub async fn try_atomically<T, E: From<crate::Error>>(
+        &self,
+        work: impl AsyncFnOnce(&Stm) -> std::result::Result<T, E> + Clone,
+    ) -> std::result::Result<T, E> {
         let mut prefetched = BTreeMap::new();
         let mut revision = 0;
         loop {
             let state = State { revision, prefetched, ..State::default() };
             let first_read = tokio::sync::Mutex::default();
             let stm = Stm { store: self.clone(), state: Mutex::new(state), first_read };
-            let result = work(&stm).await?;
+            let result = work.clone()(&stm).await?;
             match stm.commit().await? {
                 None => return Ok(result),
                 Some(conflict) => (revision, prefetched) = conflict,
@@ -90,8 +118,8 @@ impl<K: Kv> Stm<K> {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<Bytes>> {
-        let key = Bytes::from(key.into());
+    pub async fn get<M>(&self, key: impl IntoBytes<M>) -> Result<Option<Bytes>> {
+        let key = Bytes::from(key.into_owned_bytes());
         let known_revision = {
             let mut state = self.state();
             match state.writes.get(&key) {
@@ -129,8 +157,8 @@ impl<K: Kv> Stm<K> {
     }
 
     /// Sets a key.
-    pub fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.put_with(Put::new(key, value));
+    pub fn put<M, N>(&self, key: impl IntoBytes<M>, value: impl IntoBytes<N>) {
+        self.put_with(Put::new(key.into_owned_bytes(), value.into_owned_bytes()));
     }
 
     /// Sets a key with further options, such as a lease. With `ignore_value` or `ignore_lease`, the key keeps the value
@@ -157,8 +185,8 @@ impl<K: Kv> Stm<K> {
     }
 
     /// Deletes a key.
-    pub fn delete(&self, key: impl Into<Vec<u8>>) {
-        self.state().writes.insert(key.into().into(), None);
+    pub fn delete<M>(&self, key: impl IntoBytes<M>) {
+        self.state().writes.insert(key.into_owned_bytes().into(), None);
     }
 
     /// Applies the changes. Returns the conflict that prevented this, or `None` if there was no conflict.

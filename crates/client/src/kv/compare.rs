@@ -1,6 +1,7 @@
 //! Conditions of a transaction, which compare a property or the value of a key.
 
 use super::range_options;
+use crate::IntoBytes;
 use api::etcdserverpb::Compare as Message;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bytes::Bytes;
@@ -45,28 +46,28 @@ fn condition<O>(key: impl Into<Vec<u8>>, target: CompareTarget, property: O) -> 
 
 impl Compare {
     /// Compares the number of puts since the key was created; 0 if the key does not exist.
-    pub fn version(key: impl Into<Vec<u8>>) -> Compare {
-        condition(key, CompareTarget::Version, KeyProperty::Version)
+    pub fn version<M>(key: impl IntoBytes<M>) -> Compare {
+        condition(key.into_owned_bytes(), CompareTarget::Version, KeyProperty::Version)
     }
 
     /// Compares the revision that created the key; 0 if the key does not exist.
-    pub fn create_revision(key: impl Into<Vec<u8>>) -> Compare {
-        condition(key, CompareTarget::Create, KeyProperty::CreateRevision)
+    pub fn create_revision<M>(key: impl IntoBytes<M>) -> Compare {
+        condition(key.into_owned_bytes(), CompareTarget::Create, KeyProperty::CreateRevision)
     }
 
     /// Compares the revision that last changed the key; 0 if the key does not exist.
-    pub fn mod_revision(key: impl Into<Vec<u8>>) -> Compare {
-        condition(key, CompareTarget::Mod, KeyProperty::ModRevision)
+    pub fn mod_revision<M>(key: impl IntoBytes<M>) -> Compare {
+        condition(key.into_owned_bytes(), CompareTarget::Mod, KeyProperty::ModRevision)
     }
 
     /// Compares the lease to which the key is attached; 0 if there is none.
-    pub fn lease(key: impl Into<Vec<u8>>) -> Compare {
-        condition(key, CompareTarget::Lease, KeyProperty::Lease)
+    pub fn lease<M>(key: impl IntoBytes<M>) -> Compare {
+        condition(key.into_owned_bytes(), CompareTarget::Lease, KeyProperty::Lease)
     }
 
     /// Compares the value of a key. The condition is false if the key does not exist.
-    pub fn value(key: impl Into<Vec<u8>>) -> Compare<Value> {
-        condition(key, CompareTarget::Value, Value)
+    pub fn value<M>(key: impl IntoBytes<M>) -> Compare<Value> {
+        condition(key.into_owned_bytes(), CompareTarget::Value, Value)
     }
 
     fn with_number(mut self, result: CompareResult, number: i64) -> Message {
@@ -109,23 +110,23 @@ impl Compare<Value> {
     }
 
     /// True if the value is equal to `value`.
-    pub fn equal(self, value: impl Into<Vec<u8>>) -> Message {
-        self.with_value(CompareResult::Equal, value)
+    pub fn equal<M>(self, value: impl IntoBytes<M>) -> Message {
+        self.with_value(CompareResult::Equal, value.into_owned_bytes())
     }
 
     /// True if the value is not equal to `value`.
-    pub fn not_equal(self, value: impl Into<Vec<u8>>) -> Message {
-        self.with_value(CompareResult::NotEqual, value)
+    pub fn not_equal<M>(self, value: impl IntoBytes<M>) -> Message {
+        self.with_value(CompareResult::NotEqual, value.into_owned_bytes())
     }
 
     /// True if the value is greater than `value`, compared byte by byte.
-    pub fn greater(self, value: impl Into<Vec<u8>>) -> Message {
-        self.with_value(CompareResult::Greater, value)
+    pub fn greater<M>(self, value: impl IntoBytes<M>) -> Message {
+        self.with_value(CompareResult::Greater, value.into_owned_bytes())
     }
 
     /// True if the value is less than `value`, compared byte by byte.
-    pub fn less(self, value: impl Into<Vec<u8>>) -> Message {
-        self.with_value(CompareResult::Less, value)
+    pub fn less<M>(self, value: impl IntoBytes<M>) -> Message {
+        self.with_value(CompareResult::Less, value.into_owned_bytes())
     }
 
     /// The earlier name of [`equal`](Compare::equal).

@@ -1,6 +1,7 @@
 //! Requests that delete keys.
 
 use super::{Kv, range_options};
+use crate::IntoBytes;
 use crate::Result;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, RequestOp};
@@ -19,8 +20,8 @@ pub struct Delete<K = ()> {
 
 impl Delete {
     /// Returns a deletion for a transaction.
-    pub fn new(key: impl Into<Vec<u8>>) -> Delete {
-        Delete::of((), key)
+    pub fn new<M>(key: impl IntoBytes<M>) -> Delete {
+        Delete::of((), key.into_owned_bytes())
     }
 }
 

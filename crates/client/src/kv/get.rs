@@ -1,6 +1,7 @@
 //! Requests that read keys.
 
 use super::{Kv, range_options};
+use crate::IntoBytes;
 use crate::Result;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::request_op::Request;
@@ -22,8 +23,8 @@ pub struct Get<K = ()> {
 
 impl Get {
     /// Returns a read to add to a transaction. It has no client, so it cannot be awaited.
-    pub fn new(key: impl Into<Vec<u8>>) -> Get {
-        Get::of((), key)
+    pub fn new<M>(key: impl IntoBytes<M>) -> Get {
+        Get::of((), key.into_owned_bytes())
     }
 }
 

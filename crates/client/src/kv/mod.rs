@@ -6,6 +6,7 @@
 mod compare;
 mod delete;
 mod get;
+mod into_bytes;
 mod keys;
 mod put;
 mod txn;
@@ -19,6 +20,7 @@ pub use put::Put;
 pub use txn::Txn;
 pub use watch::Watch;
 
+pub use into_bytes::IntoBytes;
 pub(crate) use keys::{from_key, is_within, range_options, with_prefix};
 
 use crate::method::Method;
@@ -125,18 +127,18 @@ impl Kv for Client {
 /// The builder methods of [`Kv`] as inherent methods, so that a program need not import the trait.
 impl Client {
     /// Reads a key, or a range of keys.
-    pub fn get(&self, key: impl Into<Vec<u8>>) -> Get<Client> {
-        Kv::get(self, key)
+    pub fn get<M>(&self, key: impl IntoBytes<M>) -> Get<Client> {
+        Kv::get(self, key.into_owned_bytes())
     }
 
     /// Sets a key.
-    pub fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Put<Client> {
-        Kv::put(self, key, value)
+    pub fn put<M, N>(&self, key: impl IntoBytes<M>, value: impl IntoBytes<N>) -> Put<Client> {
+        Kv::put(self, key.into_owned_bytes(), value.into_owned_bytes())
     }
 
     /// Deletes a key, or a range of keys.
-    pub fn delete(&self, key: impl Into<Vec<u8>>) -> Delete<Client> {
-        Kv::delete(self, key)
+    pub fn delete<M>(&self, key: impl IntoBytes<M>) -> Delete<Client> {
+        Kv::delete(self, key.into_owned_bytes())
     }
 
     /// Executes several requests in one transaction, depending on conditions.
@@ -145,8 +147,8 @@ impl Client {
     }
 
     /// Watches a key, or a range of keys.
-    pub fn watch(&self, key: impl Into<Vec<u8>>) -> Watch<Client> {
-        Kv::watch(self, key)
+    pub fn watch<M>(&self, key: impl IntoBytes<M>) -> Watch<Client> {
+        Kv::watch(self, key.into_owned_bytes())
     }
 }
 

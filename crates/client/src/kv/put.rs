@@ -1,6 +1,7 @@
 //! Requests that set keys.
 
 use super::Kv;
+use crate::IntoBytes;
 use crate::Result;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, PutResponse, RequestOp};
@@ -18,8 +19,8 @@ pub struct Put<K = ()> {
 
 impl Put {
     /// Returns a put for a transaction.
-    pub fn new(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Put {
-        Put::of((), key, value)
+    pub fn new<M, N>(key: impl IntoBytes<M>, value: impl IntoBytes<N>) -> Put {
+        Put::of((), key.into_owned_bytes(), value.into_owned_bytes())
     }
 }
 
