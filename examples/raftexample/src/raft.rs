@@ -126,7 +126,8 @@ impl RaftNode {
         let snap_dir = folder.join(format!("raftexample-{id}-snap"));
         fs.create_dir_all(&snap_dir)?;
         let snapshotter = Snapshotter::new(fs.clone(), &snap_dir);
-        let (wal, storage, snapshot) = replay_wal(&fs, &wal_dir, &snapshotter)?;
+        let (wal, storage, snapshot) =
+            replay_wal(&fs, &wal_dir, &snapshotter, if join { &[] } else { &cluster })?;
         // The original checks whether there is a log. If it is killed right after the log was
         // created, its node never has any members.
         let is_new = wal.hard_state().term() == 0;

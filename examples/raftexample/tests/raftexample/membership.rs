@@ -83,3 +83,15 @@ fn join_fourth(cluster: &mut Cluster) {
     assert_eq!(cluster.post(1, "/4", url.as_bytes()), 204);
     cluster.run(4, &["--join"]);
 }
+
+#[test]
+fn the_directory_of_a_single_node_does_not_start_in_a_larger_cluster() {
+    let mut cluster = Cluster::start(1);
+    cluster.put_accepted(1, "/key", "1");
+    cluster.get_until(1, "/key", "1");
+    cluster.kill(1);
+    cluster.reserve_ports();
+    cluster.run(1, &[]);
+    assert!(!cluster.wait_exit(1).success());
+    assert!(cluster.log(1).contains("is of another cluster"));
+}
