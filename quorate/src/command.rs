@@ -2,7 +2,7 @@
 //! command line is empty or starts with a flag.
 
 use crate::files::run_and_capture_output;
-use crate::{check, export, files, print, restore, version};
+use crate::{check, demo, export, files, print, restore, version};
 use ctl::{Command, Program};
 use proxy::PROXY;
 use serve::config;
@@ -16,7 +16,7 @@ const OFFLINE: Program = Program { name: "quorate", etcd_name: "etcd", root: &RO
 static ROOT: Command = Command::group(
     "",
     "Works on the files of stopped servers.",
-    &[&ctl::backups::BACKUP, &export::EXPORT, &files::FILES, &restore::RESTORE],
+    &[&ctl::backups::BACKUP, &demo::DEMO, &export::EXPORT, &files::FILES, &restore::RESTORE],
 );
 
 /// Runs the sub-command that follows the program's name in `args`. Returns `None` if there is no such sub-command.
@@ -70,6 +70,15 @@ fn names(program: Program) -> impl Iterator<Item = &'static str> {
 
 /// Returns a suggestion for a mistyped command, or `None` if no command has a similar name.
 pub fn hint(word: &str) -> Option<String> {
+    if let Some(tool) = [ctl::QUORATECTL, utl::QUORATEUTL]
+        .into_iter()
+        .find(|tool| names(*tool).any(|name| name == word))
+    {
+        return Some(format!(
+            "did you mean {0} {word}? `ln -s quorate {0}` creates that program",
+            tool.name
+        ));
+    }
     let names = names(OFFLINE).chain(names(PROXY)).chain(["check", "help", "version"]);
     config::nearest(word, names).map(|name| format!("did you mean quorate {name}?"))
 }

@@ -5,6 +5,7 @@
 mod check;
 mod command;
 mod container;
+mod demo;
 mod export;
 mod files;
 mod names;
@@ -62,6 +63,7 @@ fn run_program() -> ExitCode {
         return code;
     }
     prepare_process();
+    demo::exit_with_parent();
     if let Some(code) = command::run(std::env::args_os()) {
         return code;
     }

@@ -103,9 +103,9 @@ enum Command {
     Package,
     /// Build all files of a release in target/package/release
     Release(Unparsed),
-    /// Start a local cluster, and control its members interactively
+    /// Run `quorate demo` in a debug build; with --replace, test that etcd and Quorate replace each other
     Cluster {
-        /// Arguments of the cluster program; see --help
+        /// Arguments of the demo; see --help
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
@@ -163,8 +163,13 @@ fn run(command: Command) -> Result<()> {
         Command::Picture => chart::run(),
         Command::Api { write, earlier } => api::run(write, earlier.as_deref()),
         Command::Outside => examples::run(),
+        Command::Cluster { args } if args.iter().any(|arg| arg == "--replace") => {
+            let mut test = std::process::Command::new(root().join("test"));
+            test.args(["-p", "quorate-interop", "replaced::"]);
+            shell::run(test)
+        }
         Command::Cluster { args } => {
-            let run = ["run", "--quiet", "-p", "quorate-process", "--bin", "cluster", "--"];
+            let run = ["run", "--quiet", "-p", "quorate", "--", "demo"];
             let mut cluster = shell::cargo(&run);
             cluster.args(args);
             shell::run(cluster)

@@ -178,10 +178,19 @@ pub fn command_with_key(
     let (last, before) = words.split_last()?;
     let (path, rest) = find_command(program, root, before).ok()?;
     let synopsis = path.last()?.synopsis;
+    let is_prefix_flag = |flag: &crate::Flag| {
+        flag.name.ends_with("prefix")
+            && !flag.kind.stands_alone()
+            && rest.last() == Some(&format!("--{}", flag.name).into_bytes())
+    };
+    if accepted_flags(&path).any(is_prefix_flag) {
+        return parse_arguments(program, path, &rest[..rest.len() - 1]).ok()?;
+    }
     let found = parse_arguments(program, path, &rest).ok()??;
     // `args` are the arguments before the last word. So their number is the position of that word in the synopsis.
     let argument = synopsis.split(' ').nth(found.args.len())?;
-    let is_key = matches!(argument.trim_matches(['<', '>', '[', ']']), "key" | "range_end");
+    let is_key =
+        matches!(argument.trim_matches(['<', '>', '[', ']']), "key" | "range_end" | "prefix");
     let is_command = found.args_before_dash.is_some() && synopsis.contains("-- command");
     (is_key && !is_command && !last.starts_with(b"-")).then_some(found)
 }

@@ -40,6 +40,9 @@ pub const HELP: &str = "help";
 
 /// Parses a command line, without the program's name.
 pub fn parse(program: &str, root: &'static Command, words: &[Word]) -> Parsed {
+    if words == [b"--version"] && !is_etcd_program(program) {
+        return parse(program, root, &[b"version".to_vec()]);
+    }
     let (path, rest) = match find_command(program, root, words) {
         Ok(path_and_rest) => path_and_rest,
         Err(text) => return Parsed::UnknownCommand(text),
@@ -176,9 +179,15 @@ fn mistyped_flag_error(flag: &str, what: &str) -> String {
 /// Returns the text that suggests commands with a name similar to `typed`, or an empty string if there are none.
 fn suggestions(program: &str, group: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
+    let is_deletion = |name: &str| ["rm", "del", "delete", "remove"].contains(&name);
+    let is_synonym =
+        |name: &str| !is_etcd_program(program) && is_deletion(&typed) && is_deletion(name);
+    let has_synonym = subcommands(program, group).any(|command| is_synonym(command.name));
     let is_similar =
         |name: &str| levenshtein(&typed, name) <= 2 || name.to_lowercase().starts_with(&typed);
-    let similar = subcommands(program, group).filter(|command| is_similar(command.name));
+    let similar = subcommands(program, group).filter(|command| {
+        if has_synonym { is_synonym(command.name) } else { is_similar(command.name) }
+    });
     let similar: String = similar.map(|command| format!("\t{}\n", command.name)).collect();
     if similar.is_empty() { similar } else { format!("\n\nDid you mean this?\n{similar}") }
 }

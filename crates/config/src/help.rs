@@ -8,6 +8,7 @@ const USAGE: &str = "\
 Usage:
   quorate [flags]             Start a server.
   quorate --config-file FILE  Start it with the settings of a YAML or JSON file.
+  quorate demo                Run three members, and break them on command.
   quorate check [flags]       Report whether a member of etcd can move in.
   quorate export DIR NEW-DIR  Make a data directory for etcd from that of a
                               stopped server.

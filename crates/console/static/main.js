@@ -7,6 +7,7 @@ import { health, lostQuorum, readCluster } from "./members.js";
 import { logIn, logOut, setLoginDialog, setOperator, user } from "./session.js";
 import { askForPassword } from "./login.js";
 import { nameText } from "./bytes.js";
+import { hexId } from "./format.js";
 import { repeat } from "./timer.js";
 import { loadRights, mayOpen } from "./rights.js";
 import * as access from "./access.js";
@@ -159,6 +160,11 @@ async function readHealth() {
 function showHealth(state) {
   shownState = state;
   const { members, alarms } = state;
+  if (state.id) {
+    const name = document.getElementById("cluster-name");
+    name.title = `Cluster ${hexId(state.id)}: ${members.flatMap((member) => member.urls).join(", ")}`;
+    fill(name, `${hexId(state.id)} (${members.map((member) => member.name).join(", ")})`);
+  }
   const healthy = members.filter((member) => health(member)[1] === "good").length;
   const kind = hasProblems || healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
   const text = alarms.length ? "Alarm" : members.length ? `${healthy}/${members.length}` : "No response";

@@ -9,6 +9,9 @@ import { hexId } from "./format.js";
  * @typedef {{id?: string, members: Member[], leader?: string, alarms: {alarm: string, memberID: string}[]}} Cluster
  */
 
+/** `quoratectl console` serves the page below a secret, and sends its calls to any member. */
+const isLocal = /^\/[0-9a-f]{32}\/$/.test(location.pathname);
+
 /** Time for the response of a member. The page shows the others only after it. */
 const RESPONSE_MS = 2000;
 
@@ -31,12 +34,10 @@ export async function readCluster(options) {
   const members = await Promise.all((list.members ?? []).map(async (member) => {
     const known = {
       id: member.ID, name: member.name || hexId(member.ID), urls: member.clientURLs ?? [], peerUrls: member.peerURLs ?? [],
-      isLearner: Boolean(member.isLearner), isOwn: member.ID === own,
+      isLearner: Boolean(member.isLearner), isOwn: member.ID === own && !isLocal,
     };
     try {
-      const reply = await call("maintenance/status", {}, {
-        ...options, timeout: RESPONSE_MS, member: known.isOwn ? undefined : member.ID,
-      });
+      const reply = await call("maintenance/status", {}, { ...options, timeout: RESPONSE_MS, member: member.ID });
       return { ...known, status: status(reply) };
     } catch (error) {
       if (error.name === "AbortError") throw error;
@@ -66,7 +67,7 @@ export function lostQuorum({ members, leader }) {
   const voters = members.filter((member) => !member.isLearner);
   const missing = voters.filter((member) => member.error).map((member) => member.name);
   if (leader || !missing.length || missing.length * 2 < voters.length) return "";
-  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them again or, if their data is lost, restore a backup.`;
+  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them on their data, and check the network. Only if their data is lost for good, see "Recover from a lost quorum" in docs/backups.md.`;
 }
 
 /**
@@ -76,10 +77,9 @@ export function lostQuorum({ members, leader }) {
  * @param {import("./api.js").Options} [options]
  */
 export async function callMembers(path, body, options) {
-  const { header, members } = await call("cluster/member/list", { linearizable: false }, options);
+  const { members } = await call("cluster/member/list", { linearizable: false }, options);
   return Promise.all(members.map(async ({ ID, name }) => {
-    const member = ID === header.member_id ? undefined : ID;
-    const result = await call(path, body, { ...options, member, timeout: RESPONSE_MS + (body.period ?? 0) }).then((reply) => ({ reply }), (error) => ({ error }));
+    const result = await call(path, body, { ...options, member: ID, timeout: RESPONSE_MS + (body.period ?? 0) }).then((reply) => ({ reply }), (error) => ({ error }));
     return { name: name || hexId(ID), ...result };
   }));
 }

@@ -72,9 +72,9 @@ export function open(main) {
    * Adds the new samples of a member. The page keeps earlier ones when the member stops or restarts.
    * @param {import("./members.js").Member} member
    */
-  async function readSeries({ id, name, isOwn, error }) {
+  async function readSeries({ id, name, error }) {
     const known = series.find((one) => one.id === id) ?? { id, samples: [], starts: new Set() };
-    const options = { signal, isBackground: true, timeout: SERIES_TIMEOUT_MS, member: isOwn ? undefined : id };
+    const options = { signal, isBackground: true, timeout: SERIES_TIMEOUT_MS, member: id };
     const reply = !error && await call("doctor/series", { after: known.samples.at(-1)?.time }, options).catch(() => null);
     if (!reply) return { ...known, name, isMissing: true };
     const all = known.samples.concat(reply.samples ?? []);

@@ -138,7 +138,9 @@ async function singleDiff(key, revision) {
   const texts = now.kv && then.kv ? comparison(now.kv.value, then.kv.value)
     : [now, then].map(({ kv }) => (kv ? displayText(kv.value) : ""));
   const isPermanent = !now.kv && await hasEndedLease(then.kv);
-  return { view: [diffView(...texts), isPermanent && leaseEndedNote()], written: then.kv?.revision };
+  const terminating = /^ +"?deletionTimestamp"?: "/m.test(texts[1])
+    && el("p", { class: "notice" }, "Kubernetes will delete this object again, because it has a deletionTimestamp. Restore an earlier revision.");
+  return { view: [diffView(...texts), terminating, isPermanent && leaseEndedNote()], written: then.kv?.revision };
 }
 
 /**

@@ -13,6 +13,7 @@ pub mod backups;
 mod commands;
 mod key_text;
 mod lines;
+mod old_state;
 pub mod output;
 mod progress;
 mod screen;
@@ -22,6 +23,7 @@ pub mod table;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub use cli::{
     Call, Command, CommandLine, Exit, Flag, Io, Kind, Program, block_on, discover, path, size,

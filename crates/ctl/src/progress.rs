@@ -22,6 +22,15 @@ impl Progress {
         Progress { terminal: terminal.map(|stderr| Box::new(stderr) as _), updated: None }
     }
 
+    /// Removes the line, before other output.
+    pub(crate) fn clear(&mut self) {
+        if let Some(terminal) = &mut self.terminal
+            && self.updated.take().is_some()
+        {
+            replace_line(terminal, "");
+        }
+    }
+
     /// Replaces the line, unless the last update was less than `PROGRESS_UPDATE_INTERVAL` ago.
     pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
         let interval = PROGRESS_UPDATE_INTERVAL;
@@ -41,11 +50,7 @@ fn replace_line(terminal: &mut impl Write, text: &str) {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if let Some(terminal) = &mut self.terminal
-            && self.updated.is_some()
-        {
-            replace_line(terminal, "");
-        }
+        self.clear();
     }
 }
 

@@ -2,6 +2,7 @@
 //! each member's client URLs, and from one member that requests them from its peers.
 
 use crate::metrics::Page;
+use crate::texts::reason;
 use api::etcdserverpb::{self as pb, StatusResponse};
 use api::quoratepb::{
     ActivityRequest, ActivityResponse, CollectResponse, FactsRequest, FactsResponse, RulesRequest,
@@ -103,13 +104,6 @@ impl Observation {
     /// Returns the facts, if they have everything that the verdict "well" needs.
     pub(crate) fn complete_facts(&self) -> Option<&FactsResponse> {
         self.facts.as_ref().filter(|facts| facts.status.is_some())
-    }
-}
-
-pub(crate) fn reason(error: Error) -> String {
-    match error {
-        Error::TimedOut { cause, .. } => cause.as_deref().unwrap_or("no response").to_owned(),
-        error => error.to_string(),
     }
 }
 

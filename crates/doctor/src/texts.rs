@@ -33,3 +33,13 @@ pub(crate) fn is_about_certificate(error: &str, has_working_tls: bool) -> bool {
     let has_word = |word| error.to_lowercase().contains(word);
     has_word("expired") || (has_working_tls && (has_word("certificate") || has_word("fatal alert")))
 }
+
+/// Describes why a member has not responded.
+pub(crate) fn reason(error: client::Error) -> String {
+    match error {
+        client::Error::TimedOut { cause, .. } => {
+            cause.as_deref().unwrap_or("no response").to_owned()
+        }
+        error => error.to_string(),
+    }
+}

@@ -38,6 +38,7 @@ mod proxy;
 mod reverse;
 mod revoked;
 mod rsa;
+mod secret_file;
 mod self_signed;
 mod stream;
 mod text;

@@ -1,17 +1,13 @@
 //! The certificates that a member signs for itself with the key of its cluster.
 //!
-//! They are in files that exist only in memory, so a full disk does not prevent a renewal. Listeners and dialers read these
+//! They are in secret files. Listeners and dialers read these
 //! files for each handshake, like any others.
 
 use crate::cluster_key::failed;
+use crate::secret_file::SecretFile;
 use crate::{ClusterKey, Error, Holder, PortKind, TlsOptions};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
-use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::io::{DupFlags, dup3};
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -42,29 +38,8 @@ struct Port {
     kind: PortKind,
     /// It never changes, so a certificate and a key fit even if they are read at different times.
     key: KeyPair,
-    certificate_and_key: MemoryFile,
-    authorities: MemoryFile,
-}
-
-struct MemoryFile(OwnedFd);
-
-impl MemoryFile {
-    fn new(content: &str) -> io::Result<Self> {
-        let mut file = File::from(memfd_create("tls", MemfdFlags::CLOEXEC)?);
-        file.write_all(content.as_bytes())?;
-        Ok(Self(file.into()))
-    }
-
-    /// A reader sees either the old or the new content.
-    fn replace(&mut self, content: &str) -> Result<(), Error> {
-        let replaced =
-            Self::new(content).and_then(|new| Ok(dup3(new.0, &mut self.0, DupFlags::CLOEXEC)?));
-        replaced.map_err(Error::of_file(&self.path()))
-    }
-
-    fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
-    }
+    certificate_and_key: SecretFile,
+    authorities: SecretFile,
 }
 
 impl MemberKey {
@@ -98,7 +73,7 @@ impl MemberKey {
         now: SystemTime,
         alive: SyncSender<()>,
     ) -> Result<Self, Error> {
-        let file = || MemoryFile::new("").map_err(Error::of_file(path));
+        let file = || SecretFile::new("").map_err(Error::of_file(path));
         let port = |kind| {
             Ok(Port {
                 kind,

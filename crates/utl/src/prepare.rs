@@ -11,6 +11,7 @@ mod host;
 mod next_steps;
 mod plan;
 mod recover;
+mod running;
 
 use crate::cluster_key::DAYS;
 use cli::{Call, Command, Exit, Flag, block_on};

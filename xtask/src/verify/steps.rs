@@ -49,6 +49,12 @@ const ARM64_TOOLS: Requirement = Requirement {
     description: "the compilers and the emulator for arm64 (docs/installing.md)",
 };
 
+const MACOS_TOOLS: Requirement = Requirement {
+    test: r#"PATH="${MACOS_TOOLS:+$MACOS_TOOLS:}$PATH"; command -v zig
+        [ -d "$(rustc --print target-libdir --target aarch64-apple-darwin)" ]"#,
+    description: "Zig, and Rust's target for macOS (scripts/check-macos)",
+};
+
 const PEERS: &str = "cargo xtask peers";
 const RELEASE: &str = "cargo xtask release";
 const GO_CLIENTS: &str = r#"CGO_ENABLED=0 go build -C tests/interop/go -mod=readonly -trimpath -buildvcs=false -o "$BIN/" ./day ./slowdisk"#;
@@ -354,6 +360,7 @@ fn packages() -> Vec<Step> {
         )
     };
     vec![
+        Step::new("macos", "the program compiles for macOS").require(MACOS_TOOLS).run("scripts/check-macos"),
         Step::new("start", "`./start` serves a put on port 2379").run("./start --version; scripts/smoke"),
         Step::new("release", "a clone builds the same release, and its static program passes the process tests")
             .require(COMMITTED)

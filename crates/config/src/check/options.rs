@@ -149,6 +149,7 @@ mod tests {
     #[test]
     fn an_initial_snapshot_needs_members_that_look_for_their_cluster() {
         assert!(of("--initial-snapshot=a.db").is_err());
+        assert_eq!(of("--discarded-recovery=r").unwrap().discarded_recovery, "r");
         let options = of("--initial-snapshot=a.db --initial-cluster-state=auto --wait-for-restore --stay-removed").unwrap();
         assert!(
             options.initial_snapshot.is_some()

@@ -6,6 +6,7 @@ use super::times::{requested_time, revision_at};
 use super::utf8_name;
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::values::{Decoder, is_object, is_terminal};
 use api::mvccpb::KeyValue;
 use cli::size;
 use client::Client;
@@ -22,7 +23,10 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
         [first, second] => (number(first)?, number(second)?),
         _ => return Err(Exit::bad_args("diff requires one or two revisions")),
     };
-    let (prefix, with) = (call.text("prefix").to_owned(), call.text("with").to_owned());
+    let (prefix, with) = (
+        call.text("prefix").to_owned(),
+        call.optional_text("with")?.unwrap_or_default().to_owned(),
+    );
     let client = call.connect().await?;
     let first = revision_at(call, &client, time).await?.unwrap_or(first);
     let other =
@@ -30,6 +34,7 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     let mut sides = [(&client, first), (&other, second)]
         .map(|(client, revision)| (Pages::new(client, prefix.as_bytes(), revision), Vec::new()));
     let mut is_equal = true;
+    let mut decoder = Decoder::of_flags(call, is_terminal(call));
     loop {
         for (pages, kvs) in sides.iter_mut().filter(|(_, kvs)| kvs.is_empty()) {
             *kvs = pages.next().await?.unwrap_or_default();
@@ -42,7 +47,7 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
         let [one, two] = sides
             .each_mut()
             .map(|(_, kvs)| kvs.extract_if(.., |kv| kv.key <= last).collect::<Vec<_>>());
-        let lines = differences(&one, &two);
+        let lines = differences(&one, &two, decoder.as_mut());
         is_equal &= lines.is_empty();
         call.io.print(&lines)?;
     }
@@ -57,7 +62,7 @@ async fn connect_to_other_cluster(call: &mut Call, endpoint: String) -> Result<C
 }
 
 /// Returns one line for each key that is in one list only, and two lines for each value that differs.
-fn differences(one: &[KeyValue], two: &[KeyValue]) -> String {
+fn differences(one: &[KeyValue], two: &[KeyValue], mut decoder: Option<&mut Decoder>) -> String {
     let line = |mark, kv: &KeyValue| format!("{mark} {} {}\n", quote(&kv.key), quote(&kv.value));
     let (mut one, mut two) = (one.iter().peekable(), two.iter().peekable());
     let mut lines = String::new();
@@ -70,7 +75,15 @@ fn differences(one: &[KeyValue], two: &[KeyValue]) -> String {
         };
         let first = if order.is_le() { one.next() } else { None };
         let second = if order.is_ge() { two.next() } else { None };
-        if first.map(|kv| &kv.value) != second.map(|kv| &kv.value) {
+        let [old, new] = [first, second].map(|kv| kv.map(|kv| &kv.value[..]));
+        if old == new {
+            continue;
+        }
+        if let Some(decoder) = &mut decoder
+            && let Some(object) = first.into_iter().chain(second).find(|kv| is_object(&kv.value))
+        {
+            lines += &decoder.change(&object.key, old, new);
+        } else {
             lines.extend(first.map(|kv| line('-', kv)));
             lines.extend(second.map(|kv| line('+', kv)));
         }
@@ -166,15 +179,15 @@ mod tests {
         let one = [kv("a", "1"), kv("b", "1"), kv("c", "1")];
         let two = [kv("b", "2"), kv("c", "1"), kv("d", "1")];
         let want = "- \"a\" \"1\"\n- \"b\" \"1\"\n+ \"b\" \"2\"\n+ \"d\" \"1\"\n";
-        assert_eq!(differences(&one, &two), want);
-        assert_eq!(differences(&one, &one), "");
+        assert_eq!(differences(&one, &two, None), want);
+        assert_eq!(differences(&one, &one, None), "");
     }
 
     #[test]
     fn a_key_with_an_empty_value_differs_from_a_missing_key() {
         let one = [kv("a", "")];
-        assert_eq!(differences(&one, &[]), "- \"a\" \"\"\n");
-        assert_eq!(differences(&[], &one), "+ \"a\" \"\"\n");
+        assert_eq!(differences(&one, &[], None), "- \"a\" \"\"\n");
+        assert_eq!(differences(&[], &one, None), "+ \"a\" \"\"\n");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! secret is in no cookie, because a browser would send that to the ports of other local users too.
 
 mod calls;
+mod members;
 
 use super::no_arguments;
 use crate::{Call, Exit};
@@ -22,6 +23,9 @@ use tokio::net::TcpListener;
 
 /// The time for other connections to close, after the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time between two searches for the members that respond.
+const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
 
 struct Console {
     secret: String,
@@ -46,6 +50,13 @@ pub(crate) async fn console(call: &mut Call) -> Result<(), Exit> {
         console.secret
     ))?;
     call.io.print_error("Paste this address into a browser. It gives your rights to anyone on this computer who knows it. Ctrl-C ends the console.");
+    let follower = Arc::clone(&console);
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(FOLLOW_PAUSE).await;
+            follower.calls.members.follow().await;
+        }
+    });
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -5,10 +5,12 @@ use super::key_note::{KeyNote, LEASE_ENDED};
 use super::times::{requested_time, revision_at};
 use super::undo_from::undo_from;
 use super::{one_argument, utf8_name};
-use crate::backups::{Selection, describe_state, terminal_progress};
+use crate::backups::Selection;
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::old_state::Source;
 use crate::output::{EntryList, UndoneChanges};
+use crate::values::TERMINATING;
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
     FullUndoRequest, FullUndoResponse, ListRequest, ListResponse, SearchRequest, SearchResponse,
@@ -66,12 +68,13 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let key = Bytes::copy_from_slice(one_argument(call, "undo requires one key")?);
     let revision = call.number("revision");
     let time = requested_time(call, call.is_set("revision"))?;
-    if time.is_none() && !call.is_set("revision") {
+    let source = Source::of_flags(call, Selection::goal(call, "at", "revision")?)?;
+    if time.is_none() && !call.is_set("revision") && !matches!(source, Some(Source::File(..))) {
         return Err(Exit::error(
             "required flag(s) \"revision\" not set: specify --revision or --at",
         ));
     }
-    if time.is_none() && revision <= 0 {
+    if call.is_set("revision") && revision <= 0 {
         return Err(Exit::bad_flag_value("--revision must be at least 1"));
     }
     let (key, range_end) = match call.switch("prefix") {
@@ -79,7 +82,6 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         true => (key.clone(), prefix_end(&key)),
         false => (key, Bytes::new()),
     };
-    let selection = Selection::from_flags(call, "at", "revision")?;
     let dry_run = call.switch("dry-run");
     let only_deleted = call.switch("only-deleted");
     let busy_keys = match (call.switch("include-busy"), call.switch("prefix")) {
@@ -107,21 +109,42 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
-    let response = if let Some(mut selection) = selection {
+    let mut terminating = KeyNote::default();
+    let response = if let Some(source) = source {
         // Every user who may undo this key may read it.
         let header = client.get(&request.key[..]).count_only().await?.header;
-        selection.cluster_id = header.map(|header| header.cluster_id);
-        let (backup, _directory) = selection.replay_temporarily(terminal_progress()).await?;
-        call.io.print_error(&format!("Note: the backup has {}", describe_state(&backup)));
-        request.revision = backup.position.revision;
-        undo_from(&client, time_limit, Some(&backup), &request, only_deleted).await?
+        let old = source
+            .open(
+                request.key.clone(),
+                request.range_end.clone(),
+                header.map(|header| header.cluster_id),
+            )
+            .await?;
+        call.io.print_error(&format!("Note: {}", old.description));
+        old.warn_if_unchecked(&mut call.io);
+        if old.is_file_without_keys() {
+            return Err(Exit::error(
+                "the snapshot has no such key, so nothing was changed: check the file, the key and --prefix",
+            ));
+        }
+        request.revision = old.revision;
+        undo_from(&client, time_limit, Some(old), &request, only_deleted, &mut terminating).await?
     } else {
         request.revision = revision_at(call, &client, time).await?.unwrap_or(revision);
         if only_deleted {
-            undo_from(&client, time_limit, None, &request, only_deleted).await?
+            undo_from(&client, time_limit, None, &request, only_deleted, &mut terminating).await?
         } else {
             let send = async |client: &Client| client.undo_with(&request).await;
-            at_any_member(&client, time_limit, "`revert` restores a single key", send).await?
+            let response =
+                at_any_member(&client, time_limit, "`revert` restores a single key", send).await?;
+            drop(
+                timeout(
+                    time_limit,
+                    find_terminating(&client, request.revision, &response, &mut terminating),
+                )
+                .await,
+            );
+            response
         }
     };
     let revision = request.revision;
@@ -137,6 +160,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     {
         call.io.print_error(note);
     }
+    terminating.print(&mut call.io, TERMINATING);
     let is_incomplete = response.busy.is_some() && !dry_run;
     for (keys, text) in [
         (response.expired, "left out, because their leases have ended"),
@@ -149,6 +173,23 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::error(
             "the undo is complete except for the keys that another client has changed; --include-busy overwrites them",
         ));
+    }
+    Ok(())
+}
+
+/// The member does not send the restored values. So this reads those in the usual folder of Kubernetes.
+async fn find_terminating(
+    client: &Client,
+    revision: i64,
+    response: &FullUndoResponse,
+    note: &mut KeyNote,
+) -> Result<(), Error> {
+    for change in response
+        .changes
+        .iter()
+        .filter(|change| !change.deleted && change.key.starts_with(b"/registry/"))
+    {
+        note.add_if_terminating(client.get(&change.key).revision(revision).await?.kvs.first());
     }
     Ok(())
 }

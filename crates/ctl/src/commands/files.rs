@@ -5,12 +5,16 @@ use super::pages::Pages;
 use super::{no_arguments, one_argument};
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::old_state::Source;
 use crate::stop::Stop;
 use crate::subprocess;
+use crate::values::editing::Draft;
+use crate::values::is_terminal;
 use api::mvccpb::KeyValue;
+use backup::Goal;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use client::{Client, Compare, Kv as _, Put};
+use client::{Client, Compare, Get, Kv as _, Put};
 use go::io_error_text;
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
@@ -43,10 +47,8 @@ fn insert_bytes(line: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
 pub(crate) async fn export(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "export accepts no arguments: use --prefix to select keys")?;
     let (prefix, revision) = (call.text("prefix").to_owned(), call.number("rev"));
-    let client = call.connect().await?;
     let skips_leased = call.switch("skip-leased");
-    let io = &mut call.io;
-    read_pages(&client, &prefix, revision, |kvs| {
+    let lines = |kvs: &[KeyValue]| -> String {
         let line = |kv: &KeyValue| {
             let mut line = Map::new();
             insert_bytes(&mut line, "key", &kv.key);
@@ -58,11 +60,20 @@ pub(crate) async fn export(call: &mut Call) -> Result<(), Exit> {
             }
             line + "\n"
         };
-        io.print(
-            kvs.iter().filter(|kv| !skips_leased || kv.lease == 0).map(line).collect::<String>(),
-        )
-    })
-    .await
+        kvs.iter().filter(|kv| !skips_leased || kv.lease == 0).map(line).collect()
+    };
+    let goal = if revision > 0 { Goal::Revision(revision) } else { Goal::Newest };
+    let Some(source) = Source::of_flags(call, goal)? else {
+        let client = call.connect().await?;
+        return read_pages(&client, &prefix, revision, |kvs| call.io.print(lines(&kvs))).await;
+    };
+    let range = Get::new(prefix).prefix().into_request();
+    let mut old = source.open(range.key, range.range_end, None).await?;
+    old.warn_if_unchecked(&mut call.io);
+    while let page @ [_, ..] = &old.next_page()?[..] {
+        call.io.print(lines(page))?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
@@ -74,9 +85,10 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     // A key that does not exist has an empty value and revision 0.
     let (before, revision) =
         existing.map_or_else(Default::default, |kv| (kv.value, kv.mod_revision));
+    let draft = Draft::new(&before, is_terminal(call)).map_err(Exit::error)?;
     // `Stop::new` installs signal handlers, so that Ctrl-C does not end this process. Ctrl-C is meant for the editor.
     let _stop = Stop::new()?;
-    let file = create_temporary_file(&std::env::temp_dir(), &before)?;
+    let file = create_temporary_file(&std::env::temp_dir(), &draft.file())?;
     let failed = |why: String| Exit::error(format!("{why}; your text is in {}", file.display()));
     // `VISUAL` and `EDITOR` can include arguments, as in `code --wait`.
     let mut words: Vec<Vec<u8>> =
@@ -85,11 +97,11 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     subprocess::run(&words, Vec::new(), Stdio::inherit())
         .await
         .map_err(|error| failed(format!("{editor}: {}", error.text)))?;
-    let mut after = std::fs::read(&file).map_err(|error| failed(io_error_text(&error)))?;
-    // Editors add a newline to the last line. Remove it, unless the old value also ended with one.
-    if !before.ends_with(b"\n") && after.ends_with(b"\n") {
-        after.pop();
-    }
+    let saved = std::fs::read(&file).map_err(|error| failed(io_error_text(&error)))?;
+    let after = draft.value_of(saved).map_err(failed)?;
+    draft.syntax_error(&after).inspect(|error| {
+        call.io.print_error(&format!("Warning: {error}. `revert` undoes the change."))
+    });
     let message = if after == before {
         "The value has not changed\n"
     } else {

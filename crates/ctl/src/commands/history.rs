@@ -1,17 +1,15 @@
 //! `history` and `revert`: earlier values of a key.
 
-mod kubernetes;
 mod printer;
-mod yaml;
 
-use super::key_note::LEASE_ENDED;
+use super::key_note::{KeyNote, LEASE_ENDED};
 use super::one_argument;
 use super::pages::PAGE_BYTES;
 use super::times::{requested_time, revision_at, times_of};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::{Format, KeyHistory};
-use crate::screen::Size;
+use crate::values::{TERMINATING, is_terminal, is_terminating};
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -107,8 +105,7 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let time = requested_time(call, false)?;
     let client = call.connect().await?;
     let last = revision_at(call, &client, time).await?.unwrap_or(i64::MAX);
-    let is_terminal = Size::of_terminal().is_some() && !call.variable("TERM").is_empty();
-    let mut printer = Printer::new(call, is_terminal);
+    let mut printer = Printer::new(call, is_terminal(call));
     let mut printed = Ok(());
     let shorten = async |events: &mut Vec<Event>| {
         events.retain(|event| revision(event) <= last);
@@ -156,6 +153,15 @@ async fn print_page(
         .try_for_each(|(time, event)| printer.print(call, &(time + "  "), event))
 }
 
+/// Returns the position of the event before the last one. Skips the states of an object that Kubernetes is deleting.
+fn before_termination(events: &[Event]) -> Option<usize> {
+    events
+        .split_last()?
+        .1
+        .iter()
+        .rposition(|event| !event.kv.as_ref().is_some_and(|kv| is_terminating(&kv.value)))
+}
+
 /// Restores the value that a key had at the given revision, or by default before its last change. Deletes the key if it
 /// did not exist then. Fails if another client changes the key concurrently.
 pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
@@ -175,11 +181,17 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
         None => {
-            let keep_two = async |events: &mut Vec<Event>| {
-                drop(events.drain(..events.len().saturating_sub(2)))
+            let shorten = async |events: &mut Vec<Event>| {
+                drop(events.drain(..before_termination(events).unwrap_or(0)))
             };
-            let (_, events) = key_history(&client, &key, keep_two).await?;
+            let (_, events) = key_history(&client, &key, shorten).await?;
+            let intact = before_termination(&events).map(|position| &events[position]);
             match &events[..] {
+                _ if current.is_none()
+                    && let Some(put) = intact.filter(|event| event.r#type() == EventType::Put) =>
+                {
+                    put.kv.clone()
+                }
                 [.., before, _] => before.kv.clone().filter(|_| before.r#type() == EventType::Put),
                 // The only change created the key, so the key did not exist before.
                 [Event { kv: Some(first), .. }] if first.version == 1 => None,
@@ -190,6 +202,8 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let current_revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
     let is_unchanged = Compare::mod_revision(&key[..]).equal(current_revision);
     let mut loses_lease = false;
+    let mut terminating = KeyNote::default();
+    terminating.add_if_terminating(target.as_ref());
     let (txn, success_message) = match target {
         Some(target) => {
             let mut put = Put::new(&key[..], &target.value[..]);
@@ -223,6 +237,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
             "another client has changed the key at the same time, so nothing was restored",
         ));
     }
+    terminating.print(&mut call.io, TERMINATING);
     if loses_lease {
         call.io.print_error(LEASE_ENDED);
     }

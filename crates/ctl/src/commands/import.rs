@@ -2,6 +2,9 @@
 //!
 //! The command parses one top-level JSON value at a time, so a file with many values can be larger than the memory.
 
+mod checked;
+mod reconcile;
+
 use super::key_note::KeyNote;
 use super::no_arguments;
 use super::put_batch::{KEYS_MAX, PutBatch};
@@ -25,6 +28,7 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     if lease_ttl < 0 {
         return Err(Exit::bad_flag_value("--lease-ttl must not be negative"));
     }
+    let options = reconcile::Options::of_flags(call)?;
     let client = call.connect().await?;
     // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
@@ -35,16 +39,24 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         count: 0,
         progress: Progress::new(),
         lease_ttl,
+        is_dry_run: call.switch("dry-run"),
+        has_consul_keys: false,
         includes_locks: call.switch("include-locks"),
         existing_leases: HashMap::new(),
         locks: KeyNote::default(),
         missing_leases: KeyNote::default(),
     };
-    let values = parse(std::mem::replace(&mut call.io.input, Box::new(std::io::empty())));
-    let result = import.run(values).await;
-    let Import { count, progress, batch, locks, missing_leases, .. } = import;
+    let input = std::mem::replace(&mut call.io.input, Box::new(std::io::empty()));
+    let result = match options {
+        Some(options) => reconcile::run(&mut import, &mut call.io, options, input).await,
+        None => import.run(parse(input)).await.map(|()| format!("{} keys set", import.count)),
+    };
+    let Import { progress, batch, locks, missing_leases, has_consul_keys, .. } = import;
     // Remove the progress from the terminal before the result is printed.
     drop(progress);
+    if has_consul_keys {
+        call.io.print_error("Note: the input is from `consul kv export`, so its values are base64, and its flags are left out");
+    }
     locks.print(&mut call.io, "left out, because they are locks (see --include-locks)");
     missing_leases.print(
         &mut call.io,
@@ -53,8 +65,7 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     batch
         .kept_leases
         .print(&mut call.io, "these keys keep their present leases, which are not in the input");
-    result?;
-    call.io.print(format!("{count} keys set\n"))
+    call.io.print(result? + "\n")
 }
 
 struct Import {
@@ -68,6 +79,8 @@ struct Import {
     /// The time to live in seconds with which missing leases are created, or 0 to create none.
     lease_ttl: i64,
     includes_locks: bool,
+    is_dry_run: bool,
+    has_consul_keys: bool,
     /// Whether each lease in the input so far exists.
     existing_leases: HashMap<i64, bool>,
     /// The locks that were left out.
@@ -105,6 +118,7 @@ impl Import {
         }
         let exists = match self.lease_ttl {
             0 => self.client.time_to_live(id, false).await?.ttl >= 0,
+            _ if self.is_dry_run => true,
             ttl => match self.client.grant_request(LeaseGrantRequest { id, ttl }).await {
                 Ok(_) | Err(Error::Refused(EtcdError::LeaseExist)) => true,
                 Err(error) => return Err(error),
@@ -114,27 +128,30 @@ impl Import {
         Ok(exists)
     }
 
-    async fn add(&mut self, line: usize, entry: Entry) -> Result<(), Exit> {
-        let Entry { key, value, mut lease } = entry;
-        if lease != 0 {
-            if !self.includes_locks && key.ends_with(&entry_key(b"/", lease)) {
-                self.locks.add(&key);
-                return Ok(());
-            }
-            match self.find_lease(lease).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    self.missing_leases.add(&key);
-                    lease = 0;
-                }
-                Err(error) => {
-                    self.send().await?;
-                    return Err(
-                        Exit::from(error).map_text(|reason| self.error_at_line(line, reason))
-                    );
-                }
-            }
+    /// Returns the lease for a key that has `lease` in the input, or `None` if the key is left out.
+    async fn choose_lease(&mut self, key: &[u8], lease: i64) -> client::Result<Option<i64>> {
+        if lease != 0 && !self.includes_locks && key.ends_with(&entry_key(b"/", lease)) {
+            self.locks.add(key);
+            return Ok(None);
         }
+        if lease != 0 && !self.find_lease(lease).await? {
+            self.missing_leases.add(key);
+            return Ok(Some(0));
+        }
+        Ok(Some(lease))
+    }
+
+    async fn add(&mut self, line: usize, entry: Entry) -> Result<(), Exit> {
+        let Entry { key, value, lease, is_of_consul } = entry;
+        self.has_consul_keys |= is_of_consul;
+        let lease = match self.choose_lease(&key, lease).await {
+            Ok(Some(lease)) => lease,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                self.send().await?;
+                return Err(Exit::from(error).map_text(|reason| self.error_at_line(line, reason)));
+            }
+        };
         if !self.batch.can_add(&key, value.as_deref().unwrap_or_default()) {
             self.send().await?;
         }
@@ -205,6 +222,7 @@ struct Entry {
     value: Option<Vec<u8>>,
     /// 0 if the key had no lease.
     lease: i64,
+    is_of_consul: bool,
 }
 
 /// A key and its value, or the reason why they cannot be read.
@@ -259,10 +277,32 @@ fn pairs(value: Value) -> Vec<Pair> {
 /// do not.
 fn pair(object: &Map<String, Value>) -> Pair {
     let lease = object.get("lease").unwrap_or(&Value::Null);
+    if object.get("flags").is_some_and(Value::is_u64)
+        && let Some(value) = object.get("value")
+    {
+        let value = decode(
+            "value",
+            value.as_str().unwrap_or(if value.is_null() { "" } else { "?" }),
+        )
+        .map_err(|reason| {
+            format!("{reason}; remove the field flags unless the input is from `consul kv export`")
+        })?;
+        return Ok(Entry {
+            key: field_bytes(object, "key")?,
+            value: Some(value),
+            lease: 0,
+            is_of_consul: true,
+        });
+    }
     if !object.contains_key("mod_revision") {
         let lease = lease.as_str().and_then(|id| u64::from_str_radix(id, 16).ok());
         let (key, value) = (field_bytes(object, "key")?, Some(field_bytes(object, "value")?));
-        return Ok(Entry { key, value, lease: lease.map_or(0, u64::cast_signed) });
+        return Ok(Entry {
+            key,
+            value,
+            lease: lease.map_or(0, u64::cast_signed),
+            is_of_consul: false,
+        });
     }
     // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values.
     let decoded = |name: &str| match object.get(name) {
@@ -272,7 +312,12 @@ fn pair(object: &Map<String, Value>) -> Pair {
     };
     // etcdctl writes a lease as a number, and the JSON API as a decimal string.
     let lease = lease.as_i64().or_else(|| lease.as_str()?.parse().ok()).unwrap_or(0);
-    Ok(Entry { key: decoded("key")?.unwrap_or_default(), value: decoded("value")?, lease })
+    Ok(Entry {
+        key: decoded("key")?.unwrap_or_default(),
+        value: decoded("value")?,
+        lease,
+        is_of_consul: false,
+    })
 }
 
 /// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in

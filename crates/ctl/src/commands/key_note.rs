@@ -2,6 +2,8 @@
 
 use crate::io::Io;
 use crate::key_text::key_text;
+use crate::values::is_terminating;
+use api::mvccpb::KeyValue;
 use api::quoratepb::SkippedKeys;
 
 /// Maximum number of keys that a note names.
@@ -22,6 +24,14 @@ impl KeyNote {
         } else {
             self.others += 1;
         }
+    }
+
+    pub(super) fn add_if_terminating(&mut self, restored: Option<&KeyValue>) {
+        restored.filter(|kv| is_terminating(&kv.value)).inspect(|kv| self.add(&kv.key));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty()
     }
 
     /// Prints `text` and the keys, unless there are none.

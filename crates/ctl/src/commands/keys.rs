@@ -4,6 +4,7 @@ use super::times::{requested_time, revision_at};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::Format;
+use crate::values::Decoder;
 use api::etcdserverpb as pb;
 use client::pb::range_request::{SortOrder, SortTarget};
 use client::{Delete, Get, Kv as _, Put};
@@ -37,6 +38,17 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
         }
         call.values_only = true;
     }
+    if let Some(mut decoder) = Decoder::of_flags(call, false) {
+        if !call.is_format(Format::Simple) || call.switch("keys-only") || call.switch("hex") {
+            return Err(Exit::bad_args(
+                "--decode prints YAML: omit --write-out, --hex and --keys-only",
+            ));
+        }
+        return response
+            .kvs
+            .iter()
+            .try_for_each(|kv| call.io.print(decoder.document(&kv.key, &kv.value)));
+    }
     call.show(&response)
 }
 
@@ -45,6 +57,11 @@ pub(super) fn get_request(call: &Call) -> Result<pb::RangeRequest, Exit> {
     if call.is_set("at") {
         return Err(Exit::bad_args("--at is not possible in a transaction: use --rev"));
     }
+    crate::backups::reject_flags(
+        call,
+        &["decode", "show-secrets"],
+        "is not possible in a transaction",
+    )?;
     range_request(call)
 }
 

@@ -121,6 +121,8 @@ mod tests {
         let line =
             format!("quoratectl version: {QUORATE_VERSION}, compatible with etcdctl {VERSION}\n");
         assert_eq!(version, line + &format!("API version: {API_VERSION}\n"));
+        assert_eq!(test_server.succeed(&["--version"], ""), version);
+        assert!(test_server.run(&["rm", "a"], "").errors.contains("this?\n\tdel\n"));
         assert!(test_server.succeed(&["options"], "").contains("\n  -w, --write-out <text>"));
         let powershell = test_server.succeed(&["completion", "powershell"], "");
         assert!(powershell.starts_with("# Completes quoratectl in PowerShell.\n"));

@@ -12,7 +12,7 @@ pub(super) const KEYS_MAX: usize = 100;
 
 /// The maximum total size of the keys and values in a transaction with several keys. Servers accept requests of 1.5 MiB
 /// by default (`--max-request-bytes`).
-const BYTES_MAX: usize = 512 << 10;
+pub(super) const BYTES_MAX: usize = 512 << 10;
 
 /// Keys and values that are sent together.
 pub(super) struct PutBatch {

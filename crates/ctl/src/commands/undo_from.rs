@@ -2,18 +2,17 @@
 //! treats locks, leases and busy keys as in any other undo.
 
 use super::any_member::at_any_member;
+use super::key_note::KeyNote;
 use super::pages::Pages;
 use crate::Exit;
+use crate::old_state::OldState;
 use api::mvccpb::KeyValue;
 use api::quoratepb::{FullUndoRequest, FullUndoResponse, RestoreRequest, RestoredKey};
-use backup::Replayed;
-use bytes::Bytes;
 use client::Client;
 use prost::Message as _;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-const OLD_PAGE_KEYS: i64 = 64;
 const REQUEST_BYTES: usize = 128 << 10;
 
 /// The number of keys that each list of the result names.
@@ -23,9 +22,10 @@ const LISTED_KEYS_MAX: usize = 1000;
 pub(super) async fn undo_from(
     client: &Client,
     time_limit: Duration,
-    backup: Option<&Replayed>,
+    backup: Option<OldState>,
     undo: &FullUndoRequest,
     only_deleted: bool,
+    terminating: &mut KeyNote,
 ) -> Result<FullUndoResponse, Exit> {
     let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, revision, .. } =
         undo.clone();
@@ -45,7 +45,7 @@ pub(super) async fn undo_from(
         bytes: 0,
         total: FullUndoResponse::default(),
     };
-    match (undo.run(backup, revision).await, undo.total.puts + undo.total.deletes) {
+    match (undo.run(backup, revision, terminating).await, undo.total.puts + undo.total.deletes) {
         (Err(error), count @ 1..) if !dry_run => Err(error.map_text(|text| {
             format!("repeat the command, which has restored at least {count} keys: {text}")
         })),
@@ -63,23 +63,23 @@ struct Undo<'a> {
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, backup: Option<&Replayed>, revision: i64) -> Result<(), Exit> {
+    async fn run(
+        &mut self,
+        mut backup: Option<OldState>,
+        revision: i64,
+        terminating: &mut KeyNote,
+    ) -> Result<(), Exit> {
         let (start, end) = (self.request.key.clone(), self.request.range_end.clone());
         let mut pages = Pages::of_range(self.client, start.clone(), end.clone(), 0);
-        let mut old_pages = Pages::of_range(self.client, start.clone(), end.clone(), revision);
-        let (mut old, mut present, mut next_old) = (VecDeque::new(), VecDeque::new(), Some(start));
+        let mut old_pages = Pages::of_range(self.client, start, end, revision);
+        let mut old = VecDeque::new();
+        let mut present = VecDeque::new();
         loop {
-            if let Some(key) = next_old.take_if(|_| old.is_empty()) {
-                old.extend(match backup {
-                    Some(backup) => backup
-                        .page(key, end.clone(), OLD_PAGE_KEYS)
-                        .map_err(|error| Exit::from_error(&error))?,
+            if old.is_empty() {
+                old.extend(match &mut backup {
+                    Some(backup) => backup.next_page()?,
                     None => old_pages.next().await?.unwrap_or_default(),
                 });
-                next_old = old
-                    .back()
-                    .filter(|_| !end.is_empty())
-                    .map(|last| Bytes::from([&last.key[..], &[0]].concat()));
             }
             if present.is_empty() {
                 present.extend(pages.next().await?.into_iter().flatten());
@@ -95,6 +95,7 @@ impl Undo<'_> {
             let is_kept = self.only_deleted && present.is_some();
             if !is_kept && old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value)
             {
+                terminating.add_if_terminating(old.as_ref());
                 let old = old.or(Some(KeyValue { key, ..KeyValue::default() }));
                 let change =
                     RestoredKey { old, present_revision: present.map_or(0, |kv| kv.mod_revision) };
@@ -109,8 +110,13 @@ impl Undo<'_> {
 
     async fn send(&mut self) -> Result<(), Exit> {
         let send = async |client: &Client| client.restore(&self.request).await;
-        let response =
-            at_any_member(self.client, self.time_limit, "restore the whole cluster", send).await?;
+        let response = at_any_member(
+            self.client,
+            self.time_limit,
+            "pipe `export` with --from or --rev into `import`",
+            send,
+        )
+        .await?;
         (self.request.keys, self.bytes) = (Vec::new(), 0);
 
         let total = &mut self.total;

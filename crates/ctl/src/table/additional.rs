@@ -3,9 +3,12 @@
 //! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
 //! for the help page. In an example, the text after ` # ` is its explanation.
 
+use super::requests::SHOW_SECRETS;
+use crate::backups::{PRIVATE_KEY_FILE, TIMELINE};
 use crate::command::Command;
 use crate::commands::{block_on, compare, files, history, import};
 use crate::flag::Flag;
+use crate::old_state::FROM;
 
 pub(super) static HISTORY: Command = Command::leaf(
     |call| block_on(history::history(call)),
@@ -21,7 +24,7 @@ pub(super) static HISTORY: Command = Command::leaf(
     Flag::number("limit", "prints only this number of the latest changes; 0 for all"),
     Flag::switch("diff", "prints the lines that differ from the previous value"),
     Flag::switch("decode", "prints Kubernetes objects as YAML, as on a terminal and with --diff"),
-    Flag::switch("show-secrets", "decodes Kubernetes objects, and shows the values in secrets"),
+    SHOW_SECRETS,
     Flag::switch("times", "starts each line with the time of the change"),
     Flag::text("at", "omits the changes after this time, such as 14:05 or \"10m ago\""),
 ])
@@ -36,7 +39,8 @@ pub(super) static REVERT: Command = Command::leaf(
 .details(
     "Without [revision], the command undoes the last change of the key. If the key did not exist\n\
      before, the command deletes the key. If another client changes the key at the same time, the\n\
-     command changes nothing and fails. A deleted key gets its lease back, if that still exists.",
+     command changes nothing and fails. A deleted key gets its lease back, if that still exists.\n\
+     A deleted object of Kubernetes gets its last state without a deletionTimestamp.",
 )
 .examples(&[
     "revert greeting # undoes the last change; a second revert restores that change",
@@ -77,6 +81,8 @@ pub(super) static DIFF: Command = Command::leaf(
 .flags(&[
     Flag::text("prefix", "prefix of the keys to compare"),
     Flag::text("at", "compares this time, such as 14:05 or \"10m ago\", with the latest revision"),
+    Flag::switch("decode", "compares Kubernetes objects as YAML, as on a terminal"),
+    SHOW_SECRETS,
     Flag::text("with", "endpoint of another cluster, from which the second revision is read"),
 ])
 .only_in_quorate();
@@ -97,6 +103,9 @@ pub(super) static EXPORT: Command = Command::leaf(
     Flag::text("prefix", "prefix of the keys to print"),
     Flag::switch("skip-leased", "omits keys with a lease, such as locks and heartbeats"),
     Flag::number("rev", "revision to read; 0 for the latest"),
+    FROM,
+    TIMELINE,
+    PRIVATE_KEY_FILE,
 ])
 .only_in_quorate();
 
@@ -110,13 +119,23 @@ pub(super) static IMPORT: Command = Command::leaf(
     "The command reads standard input. After an error, it prints the number of the line and exits.\n\
      \n\
      A key that has a lease keeps it. Other keys get the lease in the input, if it exists. The command\n\
-     names the keys that become permanent. It also names locks, and leaves them out.",
+     names the keys that become permanent. It also names locks, and leaves them out.\n\
+     \n\
+     With --dry-run, --skip-equal, --prune or a prefix, it checks the whole input before its first\n\
+     write. It leaves a key that another client changes at the same time, and then exits with 1.",
 )
 .flags(&[
     Flag::number("lease-ttl", "creates missing leases with this time to live in seconds"),
     Flag::switch("include-locks", "also sets the keys of locks and elections"),
+    Flag::switch("dry-run", "prints the differences, and changes nothing"),
+    Flag::switch("skip-equal", "does not write a key that has its value already"),
+    Flag::text("prefix", "prefix that all keys of the input must have"),
+    Flag::text("dest-prefix", "prefix that replaces --prefix, or that precedes all keys"),
+    Flag::switch("prune", "deletes other keys without a lease below the prefix; implies --skip-equal"),
+    Flag::switch("allow-empty", "lets --prune delete all those keys if the input has none"),
+    SHOW_SECRETS,
 ])
-.examples(&["import < app.jsonl # keys that are not in the file do not change"])
+.examples(&["import < app.jsonl # keys that are not in the file do not change", "import --prefix app/ --prune --dry-run < app.jsonl # what would make app/ equal the file"])
 .only_in_quorate();
 
 pub(super) static EDIT: Command = Command::leaf(
@@ -127,6 +146,7 @@ pub(super) static EDIT: Command = Command::leaf(
 )
 .details(
     "The editor is $VISUAL, $EDITOR or vi. If another client changes the key in the meantime, the\n\
-     command saves nothing, and prints the name of a file with your text.",
+     command saves nothing, and prints the name of a file with your text. On a terminal, a binary\n\
+     value appears as hexadecimal numbers. For objects of Kubernetes, use kubectl.",
 )
 .only_in_quorate();

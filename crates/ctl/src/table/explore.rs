@@ -62,11 +62,12 @@ pub(super) static UNDO: Command = Command::leaf(
 .examples(&[
     "undo /app/ --prefix --revision 1042 --dry-run # prints the changes without making them",
     "undo /app/name --revision 1042 # restores a single key",
+    "undo /app/name --from snapshot.db # takes the value from a snapshot file",
 ])
 .flags(&[
     Flag::number("revision", "revision whose values to restore"),
     Flag::text("at", "time instead of a revision, such as 14:05 or \"10m ago\""),
-    backups::FROM,
+    crate::old_state::FROM,
     backups::TIMELINE,
     backups::PRIVATE_KEY_FILE,
     Flag::switch("prefix", "restores all keys with this prefix"),

@@ -11,6 +11,9 @@ use crate::flag::Flag;
 /// The root of the commands that are valid in the lines of `txn`.
 pub(crate) static TXN_COMMANDS: Command = Command::group("", "", &[&PUT, &GET, &DEL]);
 
+pub(super) const SHOW_SECRETS: Flag =
+    Flag::switch("show-secrets", "decodes Kubernetes objects, and shows the values in secrets");
+
 pub(super) const CONSISTENCY: Flag =
     Flag::text("consistency", "l for linearizable, s for serializable (possibly outdated) results")
         .default("l")
@@ -39,6 +42,8 @@ pub(super) static GET: Command = Command::leaf(
     Flag::switch("from-key", "selects <key> and all keys after it"),
     Flag::number("rev", "revision to read; 0 for the latest"),
     Flag::text("at", "time to read instead of a revision, such as 14:05 or \"10m ago\"").only_in_quorate(),
+    Flag::switch("decode", "prints the values as YAML, and decodes Kubernetes objects").only_in_quorate(),
+    SHOW_SECRETS.only_in_quorate(),
     Flag::switch("keys-only", "gets only the keys, without values"),
     Flag::switch("count-only", "gets only the number of keys; requires -w fields"),
     Flag::switch("print-value-only", "prints only the values; requires -w simple"),

@@ -84,3 +84,24 @@ fn a_completion_times_out_early_if_the_cluster_does_not_respond() {
     assert_eq!(test_server.run(&words, "").output, "");
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
 }
+
+#[test]
+fn prefixes_are_completed_as_arguments_and_as_flags() {
+    let test_server = TestServer::start();
+    test_server.server.put("/registry/a", "1");
+    for line in [
+        "ls",
+        "tree",
+        "usage",
+        "export --prefix",
+        "diff 1 --prefix",
+        "search a --prefix",
+        "import --dest-prefix",
+    ] {
+        let line = format!("__complete {line} /reg");
+        assert!(
+            test_server.succeed(&Vec::from_iter(line.split(' ')), "").contains("/registry/"),
+            "{line}"
+        );
+    }
+}

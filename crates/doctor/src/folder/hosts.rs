@@ -2,7 +2,7 @@
 
 use super::TOKEN_SETTING;
 use super::journal::{Hashes, hash};
-use crate::examine::reason;
+use crate::texts::reason;
 use api::etcdserverpb as pb;
 use api::quoratepb::{FactsRequest, FactsResponse};
 use client::Config;

@@ -1,3 +1,5 @@
+//! The comparison tells a change in progress from an outdated folder.
+
 use super::*;
 
 fn settings(text: &str) -> Hashes {

@@ -4,7 +4,7 @@ use super::cluster_file::ClusterFile;
 use super::folder::{Folder, read_settings};
 use super::next_steps;
 use super::plan::{OnSuspect, Plan};
-use super::recover::{check_is_down, observe};
+use super::running::{check_is_down, observe};
 use crate::new_files;
 use cli::{Call, Exit};
 use ctl::backups::{Selection, reject_flags};

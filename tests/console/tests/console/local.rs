@@ -16,7 +16,7 @@ impl Drop for Running {
 
 #[test]
 fn the_operator_needs_the_secret_and_no_login() {
-    let (console, browser) = (Console::start_cluster(), Browser::start());
+    let (mut console, browser) = (Console::start_cluster(), Browser::start());
     console.put("/team/a", "visible");
     console.enable_auth();
     let mut command = Command::new(process::subject().path);
@@ -56,7 +56,57 @@ fn the_operator_needs_the_secret_and_no_login() {
     picture("key");
     assert_eq!(browser.run("return document.cookie;"), "");
 
+    console.cluster.members[1].kill();
+    browser.open(&format!("{url}#overview"));
+    browser.see("2 of 3 voting members run");
+
     browser.open(&format!("{}/#keys?key=/team/a", url.rsplitn(3, '/').last().unwrap()));
     browser.see("Open the whole address");
     picture("no-secret");
+}
+
+#[test]
+fn the_console_of_the_demo_follows_the_loss_of_the_leader_and_of_the_quorum() {
+    let mut demo = process::Demo::start();
+    let browser = Browser::start();
+    let picture = |name| {
+        browser.picture(&Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("demo-{name}.png")))
+    };
+    browser.resize(1100, 850);
+    browser.open(&demo.after("Console:"));
+    browser.see("3 of 3 voting members run");
+    browser.see("(m1, m2, m3)");
+    // Each graph has the samples of one process, so a mix-up would show further starts, or equal ones.
+    let _ = browser.run(
+        "const send = window.fetch; window.starts = {};
+         window.fetch = async (path, options) => {
+           const response = await send(path, options);
+           if (path.endsWith('series') && response.ok) (starts[options.headers['X-Quorate-Member']] ??= []).push((await response.clone().json()).start_time);
+           return response;
+         };",
+    );
+    browser.wait("Object.values(starts).filter((times) => times.length > 2).length === 3");
+    demo.send("kill leader");
+    browser.see("2 of 3 voting members run");
+    browser.see("No new samples from m");
+    demo.assert_progress_without_loss();
+    assert_eq!(
+        browser.run("return Object.values(starts).map((times) => new Set(times).size).join();"),
+        "1,1,1"
+    );
+    assert_eq!(
+        browser.run(
+            "return document.querySelector('.marks').innerText.match(/Start of m./g).sort().join();"
+        ),
+        "Start of m1,Start of m2,Start of m3"
+    );
+    picture("leader");
+
+    demo.send("kill follower");
+    browser.see("The cluster has no quorum");
+    browser.see("The cluster has lost its quorum");
+    picture("quorum");
+    demo.send("start all");
+    browser.see("3 of 3 voting members run");
+    demo.assert_progress_without_loss();
 }

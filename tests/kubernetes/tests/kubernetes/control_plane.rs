@@ -2,8 +2,9 @@
 
 use process::subject;
 use quorate_kubernetes::deployment::{deploy, set_image, wait_for_pods};
-use quorate_kubernetes::{Api, ControlPlane, Kubelet, Store, Writers, wait_until};
+use quorate_kubernetes::{Api, ControlPlane, Kubelet, Store, Writers, output, wait_until};
 use serde_json::json;
+use std::os::unix::process::CommandExt as _;
 use std::time::Instant;
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
@@ -78,6 +79,48 @@ async fn kubernetes_survives_a_killed_leader_a_rolling_restart_and_a_restore() {
         start.elapsed()
     );
     testkit::figures::note(&format!("kubernetes-{}", plane.version), figures);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_objects_come_back_and_stay() {
+    let Some(plane) = ControlPlane::start(&subject(), &[], &[]).await else { return };
+    let api = &plane.api;
+    let quoratectl =
+        |arguments: &[&str]| output(plane.store.etcdctl(0).arg0("quoratectl").args(arguments));
+    let [claims, maps] =
+        ["persistentvolumeclaims", "configmaps"].map(|kind| format!("{NAMESPACE}/{kind}"));
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    for name in ["a", "b", "witness"] {
+        api.send("POST", &claims, &json!({"metadata": {"name": name}, "spec": spec}))
+            .await
+            .unwrap();
+    }
+    api.send("POST", &maps, &json!({"metadata": {"name": "c"}, "data": {"level": "info"}}))
+        .await
+        .unwrap();
+    let snapshot = plane.store.back_up().display().to_string();
+    let delete = async |path: &str| {
+        api.send("DELETE", path, &json!({})).await.unwrap();
+        wait_until("the object is deleted", async || is_absent(api, path).await).await;
+    };
+    let paths = [format!("{claims}/a"), format!("{claims}/b"), format!("{maps}/c")];
+    for path in &paths {
+        delete(path).await;
+    }
+    quoratectl(&["revert", "/registry/persistentvolumeclaims/default/a"]);
+    for key in ["/registry/persistentvolumeclaims/default/b", "/registry/configmaps/default/c"] {
+        quoratectl(&["undo", key, "--from", &snapshot]);
+    }
+    // The controller that completes this deletion has seen the restored claims before.
+    delete(&format!("{claims}/witness")).await;
+    for path in &paths {
+        assert!(api.get(path).await.unwrap()["metadata"]["deletionTimestamp"].is_null(), "{path}");
+    }
+    assert!(
+        quoratectl(&["get", "/registry/configmaps/default/c", "--decode"])
+            .contains("data:\n  level: info\n")
+    );
 }
 
 async fn is_absent(api: &Api, path: &str) -> bool {

@@ -13,6 +13,7 @@ mod clientv3;
 mod cluster;
 mod config;
 mod connections;
+mod demo;
 mod discovery;
 mod doctor;
 mod early_responses;

@@ -1,5 +1,6 @@
 //! Converts the console's JSON requests to gRPC calls. A member's own JSON API can be off, or reject certificates.
 
+use super::members::Members;
 use crate::commands::any_member::responds;
 use crate::{Call, Exit};
 use api::quoratepb::FactsRequest;
@@ -52,7 +53,8 @@ pub(super) fn response(
 
 pub(super) struct Calls {
     client: Client,
-    doctor: doctor::Access,
+    config: client::Config,
+    pub members: Members,
     time_limit: Duration,
     /// The name of the user, or empty.
     operator: String,
@@ -61,7 +63,7 @@ pub(super) struct Calls {
 impl Calls {
     pub(super) async fn connect(call: &mut Call) -> Result<Self, Exit> {
         let (config, time_limit) = (call.prepare_config()?, call.duration("command-timeout"));
-        let client = call.connect_with(config.clone().timeout(None)).await?;
+        let client = call.connect_with(config.clone().timeout(None).requires_leader(false)).await?;
         if !responds(&client, time_limit).await {
             return Err(Exit::bad_connection("no member responds: `quoratectl doctor` shows why"));
         }
@@ -74,7 +76,12 @@ impl Calls {
             "" => net::common_name(call.text("cert").as_ref()).unwrap_or_default(),
             name => name.to_owned(),
         };
-        Ok(Self { client, doctor: doctor::Access::new(config)?, time_limit, operator })
+        let status = timeout(time_limit, client.status())
+            .await
+            .unwrap_or(Err(Error::Refused(EtcdError::Timeout)))?;
+        let members = Members::new(client.clone(), status.header.unwrap_or_default().cluster_id);
+        members.follow().await;
+        Ok(Self { client, config, members, time_limit, operator })
     }
 
     pub(super) async fn respond(&self, head: &Parts, body: Incoming) -> Response<Body> {
@@ -102,7 +109,8 @@ impl Calls {
     }
 
     async fn report(&self) -> client::Result<Body> {
-        let cluster = doctor::examine(&self.doctor, FactsRequest::default()).await?;
+        let access = doctor::Access::new(self.config.clone().only(&self.members.urls().join(",")))?;
+        let cluster = doctor::examine(&access, FactsRequest::default()).await?;
         let mut report = cluster.report(&doctor::Thresholds::default()).to_json("quoratectl");
         report["members"] = cluster.members_json();
         Ok(whole(report.to_string()))
@@ -118,7 +126,11 @@ impl Calls {
         let (request, _) =
             transcode::from_json(&MESSAGES[method.request], &body).map_err(invalid)?;
         let client = match head.headers.get("x-quorate-member") {
-            Some(id) => self.client_of(id).await?,
+            Some(id) => {
+                self.members
+                    .client_of(id.to_str().map_err(invalid)?.parse().map_err(invalid)?)
+                    .await?
+            }
             None => self.client.clone(),
         };
         let path = &PATHS[method.name];
@@ -148,31 +160,6 @@ impl Calls {
             },
         );
         Ok(StreamBody::new(lines).boxed_unsync())
-    }
-
-    /// Returns a client of the member with a decimal id. Behind a tunnel or a load balancer, a URL can lead to another one.
-    async fn client_of(&self, id: &HeaderValue) -> client::Result<Client> {
-        let members = self.client.member_list(false).await?.members;
-        let member = members
-            .into_iter()
-            .find(|member| *id == member.id.to_string())
-            .ok_or(Error::Refused(EtcdError::MemberNotFound))?;
-        let endpoints = self.doctor.endpoints();
-        let is_endpoint = member.client_urls.iter().any(|url| endpoints.contains(url));
-        let attempts =
-            member.client_urls.iter().chain(endpoints.iter().filter(|_| !is_endpoint)).map(|url| {
-                Box::pin(async move {
-                    let client = self.client.at(url)?;
-                    match client.status().await?.header {
-                        Some(header) if header.member_id == member.id => Ok(client),
-                        _ => Err(Error::Other {
-                            code: Code::Unavailable,
-                            message: format!("no URL leads to the member {:x}", member.id),
-                        }),
-                    }
-                })
-            });
-        Ok(futures_util::future::select_ok(Vec::from_iter(attempts)).await?.0)
     }
 }
 

@@ -1,37 +1,30 @@
 //! The simple format of `history`.
 
-use super::kubernetes::Decoder;
 use crate::command::Call;
 use crate::exit::Exit;
-use crate::key_text::message_text;
 use crate::output::KeyHistory;
+use crate::values::{Decoder, difference, indented};
 use api::etcdserverpb::WatchResponse;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use similar::TextDiff;
-use std::time::Duration;
-
-/// After this time, a comparison returns a difference that is longer than necessary.
-const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+use bytes::Bytes;
 
 /// Prints the changes of a key, oldest first. Scripts rely on one line for each change, so the header and decoded
 /// objects are the default only on a terminal.
 pub(super) struct Printer {
     needs_header: bool,
     decoder: Option<Decoder>,
-    /// With `--diff`, the text of the previous value.
-    previous: Option<String>,
+    /// With `--diff`, the previous value.
+    previous: Option<Bytes>,
 }
 
 impl Printer {
     pub(super) fn new(call: &Call, is_terminal: bool) -> Printer {
-        let (diff, show_secrets) = (call.switch("diff"), call.switch("show-secrets"));
-        let by_default = is_terminal || diff || show_secrets;
-        let decodes = if call.is_set("decode") { call.switch("decode") } else { by_default };
+        let diff = call.switch("diff");
         Printer {
             needs_header: is_terminal,
-            decoder: decodes.then(|| Decoder::new(show_secrets)),
-            previous: diff.then(String::new),
+            decoder: Decoder::of_flags(call, is_terminal || diff),
+            previous: diff.then(Bytes::new),
         }
     }
 
@@ -54,22 +47,19 @@ impl Printer {
         let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let change = if event.r#type() == EventType::Put { "PUT" } else { "DELETE" };
         call.io.print(format!("{revision:<8} {change}\n"))?;
-        let mut lines = details.split_terminator('\n');
-        lines.try_for_each(|line| call.io.print(format!("    {}\n", message_text(line))))
+        call.io.print(indented(&details))
     }
 
     /// Returns the lines that replace the quoted value: a difference, or a decoded object.
     fn details(&mut self, event: &Event) -> Option<String> {
         let value = &event.kv.as_ref()?.value;
-        let object = self.decoder.as_mut().and_then(|decoder| decoder.decode(value));
-        let Some(previous) = &mut self.previous else { return object };
-        let text = object.unwrap_or_else(|| match std::str::from_utf8(value) {
-            Ok("") => String::new(),
-            Ok(text) => format!("{text}\n"),
-            Err(_) => format!("{}\n", go::quote(value)),
-        });
-        let old = std::mem::replace(previous, text);
-        let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&old, &*previous);
-        Some(diff.unified_diff().to_string())
+        match &mut self.previous {
+            Some(previous) => Some(difference(
+                self.decoder.as_mut(),
+                &std::mem::replace(previous, value.clone()),
+                value,
+            )),
+            None => self.decoder.as_mut()?.decode(value),
+        }
     }
 }

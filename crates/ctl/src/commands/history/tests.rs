@@ -1,8 +1,8 @@
 //! Tests of the commands `history` and `revert`. An empty server is at revision 1, so the first change has revision 2.
 
-use super::kubernetes::Decoder;
 use super::{HISTORY_PROGRESS_INTERVAL, Printer, changes_between};
 use crate::testing::{TestServer, call, connect, millis};
+use crate::values::Decoder;
 use api::etcdserverpb::{TxnResponse, WatchResponse};
 use api::mvccpb::Event;
 use base64::Engine as _;

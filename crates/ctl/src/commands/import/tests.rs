@@ -12,7 +12,7 @@ fn read(text: &str) -> Vec<Pair> {
 }
 
 fn ok_pair(key: &str, value: &str) -> Pair {
-    Ok(Entry { key: key.into(), value: Some(value.into()), lease: 0 })
+    Ok(Entry { key: key.into(), value: Some(value.into()), lease: 0, is_of_consul: false })
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn the_json_formats_of_export_and_etcdctl_are_parsed() {
     assert_eq!(read(r#"{"header":{}}"#), []);
     assert_eq!(
         read(r#"{"key":"YQ==","mod_revision":2}"#),
-        [Ok(Entry { key: b"a".to_vec(), value: None, lease: 0 })]
+        [Ok(Entry { key: b"a".to_vec(), value: None, lease: 0, is_of_consul: false })]
     );
     for wrong in
         ["1", r#"{"key":"a"}"#, r#"{"key":"a","value":2}"#, r#"{"key":"a!","mod_revision":2}"#]

@@ -1,6 +1,7 @@
 //! Commands that only `quoratectl` has, and a continuous mirror.
 
 mod busy;
+mod files;
 
 use process::{Options, Program, Run, Server, subject};
 use std::io::Write as _;

@@ -26,26 +26,31 @@ fn table(name: &str) -> Vec<&'static str> {
     rest.split('`').next().unwrap_or_default().lines().skip(1).collect()
 }
 
+/// Returns an object in protobuf, or one in JSON, as custom resources are stored.
+pub(super) fn parse(value: &[u8]) -> Option<Value> {
+    match value.strip_prefix(b"k8s\0") {
+        Some(envelope) => object(Wire::Bytes(envelope)),
+        None => serde_json::from_slice(value)
+            .ok()
+            .filter(|json: &Value| json["apiVersion"].is_string() && json["kind"].is_string()),
+    }
+}
+
 /// Converts objects to YAML.
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     show_secrets: bool,
     /// Equal hidden values have the same number, so that changes remain visible.
     hidden: HashMap<String, usize>,
 }
 
 impl Decoder {
-    pub(super) fn new(show_secrets: bool) -> Decoder {
+    pub(crate) fn new(show_secrets: bool) -> Decoder {
         Decoder { show_secrets, hidden: HashMap::new() }
     }
 
-    /// Returns `None` unless the value is an object in protobuf, or a secret in JSON.
-    pub(super) fn decode(&mut self, value: &[u8]) -> Option<String> {
-        let mut object = match value.strip_prefix(b"k8s\0") {
-            Some(envelope) => object(Wire::Bytes(envelope))?,
-            None => serde_json::from_slice(value)
-                .ok()
-                .filter(|json: &Value| json["apiVersion"] == "v1" && json["kind"] == "Secret")?,
-        };
+    /// Returns `None` unless the value is an object.
+    pub(crate) fn decode(&mut self, value: &[u8]) -> Option<String> {
+        let mut object = parse(value)?;
         // kubectl omits these too.
         if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
             metadata.remove("managedFields");

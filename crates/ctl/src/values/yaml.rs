@@ -1,6 +1,10 @@
 //! Writes YAML in the style of kubectl.
 
+use super::is_unprintable;
 use serde_json::Value;
+
+/// YAML requires a question mark before a longer name.
+const PLAIN_NAME_MAX: usize = 1000;
 
 /// Returns a value as lines that start with `indent`, without a final line break.
 pub(super) fn to_yaml(value: &Value, indent: &str) -> String {
@@ -24,9 +28,16 @@ pub(super) fn to_yaml(value: &Value, indent: &str) -> String {
                     Value::Object(members) if !members.is_empty() => ('\n', &*inner),
                     _ => (' ', &*inner),
                 };
-                format!("{indent}{}:{separator}{}", word(name), to_yaml(value, inner))
+                let name = word(name);
+                let name =
+                    if name.len() > PLAIN_NAME_MAX { format!("? {name}\n{indent}") } else { name };
+                format!("{indent}{name}:{separator}{}", to_yaml(value, inner))
             };
             members.into_iter().map(line).collect()
+        }
+        // YAML 1.1 needs a point before an exponent.
+        Value::Number(number) if !number.to_string().contains('.') => {
+            return number.to_string().replace('e', ".0e");
         }
         other => return other.to_string(),
     };
@@ -35,7 +46,7 @@ pub(super) fn to_yaml(value: &Value, indent: &str) -> String {
 
 /// Returns a text, as a block if it has several lines that need no escape sequences.
 fn scalar(text: &str, indent: &str) -> String {
-    let needs_escapes = text.contains(|c: char| c.is_control() && c != '\n')
+    let needs_escapes = text.contains(|c: char| is_unprintable(c) && c != '\n')
         || text.starts_with(char::is_whitespace)
         || text.contains(" \n")
         || text.ends_with("\n\n");
@@ -50,14 +61,25 @@ fn scalar(text: &str, indent: &str) -> String {
 
 /// Returns a text in one line, with quotes if YAML would read it as something else.
 fn word(text: &str) -> String {
-    const RESERVED: [&str; 11] =
-        ["", "~", "null", "true", "false", "yes", "no", "on", "off", "y", "n"];
+    const RESERVED: [&str; 17] = [
+        "", "~", "null", "true", "false", "yes", "no", "on", "off", "y", "n", "=", "<<", ".inf",
+        "+.inf", "-.inf", ".nan",
+    ];
+    // YAML 1.1 has numbers such as 1_000 and 12:30.
+    let digits = text.replace(['_', ':'], "");
     let is_other_type = RESERVED.contains(&&*text.to_lowercase())
-        || text.parse::<f64>().is_ok()
-        || go::parse_int::<i64>(text, 0).is_ok()
+        || digits.parse::<f64>().is_ok()
+        || go::parse_int::<i64>(&digits, 0).is_ok()
+        || digits
+            .trim_start_matches(['+', '-'])
+            .strip_prefix("0x")
+            .is_some_and(|hex| hex.chars().all(|c| c.is_ascii_hexdigit()))
         || chrono::NaiveDate::parse_and_remainder(text, "%F").is_ok();
-    if is_other_type || text.contains(char::is_control) {
-        return Value::from(text).to_string();
+    if is_other_type || text.contains(is_unprintable) {
+        let escape = |c: char| {
+            if is_unprintable(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() }
+        };
+        return Value::from(text).to_string().chars().map(escape).collect();
     }
     let padded = format!("{text} ");
     let has_indicator = text

@@ -1,0 +1,100 @@
+//! Decides how all commands decode, show, hide and edit a value, by the rules of the console. `get`, `export` and pipes have the
+//! stored bytes, unless the user requests otherwise.
+
+pub(crate) mod editing;
+mod kubernetes;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+pub(crate) use kubernetes::Decoder;
+
+use crate::Call;
+use crate::key_text::key_text;
+use crate::screen::Size;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use similar::TextDiff;
+use std::time::Duration;
+
+/// After this time, a comparison returns a difference that is longer than necessary.
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Starts a value that the API server has encrypted.
+const ENCRYPTED: &[u8] = b"k8s:enc:";
+
+/// The note for keys for which [`is_terminating`] holds.
+pub(crate) const TERMINATING: &str = "Kubernetes will delete these objects again, because they have a deletionTimestamp. Restore an earlier revision";
+
+pub(crate) fn is_terminal(call: &Call) -> bool {
+    Size::of_terminal().is_some() && !call.variable("TERM").is_empty()
+}
+
+/// Returns true for an object of Kubernetes that is marked for deletion.
+pub(crate) fn is_terminating(value: &[u8]) -> bool {
+    kubernetes::parse(value)
+        .is_some_and(|object| !object["metadata"]["deletionTimestamp"].is_null())
+}
+
+/// Returns true for a character that can change a terminal's output, or that YAML permits only as an escape.
+fn is_unprintable(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
+/// Returns the lines of a value, for a place below its heading.
+pub(crate) fn indented(text: &str) -> String {
+    let escape =
+        |c: char| if is_unprintable(c) { c.escape_debug().to_string() } else { c.to_string() };
+    text.split_terminator('\n')
+        .map(|line| format!("    {}\n", String::from_iter(line.chars().map(escape))))
+        .collect()
+}
+
+/// Returns the lines that differ, in the unified format.
+pub(crate) fn difference(mut decoder: Option<&mut Decoder>, old: &[u8], new: &[u8]) -> String {
+    let [old, new] = [old, new].map(|value| {
+        decoder.as_mut().and_then(|decoder| decoder.decode(value)).unwrap_or_else(|| {
+            match std::str::from_utf8(value) {
+                Ok("") => String::new(),
+                Ok(text) => format!("{text}\n"),
+                Err(_) => format!("{}\n", go::quote(value)),
+            }
+        })
+    });
+    TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&old, &new).unified_diff().to_string()
+}
+
+pub(crate) fn is_object(value: &[u8]) -> bool {
+    kubernetes::parse(value).is_some()
+}
+
+impl Decoder {
+    /// Reads `--decode` and `--show-secrets`.
+    pub(crate) fn of_flags(call: &Call, by_default: bool) -> Option<Self> {
+        let shows_secrets = call.switch("show-secrets");
+        let decodes =
+            if call.is_set("decode") { call.switch("decode") } else { by_default || shows_secrets };
+        decodes.then(|| Self::new(shows_secrets))
+    }
+
+    /// Returns any value as a document of YAML.
+    pub(crate) fn document(&mut self, key: &[u8], value: &[u8]) -> String {
+        let content = self.decode(value).unwrap_or_else(|| match std::str::from_utf8(value) {
+            Ok(text) => yaml::to_yaml(&text.into(), "  ") + "\n",
+            Err(_) => format!("!!binary {}\n", BASE64_STANDARD.encode(value)),
+        });
+        let note = if value.starts_with(ENCRYPTED) { " (encrypted by the API server)" } else { "" };
+        format!("---\n# {}{note}\n{content}", key_text(key))
+    }
+
+    /// Describes the change of a key. `None` means that it does not exist.
+    pub(crate) fn change(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> String {
+        let action = match (old, new) {
+            (None, _) => "CREATE",
+            (_, None) => "DELETE",
+            _ => "CHANGE",
+        };
+        let lines = difference(Some(self), old.unwrap_or_default(), new.unwrap_or_default());
+        format!("{action:<7} {}\n{}", key_text(key), indented(&lines))
+    }
+}

@@ -1,0 +1,104 @@
+//! The commands show and change values alike.
+
+use super::editing::Draft;
+use crate::testing::TestServer;
+use saphyr::{LoadableYamlNode as _, Yaml};
+use serde_json::json;
+
+#[test]
+fn decoded_objects_are_yaml_with_the_stored_texts() {
+    let pieces = [
+        "a",
+        " ",
+        "\n",
+        "\r",
+        "\t",
+        ":",
+        "#",
+        "-",
+        "'",
+        "\"",
+        "\\",
+        "1",
+        ".",
+        "~",
+        "|",
+        "\u{928}\u{92e}\u{938}\u{94d}\u{924}\u{947}",
+        "\u{2764}\u{fe0f}",
+        "\u{85}",
+        "\u{7f}",
+        "\u{2028}",
+        "\u{feff}",
+    ];
+    let mut rng = testkit::Rng::new(1);
+    let texts = Vec::from_iter(
+        (0..3000).map(|_| String::from_iter((0..rng.below(6)).map(|_| rng.pick(&pieces)))),
+    );
+    let test_server = TestServer::start();
+    test_server
+        .server
+        .put("a", &json!({"apiVersion": "x/v1", "kind": "Thing", "texts": texts}).to_string());
+    test_server.server.put("b", "plain\ntext");
+    let output = test_server.succeed(&["get", "", "--prefix", "--decode"], "");
+    let documents = Yaml::load_from_str(&output).unwrap();
+    for (position, text) in texts.iter().enumerate() {
+        assert_eq!(documents[0]["texts"][position].as_str(), Some(&**text));
+    }
+    assert_eq!(documents[1].as_str(), Some("plain\ntext"));
+    assert!(
+        test_server
+            .succeed(&["history", "a", "--decode"], "")
+            .contains("\u{928}\u{92e}\u{938}\u{94d}\u{924}\u{947}")
+    );
+}
+
+#[test]
+fn every_command_that_decodes_hides_secrets() {
+    let test_server = TestServer::start();
+    test_server
+        .server
+        .put("s", r#"{"apiVersion":"v1","kind":"Secret","data":{"password":"c2VjcmV0"}}"#);
+    for line in ["get s --decode", "history s --decode", "diff 1 --decode", "import --dry-run"] {
+        for (flag, is_shown) in [("--show-secrets=false", false), ("--show-secrets", true)] {
+            let output = test_server
+                .run(&Vec::from_iter(line.split(' ').chain([flag])), r#"{"key":"s","value":""}"#)
+                .output;
+            assert!(
+                output.contains("password: ") && output.contains("c2VjcmV0") == is_shown,
+                "{line}: {output}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_revert_skips_the_states_in_which_kubernetes_was_deleting_an_object() {
+    let test_server = TestServer::start();
+    for mark in [json!(null), json!("now"), json!("now")] {
+        test_server.server.put(
+            "a",
+            &json!({"apiVersion": "v1", "kind": "A", "metadata": {"deletionTimestamp": mark}})
+                .to_string(),
+        );
+    }
+    test_server.server.delete("a");
+    assert_eq!(test_server.succeed(&["revert", "a"], ""), "Restored the value of revision 2\n");
+    assert!(test_server.run(&["revert", "a", "3"], "").errors.contains("will delete"));
+}
+
+#[test]
+fn an_edit_keeps_what_the_user_has_not_changed() {
+    for (old, saved, new) in [
+        (&b"a\r\nb"[..], "a\r\nc\r\n", Some(&b"a\r\nc"[..])),
+        (b"a\r\nb\r\n", "a\nc\n", Some(b"a\r\nc\r\n")),
+        (b"a\r\nb\nc", "a\nb\nd\n", Some(b"a\r\nb\nd")),
+        (b"\xff\0", "ff 0A\n", Some(b"\xff\n")),
+        (b"\xff\0", "ff 0", None),
+        (br#"{"apiVersion":"v1","kind":"A"}"#, "{", None),
+    ] {
+        let draft = Draft::new(old, true).unwrap();
+        assert_eq!(draft.value_of(draft.file()).unwrap(), old);
+        assert_eq!(draft.value_of(saved.into()).ok().as_deref(), new, "{saved:?}");
+    }
+    assert!(Draft::new(b"k8s\0", false).is_err() && Draft::new(b"k8s:enc:aescbc:", false).is_err());
+}

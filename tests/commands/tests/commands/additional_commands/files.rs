@@ -1,0 +1,171 @@
+//! Keys from files: an import that makes a prefix equal its input, and snapshots.
+
+use super::{check_output, command, run_command};
+use client::Client;
+use client::pb::KeyValue;
+use process::{Options, Program, Server, subject};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use testkit::Rng;
+
+const PRUNE: [&str; 4] = ["import", "--prefix=old/", "--dest-prefix=app/", "--prune"];
+
+fn connect(server: &Server) -> Client {
+    Client::connect([server.client_address().to_string()]).expect("the address is valid")
+}
+
+async fn all_keys(client: &Client) -> Vec<KeyValue> {
+    client.get("").prefix().await.expect("the server responds").kvs
+}
+
+#[tokio::test]
+async fn an_import_with_pruning_makes_the_prefix_equal_its_input() {
+    let server = Server::start(&subject(), Options::without_sync().flag("--max-txn-ops=8"));
+    let client = connect(&server);
+    let lease = client.grant(600).await.unwrap().id;
+    for seed in 0..20 {
+        let rng = &mut Rng::new(seed);
+        let value = |rng: &mut Rng| rng.pick(&["", "1", "a\r\nb", "\u{fc}"]);
+        for _ in 0..15 {
+            let key =
+                format!("{}{}", rng.pick(&["app/", "app/", "app", "app0", "old/"]), rng.below(30));
+            client.put(key, value(rng)).lease(rng.pick(&[0, 0, 0, lease])).await.unwrap();
+        }
+        let file = BTreeMap::from_iter((0..=rng.below(25)).map(|_| (rng.below(30), value(rng))));
+        let mut lines =
+            Vec::from_iter(file.iter().map(|(key, value)| {
+                json!({"key": format!("old/{key}"), "value": value}).to_string()
+            }));
+        let input =
+            if rng.one_in(2) { lines.join("\r\n") } else { format!("[{}]", lines.join(",\n")) };
+        let before = all_keys(&client).await;
+
+        let position = rng.pick(&Vec::from_iter(1..=lines.len()));
+        let large = json!({"key": "old/large", "value": "x".repeat(1_700_000)}).to_string();
+        let invalid = [
+            "{\"key\":\"old/a\"",
+            "7",
+            r#"{"key":"old/a"}"#,
+            r#"{"key":"app/a","value":""}"#,
+            &lines[0],
+            &large,
+        ];
+        lines.insert(position, rng.pick(&invalid).to_owned());
+        let (error, code) = run_command(&server, &PRUNE, &lines.join("\n"));
+        assert!(
+            code == Some(3) && error.contains(&format!("line {}:", position + 1)),
+            "seed {seed}: {error}"
+        );
+        assert!(
+            run_command(&server, &PRUNE, rng.pick(&["", "\n", "[]"])).0.contains("--allow-empty")
+        );
+        assert_eq!(run_command(&server, &[&PRUNE[..], &["--dry-run"]].concat(), &input).1, Some(0));
+        assert_eq!(all_keys(&client).await, before, "seed {seed}");
+
+        assert_eq!(run_command(&server, &PRUNE, &input).1, Some(0));
+        let after = all_keys(&client).await;
+        let is_in_file = |kv: &&KeyValue| file.keys().any(|key| kv.key == format!("app/{key}"));
+        let kept = before
+            .iter()
+            .filter(|kv| !is_in_file(kv) && (kv.lease != 0 || !kv.key.starts_with(b"app/")));
+        assert!(kept.eq(after.iter().filter(|kv| !is_in_file(kv))), "seed {seed}");
+        for (key, value) in &file {
+            let find =
+                |all: &[KeyValue]| all.iter().find(|kv| kv.key == format!("app/{key}")).cloned();
+            let found = find(&after).unwrap();
+            assert_eq!(
+                (&found.value[..], found.lease),
+                (value.as_bytes(), find(&before).unwrap_or_default().lease)
+            );
+        }
+        assert!(run_command(&server, &PRUNE, &input).0.starts_with("0 keys set, 0 deleted"));
+        assert_eq!(all_keys(&client).await, after, "seed {seed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_leaves_a_key_that_changes_after_the_comparison() {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    let server = Server::start(&subject(), Options::default());
+    for client in std::iter::repeat_n(connect(&server), 4) {
+        tokio::spawn(async move {
+            while !IS_DONE.load(Relaxed) {
+                drop(client.put("app/busy", "theirs").await);
+            }
+        });
+    }
+    for input in [r#"{"key":"old/busy","value":"ours"}"#, r#"{"key":"old/other","value":""}"#] {
+        testkit::until("the import meets the other client", || {
+            let (text, code) = run_command(&server, &PRUNE, input);
+            code == Some(1) && text.contains("at the same time:\n  app/busy")
+        });
+    }
+    IS_DONE.store(true, Relaxed);
+}
+
+#[test]
+fn the_values_of_consul_are_decoded() {
+    let server = Server::start(&subject(), Options::without_sync());
+    for (key, arguments) in [("a", &["import"][..]), ("b", &["import", "--skip-equal"])] {
+        let input = json!([{"key": key, "flags": 0, "value": "ZGIx"}]).to_string();
+        assert!(run_command(&server, arguments, &input).0.contains("consul kv export"));
+        check_output(&server, &format!("get {key}"), &format!("{key}\ndb1\n"));
+    }
+}
+
+#[test]
+fn keys_come_back_from_a_snapshot_file() {
+    for program in [Some(subject()), Program::current_etcd()].into_iter().flatten() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("snapshot.db").display().to_string();
+        let mut source = Server::start(&program, Options::without_sync());
+        for line in [
+            "put a 1",
+            "put a 2",
+            "put b 3",
+            "put c 4",
+            "del b",
+            "compaction 3",
+            &format!("snapshot save {file}"),
+        ] {
+            assert!(
+                command(&source, &Vec::from_iter(line.split(' ')))
+                    .output()
+                    .unwrap()
+                    .status
+                    .success()
+            );
+        }
+        let expected = ["0", "4"]
+            .map(|revision| (revision, run_command(&source, &["export", "--rev", revision], "")));
+        source.kill();
+        for (revision, output) in expected {
+            assert_eq!(
+                run_command(&source, &["export", "--rev", revision, "--from", &file], ""),
+                output
+            );
+        }
+        assert!(
+            run_command(&source, &["export", "--rev=2", "--from", &file], "")
+                .0
+                .contains("revisions 3 to 6")
+        );
+
+        let server = Server::start(&subject(), Options::without_sync());
+        assert_eq!(run_command(&server, &["undo", "a", "--from", &file], "").1, Some(0));
+        check_output(&server, "get a --from-key", "a\n2\n");
+        assert!(
+            run_command(&server, &["undo", "b", "--from", &file], "").0.contains("no such key")
+        );
+        let mut bytes = std::fs::read(&file).unwrap();
+        bytes[9000] ^= 1;
+        for length in [bytes.len(), 10_000, 8192, 0] {
+            std::fs::write(&file, &bytes[..length]).unwrap();
+            assert!(
+                run_command(&server, &["undo", "a", "--from", &file], "").0.contains("cannot use"),
+                "{length}"
+            );
+        }
+    }
+}
