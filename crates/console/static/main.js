@@ -167,10 +167,12 @@ function showHealth(state) {
   }
   const healthy = members.filter((member) => health(member)[1] === "good").length;
   const kind = hasProblems || healthy * 2 <= members.length ? "bad" : healthy < members.length || alarms.length ? "warn" : "good";
-  const text = alarms.length ? "Alarm" : members.length ? `${healthy}/${members.length}` : "No response";
+  // Without a leader, no member is healthy. The doctor then counts those that run.
+  const count = healthy || members.filter((member) => health(member)[0] === "No leader").length;
+  const text = alarms.length ? "Alarm" : members.length ? `${count}/${members.length}` : "No response";
   const badge = document.getElementById("health");
   keepFocus(badge, () => fill(badge, el("a", {
-    href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: "Healthy members", "data-action": "health",
+    href: route.link("cluster"), class: `state ${kind}`, "aria-label": `Members: ${text}`, title: healthy ? "Healthy members" : "Running members", "data-action": "health",
   }, text)));
   const warning = lostQuorum(state);
   // Screen readers announce the warning each time when it is drawn.

@@ -105,6 +105,7 @@ fn the_console_of_the_demo_follows_the_loss_of_the_leader_and_of_the_quorum() {
     demo.send("kill follower");
     browser.see("The cluster has no quorum");
     browser.see("The cluster has lost its quorum");
+    browser.see("1/3");
     picture("quorum");
     demo.send("start all");
     browser.see("3 of 3 voting members run");
