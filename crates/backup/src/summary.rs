@@ -34,6 +34,11 @@ impl fmt::Display for Summary {
             0 => write!(f, "not recorded")?,
             _ => write!(f, "{cluster_id:x} with {key_count} keys, written by {writer_name:?}")?,
         }
+        if let Some((_, recovery)) =
+            self.owner().split_once('/').filter(|(_, recovery)| !recovery.is_empty())
+        {
+            write!(f, " after {}", recovery.escape_debug())?;
+        }
         match self.0.wrapped_keys.is_empty() {
             true => write!(f, "; not encrypted"),
             false => write!(f, "; encrypted for {}", keys::hex(recipients)),

@@ -111,10 +111,9 @@ async fn guard(
     }
     match (obstacles(&comparison), comparison.state(&host.url)) {
         (reasons, _) if !reasons.is_empty() => Err(refuse(reasons)),
-        (_, State::Waiting) => Ok(()),
+        _ if comparison.has_not_started(&host.url) => Ok(()),
         _ if call.switch("only-waiting") => {
-            call.io
-                .print(format!("{name} does not wait for its cluster, and needs no restart.\n"))?;
+            call.io.print(format!("{name} has joined its cluster, and needs no restart.\n"))?;
             Err(Exit::silent(1))
         }
         (_, State::Running(running)) if call.switch("restart") => {

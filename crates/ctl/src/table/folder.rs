@@ -21,7 +21,7 @@ pub(super) static COMPARE: Command = Command::leaf(
 .flags(&[
     Flag::switch("restart", "also fails if the quorum needs this member"),
     Flag::new("wait", Kind::Duration, "15s", "time for the other members to become ready"),
-    Flag::switch("only-waiting", "also fails unless this member still waits for its cluster"),
+    Flag::switch("only-waiting", "also fails if this member has joined its cluster"),
     Flag::switch("force", "permits the copy without a comparison"),
 ])
 .only_in_quorate();

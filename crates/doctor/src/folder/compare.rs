@@ -62,11 +62,11 @@ pub struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Contacts the listed hosts. If one of them does not run, its member may still be at a former address.
+    /// Contacts the listed hosts. After a recovery, or if one of them does not run, members may still be at former addresses.
     pub async fn new(folder: &'a Folder, accesses: &[client::Config]) -> Self {
         let urls = folder.hosts.iter().map(|host| host.url.clone()).collect();
         let mut all = Self { folder, states: observe_all(urls, accesses).await };
-        if all.running().count() < folder.hosts.len() {
+        if folder.recovery.is_some() || all.running().count() < folder.hosts.len() {
             let former = folder.journal.values(Journal::HOST).filter(|url| all.host(url).is_none());
             let former = observe_all(former.map(str::to_owned).collect(), accesses).await;
             all.states.extend(former);
@@ -80,6 +80,20 @@ impl<'a> Comparison<'a> {
             .iter()
             .find(|(known, _)| known == url)
             .map_or(&State::Silent, |(_, state)| state)
+    }
+
+    /// Returns true if a host waits for its cluster, or is silent and no member that any other knows.
+    #[must_use]
+    pub fn has_not_started(&self, url: &String) -> bool {
+        let lacks_it = |running: &Running| {
+            !running.members.is_empty()
+                && running.members.iter().all(|member| !member.client_urls.contains(url))
+        };
+        match self.state(url) {
+            State::Waiting => true,
+            State::Silent => self.running().all(|(_, running)| lacks_it(running)),
+            _ => false,
+        }
     }
 
     fn host(&self, url: &str) -> Option<&Host> {
@@ -105,6 +119,11 @@ impl<'a> Comparison<'a> {
                 ),
             }
         }
+        // One host can be edited. If all have unknown settings, the files for a silent host are outdated too.
+        let mut settings = self.running().map(|(host, running)| self.of_settings(host, running));
+        if settings.all(|found| found.is_some_and(|found| found.kind == Kind::Harmful)) {
+            all.iter_mut().for_each(|difference| difference.member = None);
+        }
         if all.iter().all(|difference| difference.kind != Kind::OtherCluster) {
             all.extend(self.of_members());
         }
@@ -122,16 +141,27 @@ impl<'a> Comparison<'a> {
 
     fn of_state(&self, url: &str, state: &State) -> Option<Difference> {
         let is_alone = self.running().next().is_none();
+        // A new key at the others can cut off a host whose key is unknown.
+        let changes_key =
+            self.running().any(|(host, running)| self.of_key(host, running).is_some());
+        let cluster_id = |running: &Running| running.status.header.unwrap_or_default().cluster_id;
         match (self.host(url), state) {
             (Some(host), State::Unverified(reason)) => {
                 let text = format!(
                     "A server runs at the address of {}, but cannot be examined with this folder's key.",
                     host.name
                 );
-                let remedy = "Check the address, and use the newest copy of the folder. If this host has missed a round of the \
-                              key's replacement, stop it. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.";
+                let remedy = match is_alone {
+                    true => {
+                        "Check the address, and use the newest copy of the folder. If the hosts have missed `cluster-key add`, run \
+                             `cluster-key switch --back` and `prepare`. With another CA for clients, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY."
+                    }
+                    false => {
+                        "Check the address. If this host has missed a round of the key's replacement, stop it, run its line, and start it."
+                    }
+                };
                 let difference = Difference::new(Kind::Harmful, text, reason, remedy);
-                Some(if is_alone { difference } else { difference.of(host) })
+                Some(if is_alone || changes_key { difference } else { difference.of(host) })
             }
             (Some(host), State::Waiting) => Some(Difference::new(
                 Kind::Pending,
@@ -145,6 +175,16 @@ impl<'a> Comparison<'a> {
                 format!("a member runs at {url}, which the folder no longer lists"),
                 "To add members, give `quorateutl prepare` the present ones too. For a recovery, stop and disable the old hosts.",
             )),
+            (None, State::Running(former))
+                if self.running().all(|(_, running)| cluster_id(running) != cluster_id(former)) =>
+            {
+                Some(Difference::new(
+                    Kind::OtherCluster,
+                    "A former host runs another cluster with this key, so clients may write to both.",
+                    format!("{url} has the cluster {:x}", cluster_id(former)),
+                    "Stop and disable the old hosts.",
+                ))
+            }
             _ => None,
         }
     }
@@ -270,7 +310,7 @@ impl<'a> Comparison<'a> {
         let mut all = Vec::new();
         for host in &self.folder.hosts {
             if members.iter().all(|member| !member.client_urls.contains(&host.url)) {
-                let remedy = "Start it with its line from `quorateutl prepare <folder>`, or leave it out of the folder's members.";
+                let remedy = "Check its address. Start it with its line from `quorateutl prepare <folder>`, or leave it out of the folder's members.";
                 let evidence = format!("no member has the URL {}", host.url);
                 all.push(Difference::new(
                     Kind::Pending,

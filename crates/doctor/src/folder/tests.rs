@@ -82,6 +82,15 @@ fn only_settings_that_the_folder_has_had_may_be_replaced() {
 }
 
 #[test]
+fn an_outdated_folder_reaches_no_silent_host() {
+    let comparison = Comparison {
+        folder: &folder(&[("a", "x: 1")]),
+        states: vec![("a".into(), running("a", "x: 2"))],
+    };
+    assert!(comparison.differences()[0].stops("b"));
+}
+
+#[test]
 fn only_a_response_stops_a_copy() {
     let folder = folder(&[("a", "")]);
     assert_eq!(kind(&folder, "a", State::Silent), None);

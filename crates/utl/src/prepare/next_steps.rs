@@ -111,7 +111,7 @@ pub(super) fn print(
                 && change.changed.iter().any(|key| key == "initial-cluster")
         };
         section(
-            "If the cluster has not started yet, its members still wait for the earlier list. Restart them:",
+            "A member that has not joined the cluster yet needs a start with the new list. These lines leave the others alone:",
             plan.hosts
                 .iter()
                 .filter(has_new_list)

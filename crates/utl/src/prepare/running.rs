@@ -29,6 +29,7 @@ pub(super) fn check_is_down(call: &Call, states: Vec<(String, State)>) -> Result
     states.into_iter().try_for_each(|(url, state)| match state {
         State::Running(running) => {
             let alternative = match running.status.leader {
+                _ if call.switch("cancel") => "It has the data of this recovery",
                 0 => "To continue with its data, see \"Most hosts are lost\" in docs/production.md",
                 _ => "To bring back some keys, use `quoratectl undo --from`",
             };

@@ -10,7 +10,7 @@ fn assert_has(text: &str, expected: &str) {
 
 #[test]
 fn a_corrected_address_starts_the_cluster_and_later_slips_are_refused() {
-    let mut hosts = Hosts::start("m1=$NET.1 m2=$NET.2 m3=$NET.33", |host| host != 33);
+    let mut hosts = Hosts::start("m1=$NET.1 m2=$NET.2 m3=$NET.33", |host| host == 2);
     hosts.site.wait_for("quoratectl compare cluster", "m2 waits");
     hosts.follow(&format!("{PREPARE} {}", list(&[1, 2, 3])));
     hosts.wait_until_well(3);
@@ -109,6 +109,7 @@ fn both_doctors_report_a_host_that_returns_after_a_recovery() {
             .site
             .wait_for(&format!("curl -s $NET.{host}:2381/metrics"), "quorate_backup_is_shared 1");
     }
+    assert_has(&hosts.site.attempt("quoratectl compare cluster").unwrap_err(), "A former host");
     hosts.stop(1);
     hosts.wait_until_well(1);
 }
