@@ -6,6 +6,8 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use process::{Cluster, Options, Program, Server, TIMEOUT};
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use testkit::ports::free_address;
 use tokio::time::sleep;
@@ -41,6 +43,14 @@ impl Member {
         self.cluster().member_remove(remove).await.expect("the member exists");
     }
 
+    fn versions(&self) -> io::Result<String> {
+        let mut stream = TcpStream::connect(self.server.client_address())?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream
+            .write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        io::read_to_string(stream)
+    }
+
     async fn add_learner(&self, peer_url: String) -> u64 {
         let learner = pb::MemberAddRequest { peer_urls: vec![peer_url], is_learner: true };
         let added = self.cluster().member_add(self.change_request(learner).await).await;
@@ -66,6 +76,10 @@ impl Member {
         let options =
             Options { existing_cluster: existing_cluster.join(","), name, ..self.options(program) };
         let mut server = Server::prepare(program, options);
+        // A member of etcd exits if it joins before the cluster has a version.
+        testkit::until("the cluster has a version", || {
+            self.versions().is_ok_and(|text| !text.contains("not_decided"))
+        });
         let id = self.add_learner(server.peer_url()).await;
         server.spawn();
         let promote = async || {
