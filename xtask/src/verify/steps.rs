@@ -57,6 +57,7 @@ const MACOS_TOOLS: Requirement = Requirement {
 
 const PEERS: &str = "cargo xtask peers";
 const RELEASE: &str = "cargo xtask release";
+const BENCHMARK: &str = r#"cargo build --release -p quorate -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#;
 const GO_CLIENTS: &str = r#"CGO_ENABLED=0 go build -C tests/interop/go -mod=readonly -trimpath -buildvcs=false -o "$BIN/" ./day ./slowdisk"#;
 
 /// The start of a command that tests etcd instead of Quorate.
@@ -203,8 +204,11 @@ fn beside_etcd(scale: f64) -> Vec<Step> {
         "large-cluster",
         "large stores do their daily work; the long size needs 65 GB of disk space",
     );
-    large = large.build(r#"cargo build --release -p quorate -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#)
-.run(format!(r#"scripts/largest-kubernetes "$QUORATE_BIN" "$BIN/quorate-benchmark" {:.0}"#, (600.0 * scale).max(10.0)));
+    // From three minutes on, the load also checks the sizes of the files and the memory.
+    let seconds = (40.0 * scale).clamp(10.0, 600.0);
+    large = large.build(BENCHMARK).run(format!(
+        r#"scripts/largest-kubernetes "$QUORATE_BIN" "$BIN/quorate-benchmark" {seconds:.0}"#
+    ));
     for (subject, setup) in [("", "3x0.5"), (WITH_ETCD, "3x0.5"), ("", "3x5"), (WITH_ETCD, "3x5")] {
         large = large.run(format!(
             "QUORATE_LARGE_STORE={setup} {subject} ./test -p quorate-process --test large_cluster measure -- --nocapture"
