@@ -1046,7 +1046,7 @@ spec:
         description: Only {{ $value }} members of {{ $labels.job }} answer, which is
           no majority. Writes and up-to-date reads fail until more are back. Start those
           that are down on the data that they had. If that data is lost for good, restore
-          a backup, or go on with one member and --force-new-cluster.
+          a backup, or use --force-new-cluster on the member with the newest data.
         summary: Too few members run to take writes.
       expr: |
         sum by (job) (up{namespace="default",job="quorate-peers"})

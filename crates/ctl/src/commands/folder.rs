@@ -68,7 +68,9 @@ async fn report(call: &mut Call, folder: &Folder, accesses: &[Config]) -> Result
     let comparison = Comparison::new(folder, accesses).await;
     let differences = comparison.differences();
     let gaps = folder.hosts.iter().filter_map(|host| match comparison.state(&host.url) {
-        State::Silent => Some(format!("{} does not respond at {}.\n", host.name, host.url)),
+        State::Silent | State::Unreachable => {
+            Some(format!("{} does not respond at {}.\n", host.name, host.url))
+        }
         State::Running(running) if !running.reports_settings() => {
             Some(format!("{} does not report its settings.\n", host.name))
         }
@@ -111,6 +113,16 @@ async fn guard(
     }
     match (obstacles(&comparison), comparison.state(&host.url)) {
         (reasons, _) if !reasons.is_empty() => Err(refuse(reasons)),
+        _ if comparison.is_unknown(&host.url) => {
+            let reason =
+                format!("{} cannot be reached from here, so nothing was compared.", host.url);
+            // These lines do not wait for each other, so they could restart all members at once.
+            if call.switch("only-waiting") {
+                return Err(refuse(reason + " If the member serves, it needs no restart.\n"));
+            }
+            call.io.print_error(&format!("Warning: {reason}"));
+            Ok(())
+        }
         _ if comparison.has_not_started(&host.url) => Ok(()),
         _ if call.switch("only-waiting") => {
             call.io.print(format!("{name} has joined its cluster, and needs no restart.\n"))?;

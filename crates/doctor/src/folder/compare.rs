@@ -82,6 +82,12 @@ impl<'a> Comparison<'a> {
             .map_or(&State::Silent, |(_, state)| state)
     }
 
+    /// Returns true if neither a host nor another member can say whether it serves.
+    #[must_use]
+    pub fn is_unknown(&self, url: &str) -> bool {
+        matches!(self.state(url), State::Unreachable) && self.running().next().is_none()
+    }
+
     /// Returns true if a host waits for its cluster, or is silent and no member that any other knows.
     #[must_use]
     pub fn has_not_started(&self, url: &String) -> bool {
@@ -91,7 +97,9 @@ impl<'a> Comparison<'a> {
         };
         match self.state(url) {
             State::Waiting => true,
-            State::Silent => self.running().all(|(_, running)| lacks_it(running)),
+            State::Silent | State::Unreachable => {
+                self.running().all(|(_, running)| lacks_it(running))
+            }
             _ => false,
         }
     }

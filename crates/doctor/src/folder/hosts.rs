@@ -17,8 +17,10 @@ const CONNECT_TIME: Duration = Duration::from_millis(2500);
 const RESPONSE_TIME: Duration = Duration::from_secs(3);
 
 pub enum State {
-    /// The host accepts no connection.
+    /// The host refuses connections.
     Silent,
+    /// The network does not lead to its port, so a member may run there.
+    Unreachable,
     /// It accepts connections, but sends nothing. A member does that until it has joined or founded its cluster.
     Waiting,
     /// It responds, but one side does not accept the other, for this reason.
@@ -65,7 +67,9 @@ async fn observe(url: &str, accesses: &[Config]) -> State {
     while let Some(result) = attempts.next().await {
         match (result, &state) {
             (Ok(running), _) => return State::Running(Box::new(running)),
-            (Err(State::Silent), _) | (_, State::Unverified(_)) => {}
+            (Err(State::Silent), _)
+            | (Err(State::Unreachable), State::Waiting)
+            | (_, State::Unverified(_)) => {}
             (Err(found), _) => state = found,
         }
     }
@@ -80,7 +84,8 @@ async fn shake_hands(url: &str, access: &Config) -> Result<(), State> {
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
             Err(State::Unverified(error.to_string()))
         }
-        Ok(Err(_)) => Err(State::Silent),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(State::Silent),
+        Ok(Err(_)) => Err(State::Unreachable),
         Err(_) => Err(State::Waiting),
     }
 }

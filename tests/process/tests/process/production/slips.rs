@@ -49,6 +49,15 @@ fn a_corrected_address_starts_the_cluster_and_later_slips_are_refused() {
         &hosts.site.attempt("quoratectl compare cluster m1 --restart --wait 0s").unwrap_err(),
         "Do not stop m1",
     );
+
+    // The kernel has no route for TCP to a multicast address.
+    hosts.site.run("quorateutl prepare distant m1=224.0.0.1");
+    let compare = "env -i ./quoratectl compare distant m1";
+    assert_has(&hosts.site.run(&format!("{compare} --restart 2>&1")), "nothing was compared");
+    assert_has(
+        &hosts.site.attempt(&format!("{compare} --only-waiting")).unwrap_err(),
+        "left as it is",
+    );
 }
 
 #[test]
