@@ -35,6 +35,10 @@ const COMMITTED: Requirement = Requirement {
     description: "all changes committed",
 };
 const ROOT: Requirement = Requirement { test: r#"[ "$(id -u)" = 0 ]"#, description: "root rights" };
+const RAM_DISK: Requirement = Requirement {
+    test: r#"[ "$(df --output=avail --block-size=1GB /dev/shm | tail -n 1)" -ge 10 ]"#,
+    description: "10 GB of free space in /dev/shm",
+};
 const REAL_NODE: Requirement = Requirement {
     test: r#"[ -n "$QUORATE_REAL_NODE" ]"#,
     description: "QUORATE_REAL_NODE (tests/README.md)",
@@ -57,6 +61,8 @@ const MACOS_TOOLS: Requirement = Requirement {
 
 const PEERS: &str = "cargo xtask peers";
 const RELEASE: &str = "cargo xtask release";
+const UNPACK: &str =
+    r#"tar -xzf target/package/release/quorate-v*.tar.gz -C "$STATE" --strip-components=1"#;
 const BENCHMARK: &str = r#"cargo build --release -p quorate -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#;
 const GO_CLIENTS: &str = r#"CGO_ENABLED=0 go build -C tests/interop/go -mod=readonly -trimpath -buildvcs=false -o "$BIN/" ./day ./slowdisk"#;
 
@@ -119,10 +125,10 @@ pub fn of_release(scale: f64) -> Result<Vec<Step>> {
     let groups = [
         full_sizes(),
         simulators(),
-        beside_etcd(scale),
+        beside_etcd(),
         faults(scale),
         integrations(scale),
-        packages(),
+        packages(scale),
         vec![fuzz, planted],
     ];
     Ok(groups.into_iter().flatten().collect())
@@ -199,16 +205,11 @@ fn simulators() -> Vec<Step> {
     }))
 }
 
-fn beside_etcd(scale: f64) -> Vec<Step> {
+fn beside_etcd() -> Vec<Step> {
     let mut large = Step::with_server(
         "large-cluster",
         "large stores do their daily work; the long size needs 65 GB of disk space",
     );
-    // From three minutes on, the load also checks the sizes of the files and the memory.
-    let seconds = (40.0 * scale).clamp(10.0, 600.0);
-    large = large.build(BENCHMARK).run(format!(
-        r#"scripts/largest-kubernetes "$QUORATE_BIN" "$BIN/quorate-benchmark" {seconds:.0}"#
-    ));
     for (subject, setup) in [("", "3x0.5"), (WITH_ETCD, "3x0.5"), ("", "3x5"), (WITH_ETCD, "3x5")] {
         large = large.run(format!(
             "QUORATE_LARGE_STORE={setup} {subject} ./test -p quorate-process --test large_cluster measure -- --nocapture"
@@ -357,7 +358,9 @@ fn integrations(scale: f64) -> Vec<Step> {
     ]
 }
 
-fn packages() -> Vec<Step> {
+fn packages(scale: f64) -> Vec<Step> {
+    // From three minutes on, the load also checks the sizes of the files and the memory.
+    let load_seconds = (40.0 * scale).clamp(10.0, 600.0);
     let on_node = |script: &str, folder: &str| {
         format!(
             r#"QUORATE_IMAGE=$(ls target/package/release/*-image.tar) tests/kubernetes/{script} "${{TMPDIR:-/tmp}}/{folder}""#
@@ -375,10 +378,15 @@ fn packages() -> Vec<Step> {
                  (cd \"$STATE/clone\"; cargo xtask release ${profile:+--profile \"$profile\"}); \
                  diff target/package/release/SHA256SUMS \"$STATE/clone/target/package/release\"; rm -rf \"$STATE/clone\"",
             )
-            .run(
-                "tar -xzf target/package/release/quorate-v*.tar.gz -C \"$STATE\" --strip-components=1; \
-                 QUORATE_BIN=\"$STATE/bin/quorate\" ./test -p quorate-process",
-            ),
+            .run(format!(r#"{UNPACK}; QUORATE_BIN="$STATE/bin/quorate" ./test -p quorate-process"#)),
+        Step::long("largest-kubernetes", "on a RAM disk, the released program carries the load of 130,000 nodes")
+            .require(RAM_DISK)
+            .require(COMMITTED)
+            .build(BENCHMARK)
+            .build(RELEASE)
+            .run(format!(
+                r#"{UNPACK}; TMPDIR=/dev/shm scripts/largest-kubernetes "$STATE/bin/quorate" "$BIN/quorate-benchmark" {load_seconds:.0}"#
+            )),
         Step::new("debian", "in a bare system, the package serves, upgrades, and is removed without its data")
             .require(COMMITTED)
             .require(ROOT)
