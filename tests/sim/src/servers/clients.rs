@@ -131,8 +131,10 @@ impl World {
             }
             Op::Read(_) => {
                 member.confirm(waiter);
-                // Another client could have read each committed entry by now.
-                self.clients[index].acknowledged = self.history.last();
+                // Another member could have served each committed entry by now.
+                if member.cluster().members().any(|other| other.id != member.id()) {
+                    self.clients[index].acknowledged = self.history.last();
+                }
             }
             Op::Serializable(_, delay) => {
                 let view = Box::new(member.view());
