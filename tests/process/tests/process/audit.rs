@@ -205,13 +205,14 @@ async fn only_the_member_that_receives_a_change_names_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_continue_while_the_disk_is_full_and_lost_lines_are_counted() {
     let Some(options) = options() else { return };
-    let options = options.env("QUORATE_LIMITS", "AUDIT_BUFFER_BYTES_MAX=4096");
     let mut server = Server::prepare(&subject(), options);
     let file = server.folder().join(FILE);
     symlink("/dev/full", &file).expect("a new name");
     tokio::task::block_in_place(|| server.restart());
-    for key in 0..100 {
-        put(&server, &key.to_string()).await.expect("changes do not depend on the audit log");
+    // The limits of a release build are fixed, so only long keys fill its buffer.
+    let key = "k".repeat(400_000);
+    for _ in 0..100 {
+        put(&server, &key).await.expect("changes do not depend on the audit log");
     }
     fs::remove_file(&file).expect("it exists");
     // This line ends the full buffer. Before it is written, a further line could still be lost.
