@@ -122,6 +122,7 @@ impl Platform {
         cargo.args(["--bin", "quorate", "--config"]).arg(root().join("packaging/release.toml"));
         cargo.args(["--target", &self.target(), "--target-dir"]).arg(&target);
         cargo.args(["--", "-Ctarget-feature=+crt-static", &format!("-Clink-arg={object}")]);
+        cargo.arg("-Clink-arg=-Wl,--wrap=dlsym");
         match profile {
             Profile::None => {}
             Profile::Collect => {
