@@ -116,7 +116,7 @@ async fn guard(
         _ if comparison.is_unknown(&host.url) => {
             let reason =
                 format!("{} cannot be reached from here, so nothing was compared.", host.url);
-            // These lines do not wait for each other, so they could restart all members at once.
+            // With this flag, `prepare` prints restarts that do not wait, so all members could stop at once.
             if call.switch("only-waiting") {
                 return Err(refuse(reason + " If the member serves, it needs no restart.\n"));
             }
