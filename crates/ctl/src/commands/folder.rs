@@ -68,7 +68,7 @@ async fn report(call: &mut Call, folder: &Folder, accesses: &[Config]) -> Result
     let comparison = Comparison::new(folder, accesses).await;
     let differences = comparison.differences();
     let gaps = folder.hosts.iter().filter_map(|host| match comparison.state(&host.url) {
-        State::Silent | State::Unreachable => {
+        State::Refusing | State::Unreachable => {
             Some(format!("{} does not respond at {}.\n", host.name, host.url))
         }
         State::Running(running) if !running.reports_settings() => {

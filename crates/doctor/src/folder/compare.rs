@@ -79,7 +79,7 @@ impl<'a> Comparison<'a> {
         self.states
             .iter()
             .find(|(known, _)| known == url)
-            .map_or(&State::Silent, |(_, state)| state)
+            .map_or(&State::Refusing, |(_, state)| state)
     }
 
     /// Returns true if neither a host nor another member can say whether it serves.
@@ -97,7 +97,7 @@ impl<'a> Comparison<'a> {
         };
         match self.state(url) {
             State::Waiting => true,
-            State::Silent | State::Unreachable => {
+            State::Refusing | State::Unreachable => {
                 self.running().all(|(_, running)| lacks_it(running))
             }
             _ => false,

@@ -18,7 +18,7 @@ const RESPONSE_TIME: Duration = Duration::from_secs(3);
 
 pub enum State {
     /// The host refuses connections.
-    Silent,
+    Refusing,
     /// The network does not lead to its port, so a member may run there.
     Unreachable,
     /// It accepts connections, but sends nothing. A member does that until it has joined or founded its cluster.
@@ -63,11 +63,11 @@ async fn observe(url: &str, accesses: &[Config]) -> State {
         shake_hands(url, access).await?;
         examine(access.clone().only(url)).await.map_err(|error| State::Unverified(reason(error)))
     }));
-    let mut state = State::Silent;
+    let mut state = State::Refusing;
     while let Some(result) = attempts.next().await {
         match (result, &state) {
             (Ok(running), _) => return State::Running(Box::new(running)),
-            (Err(State::Silent), _)
+            (Err(State::Refusing), _)
             | (Err(State::Unreachable), State::Waiting)
             | (_, State::Unverified(_)) => {}
             (Err(found), _) => state = found,
@@ -84,7 +84,7 @@ async fn shake_hands(url: &str, access: &Config) -> Result<(), State> {
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
             Err(State::Unverified(error.to_string()))
         }
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(State::Silent),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(State::Refusing),
         Ok(Err(_)) => Err(State::Unreachable),
         Err(_) => Err(State::Waiting),
     }

@@ -93,7 +93,7 @@ fn an_outdated_folder_reaches_no_silent_host() {
 #[test]
 fn only_a_response_stops_a_copy() {
     let folder = folder(&[("a", "")]);
-    assert_eq!(kind(&folder, "a", State::Silent), None);
+    assert_eq!(kind(&folder, "a", State::Refusing), None);
     assert_eq!(kind(&folder, "a", State::Waiting), Some(Kind::Pending));
     assert_eq!(kind(&folder, "a", State::Unverified(String::new())), Some(Kind::Harmful));
     assert_eq!(kind(&folder, "former", State::Unverified(String::new())), None);
