@@ -6,6 +6,8 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::{AuthDisableRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
 use futures_util::stream;
+use server::{Config, Server};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Request;
 
@@ -63,7 +65,15 @@ async fn a_rejected_renewal_ends_the_stream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_stay_in_order_when_authentication_is_disabled() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let server = member(folder.path(), false).await;
+    let config = Config {
+        data_dir: folder.path().join("data"),
+        bcrypt_cost: 4,
+        // The wait for an unknown token ends after one heartbeat.
+        heartbeat_interval: Duration::from_secs(60),
+        ..Config::default()
+    };
+    let server = Server::start(config).await.expect("it starts");
+    assert!(server.ready().await);
     let channel = serve_with_own_server(&server).await;
     users(&channel).await;
     let (sender, renewals) = mpsc::channel(2);
