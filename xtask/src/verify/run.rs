@@ -81,8 +81,9 @@ impl Run {
         for (number, &build) in step.builds.iter().enumerate() {
             let key = (build, inputs.others);
             if !self.builds.contains_key(&key) {
-                let result =
-                    self.execute(self.shell(build), &folder.join(format!("build-{number}.log")));
+                let mut command = self.shell(build);
+                command.env("INPUTS", format!("{:016x}", inputs.others));
+                let result = self.execute(command, &folder.join(format!("build-{number}.log")));
                 self.builds.insert(key, result.map(drop).map_err(|error| error.to_string()));
             }
             self.builds[&key].clone().map_err(|error| anyhow!(error))?;

@@ -12,7 +12,7 @@ pub struct Step {
     pub shows: &'static str,
     /// Without these, the step is skipped.
     pub requirements: Vec<Requirement>,
-    /// Commands that run first, once for all steps that name them.
+    /// Commands that run first, once for all steps that name them. `$INPUTS` is the hash of all inputs but the manual.
     pub builds: Vec<&'static str>,
     /// The program in `$BIN` that the tests start, instead of the debug build.
     pub server: Option<&'static str>,
@@ -60,7 +60,10 @@ const MACOS_TOOLS: Requirement = Requirement {
 };
 
 const PEERS: &str = "cargo xtask peers";
-const RELEASE: &str = "cargo xtask release";
+/// Cargo cannot reuse this build, because each training gives another profile. So the files are kept while they have the
+/// checksums of a build from the same inputs and commit.
+pub const RELEASE: &str = r#"out=target/package/release; sums="$BIN/release-$INPUTS-$(git rev-parse HEAD).sha256"; \
+    (cd $out && sha256sum --check "$sums") || { cargo xtask release; cp $out/SHA256SUMS "$sums"; }"#;
 const UNPACK: &str =
     r#"tar -xzf target/package/release/quorate-v*.tar.gz -C "$STATE" --strip-components=1"#;
 const BENCHMARK: &str = r#"cargo build --release -p quorate -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#;

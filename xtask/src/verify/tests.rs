@@ -126,6 +126,30 @@ fn a_build_runs_once_and_its_failure_fails_all_its_steps() {
 }
 
 #[test]
+fn a_resumed_run_builds_the_release_only_if_its_files_are_outdated() {
+    let checkout = Checkout::new();
+    let cargo = "cargo() (printf B >>target/ran; [ ! -e target/broken ] || exit 1; mkdir -p target/package/release; \
+                 cd target/package/release; date +%N >archive; sha256sum archive >SHA256SUMS)";
+    let build = format!("{cargo}; {}", steps::RELEASE).leak();
+    let steps = [step("a").build(build).run("false")];
+    let commit =
+        "git -c user.name=test -c user.email=test@example.com commit --allow-empty -qm text";
+    for (edit, expected) in [
+        (commit, "Ba"),
+        ("", ""),
+        ("rm target/package/release/archive", "B"),
+        ("cd target/package/release; echo other >archive; sha256sum archive >SHA256SUMS", "B"),
+        (commit, "B"),
+        ("echo 2 >raft.rs; touch target/broken", "B"),
+        ("rm target/broken", "Ba"),
+        ("", ""),
+    ] {
+        checkout.edit(edit);
+        assert_eq!(checkout.verify(&steps, 1.0).0, expected, "{edit}");
+    }
+}
+
+#[test]
 fn names_are_unique_and_every_step_has_valid_commands_and_a_description() {
     let mut names = BTreeSet::new();
     for step in steps::of_release(5.0).unwrap().into_iter().chain([steps::clean_clone()]) {
