@@ -3,7 +3,7 @@
 use super::{DiskWaits, EventFilter, Watcher, read_previous};
 use crate::watches::{WatchEvent, WatchEvents};
 use bytes::Bytes;
-use mvcc::{HistoryCursor, KeyRange, PastChange, PastChanges, Read as _, View};
+use mvcc::{HistoryCursor, KeyRange, PastChange, Read as _, View};
 use std::sync::Arc;
 
 limits::limit! {
@@ -64,15 +64,15 @@ impl PastEvents {
         // changes.
         let cursor = watcher.cursor.get_or_insert_default();
         cursor.plan = None;
-        let mut past = cursor.history.read(
+        let past = cursor.history.read_within(
             view,
             range,
             (from, to),
             WATCH_CATCH_UP_CHANGES.get(),
+            WATCH_CATCH_UP_BYTES.get(),
             Arc::strong_count(plans),
         )?;
         cursor.plan = cursor.history.has_plan().then(|| Arc::clone(plans));
-        truncate_to_bytes(&mut past, WATCH_CATCH_UP_BYTES.get());
         let wanted: Vec<_> =
             past.changes.into_iter().filter(|change| filter.accepts(change.tombstone)).collect();
         let needs_parts = filter.needs_parts(wanted.iter().map(|change| change.previous));
@@ -144,25 +144,6 @@ fn read_events(
         }
     }
     Ok(events)
-}
-
-/// Keeps whole transactions until their total size exceeds `bytes_max`, and removes the rest.
-fn truncate_to_bytes(past: &mut PastChanges, bytes_max: u64) {
-    let (mut bytes, mut last) = (0, None);
-    let first_removed = past.changes.iter().position(|change| {
-        let main = change.revision.main;
-        if bytes > bytes_max && last.is_some_and(|last| last != main) {
-            return true;
-        }
-        last = Some(main);
-        let previous = change.previous.map_or(0, |location| u64::from(location.len));
-        bytes += u64::from(change.location.len) + previous;
-        false
-    });
-    if let Some(first_removed) = first_removed {
-        past.next = Some(past.changes[first_removed].revision.main);
-        past.changes.truncate(first_removed);
-    }
 }
 
 /// Encodes a deletion for watchers: the key and the revision.
