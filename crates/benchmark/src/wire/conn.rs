@@ -15,6 +15,7 @@ use super::method::Method;
 use super::socket::Socket;
 use super::stream::Stream;
 use api::Code;
+use bytes::BufMut as _;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read as _, Write as _};
 use std::time::Instant;
@@ -37,8 +38,9 @@ pub(super) struct Conn {
     peer: PeerSettings,
     /// Bytes received since the last window update for the connection.
     unacknowledged: u32,
-    /// Messages that wait for flow control.
-    blocked_messages: VecDeque<BlockedMessage>,
+    /// Streams whose unsent bytes wait for the connection's window. A stream without a window of its own leaves this queue
+    /// until its next update. An id can appear twice, or belong to an ended stream.
+    blocked_streams: VecDeque<u32>,
     /// Calls that cannot start yet, because the server's limit of concurrent streams is reached.
     queued_calls: VecDeque<QueuedCall>,
     /// Whether the server's settings have arrived.
@@ -61,16 +63,6 @@ struct PeerSettings {
     frame_max: usize,
     /// The maximum number of concurrent streams.
     streams_max: usize,
-}
-
-#[derive(Debug)]
-struct BlockedMessage {
-    stream: u32,
-    /// The message with its gRPC prefix. The first `sent` bytes are already in DATA frames.
-    bytes: Vec<u8>,
-    sent: usize,
-    /// Whether this is the last message of the request.
-    end: bool,
 }
 
 #[derive(Debug)]
@@ -143,7 +135,7 @@ impl Conn {
                 streams_max: usize::MAX,
             },
             unacknowledged: 0,
-            blocked_messages: VecDeque::new(),
+            blocked_streams: VecDeque::new(),
             queued_calls: VecDeque::new(),
             has_settings: false,
             lost: None,
@@ -210,7 +202,6 @@ impl Conn {
     /// produces no `Ended` event.
     pub(super) fn cancel(&mut self, id: u32) {
         let Some(stream) = self.streams.remove(&id) else { return };
-        self.blocked_messages.retain(|message| message.stream != id);
         if stream.open {
             self.frame_header(0, DATA, END_STREAM, id);
         }
@@ -219,8 +210,8 @@ impl Conn {
         self.start_queued();
     }
 
-    /// Sends a message with its gRPC prefix, in a single DATA frame if possible. Otherwise, the message joins
-    /// `blocked_messages`, and is sent in parts as flow control permits.
+    /// Sends a message with its gRPC prefix, in a single DATA frame if possible. Otherwise, the message is sent in parts as
+    /// flow control permits.
     fn send_message(&mut self, id: u32, message: &[u8], end: bool) {
         // The prefix has 5 bytes: a 0 for "not compressed", and the length of the message.
         let frame_length = message.len() + 5;
@@ -229,8 +220,7 @@ impl Conn {
         let stream = self.streams.get_mut(&id).expect("the stream exists");
         let window = self.peer.window.min(stream.window);
         let size = i64::try_from(frame_length).expect("a message has less than 4 GiB");
-        if frame_length <= self.peer.frame_max && size <= window && self.blocked_messages.is_empty()
-        {
+        if frame_length <= self.peer.frame_max && size <= window && stream.unsent.is_empty() {
             stream.window -= size;
             self.peer.window -= size;
             self.frame_header(frame_length, DATA, if end { END_STREAM } else { 0 }, id);
@@ -239,44 +229,35 @@ impl Conn {
             self.out.extend_from_slice(message);
             return;
         }
-        // The messages of a stream are joined, because `send_blocked` visits the whole list.
-        let last = self.blocked_messages.pop_back_if(|last| last.stream == id);
-        let (mut bytes, sent) = last.map(|last| (last.bytes, last.sent)).unwrap_or_default();
-        bytes.extend([0].iter().chain(&length_bytes));
-        bytes.extend_from_slice(message);
-        self.blocked_messages.push_back(BlockedMessage { stream: id, bytes, sent, end });
+        stream.unsent.reserve(frame_length);
+        stream.unsent.put_u8(0);
+        stream.unsent.extend_from_slice(&length_bytes);
+        stream.unsent.extend_from_slice(message);
+        self.blocked_streams.push_back(id);
         self.send_blocked();
     }
 
-    /// Sends as much of the blocked messages as flow control permits.
+    /// Sends as many unsent bytes as flow control permits. The cost must not depend on the backlog: an open load would
+    /// otherwise never recover from a pause of the server.
     fn send_blocked(&mut self) {
-        let mut blocked_streams: Vec<u32> = Vec::new();
-        let mut messages = std::mem::take(&mut self.blocked_messages);
-        messages.retain_mut(|message| {
-            let Some(stream) = self.streams.get_mut(&message.stream) else { return false };
-            // Messages of one stream keep their order.
-            while !blocked_streams.contains(&message.stream) {
-                let window = self.peer.window.min(stream.window);
-                let left = message.bytes.len() - message.sent;
-                let size = left.min(self.peer.frame_max).min(usize::try_from(window).unwrap_or(0));
-                if size == 0 {
-                    break;
-                }
-                let last = size == left;
-                stream.window -= size as i64;
-                self.peer.window -= size as i64;
-                let flags = if message.end && last { END_STREAM } else { 0 };
-                frame(&mut self.out, size, DATA, flags, message.stream);
-                self.out.extend_from_slice(&message.bytes[message.sent..message.sent + size]);
-                message.sent += size;
-                if last {
-                    return false;
-                }
-            }
-            blocked_streams.push(message.stream);
-            true
-        });
-        self.blocked_messages = messages;
+        while self.peer.window > 0
+            && let Some(&id) = self.blocked_streams.front()
+        {
+            let stream = self.streams.get_mut(&id);
+            let Some(stream) =
+                stream.filter(|stream| stream.window > 0 && !stream.unsent.is_empty())
+            else {
+                self.blocked_streams.pop_front();
+                continue;
+            };
+            let window = usize::try_from(self.peer.window.min(stream.window)).unwrap_or(0);
+            let size = stream.unsent.len().min(self.peer.frame_max).min(window);
+            stream.window -= size as i64;
+            self.peer.window -= size as i64;
+            let is_last = !stream.open && size == stream.unsent.len();
+            frame(&mut self.out, size, DATA, if is_last { END_STREAM } else { 0 }, id);
+            self.out.extend_from_slice(&stream.unsent.split_to(size));
+        }
     }
 
     /// Starts queued calls, up to the server's limit of concurrent streams.
@@ -371,7 +352,6 @@ impl Conn {
             RST_STREAM => {
                 let code = read_u32(payload)?;
                 if let Some(stream) = self.streams.remove(&id) {
-                    self.blocked_messages.retain(|message| message.stream != id);
                     let failure = reset_error(code);
                     events.push(stream.token, at, EventKind::Ended(Err(failure)));
                     self.start_queued();
@@ -395,6 +375,7 @@ impl Conn {
                     self.peer.window += increment;
                 } else if let Some(stream) = self.streams.get_mut(&id) {
                     stream.window += increment;
+                    self.blocked_streams.push_front(id);
                 }
                 self.send_blocked();
             }
@@ -457,7 +438,6 @@ impl Conn {
             if stream.open {
                 // The server has ended the call before the client, and ignores further messages.
                 stream.open = false;
-                self.blocked_messages.retain(|message| message.stream != id);
                 self.frame_header(4, RST_STREAM, 0, id);
                 self.out.extend(NO_ERROR.to_be_bytes());
             }
@@ -480,8 +460,10 @@ impl Conn {
                     for stream in self.streams.values_mut() {
                         stream.window += change;
                     }
+                    self.blocked_streams = self.streams.keys().copied().collect();
+                    self.blocked_streams.make_contiguous().sort_unstable();
                 }
-                MAX_FRAME_SIZE => self.peer.frame_max = value as usize,
+                MAX_FRAME_SIZE => self.peer.frame_max = DEFAULT_FRAME_MAX.max(value as usize),
                 _ => {}
             }
         }

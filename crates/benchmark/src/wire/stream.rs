@@ -4,6 +4,7 @@
 use super::event::{EventKind, Events, Failure};
 use super::hpack::Head;
 use api::Code;
+use bytes::BytesMut;
 use grpc::PREFIX_LEN;
 use std::time::Instant;
 
@@ -18,6 +19,8 @@ pub(super) struct Stream {
     pub(super) unacknowledged: u32,
     /// Whether the client's sending side of the stream is open, so that the client can send more messages.
     pub(super) open: bool,
+    /// The rest of the messages that wait for flow control, with their gRPC prefixes.
+    pub(super) unsent: BytesMut,
     reader: MessageReader,
     /// The error from the response headers or trailers. `None` if they have reported no error so far.
     failure: Option<Failure>,
@@ -41,7 +44,15 @@ impl Stream {
         } else {
             MessageReader::Keep(Vec::new())
         };
-        Self { token, window, unacknowledged: 0, open, reader, failure: None }
+        Self {
+            token,
+            window,
+            unacknowledged: 0,
+            open,
+            unsent: BytesMut::new(),
+            reader,
+            failure: None,
+        }
     }
 
     /// Processes the content of a DATA frame that was received at `at`. Adds an event for each complete message.

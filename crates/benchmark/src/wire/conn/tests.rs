@@ -128,6 +128,37 @@ fn a_larger_flow_control_window_unblocks_pending_data() {
 }
 
 #[test]
+fn a_long_backlog_is_sent_in_order_when_the_connection_has_a_window_again() {
+    let mut peer = Peer::connect(&[]);
+    peer.start(0, &vec![0; DEFAULT_WINDOW as usize - 5]);
+    peer.sent_data();
+    (1..=50_000).for_each(|token| peer.start(token, b"hello"));
+    assert_eq!(peer.sent_data(), []);
+    peer.send(&[(WINDOW_UPDATE, 0, 0, &14_u32.to_be_bytes())]);
+    assert_eq!(peer.sent_data(), [(3, 10, END_STREAM), (5, 4, 0)]);
+    peer.send(&[
+        (RST_STREAM, 0, 5, &CANCEL.to_be_bytes()),
+        (WINDOW_UPDATE, 0, 0, &500_000_u32.to_be_bytes()),
+    ]);
+    assert!(peer.sent_data().into_iter().eq((3..=50_000).map(|token| (
+        2 * token + 1,
+        10,
+        END_STREAM
+    ))));
+}
+
+#[test]
+fn a_stream_without_a_window_keeps_its_order_and_blocks_no_other() {
+    let mut peer = Peer::connect(&[(INITIAL_WINDOW_SIZE, 8)]);
+    let stream = peer.conn.open(1, Method::Put, b"hello").unwrap();
+    peer.conn.send(stream, b"");
+    peer.start(2, b"");
+    assert_eq!(peer.sent_data(), [(1, 8, 0), (3, 5, END_STREAM)]);
+    peer.send(&[(WINDOW_UPDATE, 0, stream, &100_u32.to_be_bytes())]);
+    assert_eq!(peer.sent_data(), [(1, 7, 0)]);
+}
+
+#[test]
 fn padding_is_removed_and_continued_headers_are_joined() {
     let mut peer = Peer::connect(&[]);
     peer.start(1, b"");
