@@ -64,6 +64,10 @@ impl Site {
     }
 
     fn wait_for(&self, script: &str, text: &str) {
+        self.wait_within(TIMEOUT, script, text);
+    }
+
+    fn wait_within(&self, limit: Duration, script: &str, text: &str) {
         let started = Instant::now();
         loop {
             let (Ok(output) | Err(output)) = self.attempt(&format!("sleep 0.2; {script}"));
@@ -71,7 +75,7 @@ impl Site {
                 return;
             }
             assert!(
-                started.elapsed() < TIMEOUT,
+                started.elapsed() < limit,
                 "expected {text:?} from {script}: {output}{:?}",
                 self.attempt("tail -n 5 */log")
             );

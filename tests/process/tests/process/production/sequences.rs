@@ -3,6 +3,7 @@
 use super::DOCTOR;
 use super::hosts::{Hosts, PREPARE, RECOVER, REHEARSE, list};
 use parking_lot::Mutex;
+use std::time::Duration;
 use testkit::Rng;
 
 const STEPS: usize = 4;
@@ -242,7 +243,12 @@ impl Operator {
         ));
         self.hosts.site.wait_for(REHEARSE, "hash equals");
         old.iter().for_each(|host| self.hosts.restart(*host));
-        self.hosts.site.wait_for(DOCTOR, "PROBLEM  Another cluster runs");
+        // The old hosts can have the default interval, for which the manual promises two minutes.
+        self.hosts.site.wait_within(
+            Duration::from_mins(2),
+            DOCTOR,
+            "PROBLEM  Another cluster runs",
+        );
         self.hosts.lose(&old);
         // Otherwise, a later recovery would need `--timeline`.
         self.hosts.site.run("cd mount/backup; ls | sort -t _ -k 2 -n | head -n -1 | xargs rm -r");
