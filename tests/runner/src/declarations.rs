@@ -29,6 +29,8 @@ pub struct Declaration {
     waiting: Vec<String>,
     busy: Vec<String>,
     alone: Vec<String>,
+    /// The tests that need the debug build of the server, whatever program `--server` names.
+    debug: Vec<String>,
     /// Whether the tests start the program `quorate`.
     server: bool,
     /// Arguments for `scripts/prepare`.
@@ -133,6 +135,7 @@ impl Declaration {
             "waiting" => self.waiting = from_value(value)?,
             "busy" => self.busy = from_value(value)?,
             "alone" => self.alone = from_value(value)?,
+            "debug" => self.debug = from_value(value)?,
             "server" => self.server = from_value(value)?,
             "tools" => self.tools = from_value(value)?,
             "peers" => self.peers = from_value(value)?,
@@ -165,6 +168,10 @@ impl Declaration {
         self.short.as_ref().map_or(!self.is_cluster, |patterns| is_listed(patterns, test))
     }
 
+    pub fn needs_debug_build(&self, test: &str) -> bool {
+        is_listed(&self.debug, test)
+    }
+
     pub fn load(&self, test: &str) -> Load {
         let default = if self.is_cluster { Load::Waiting } else { Load::Busy };
         let lists =
@@ -179,7 +186,7 @@ impl Declaration {
     pub fn patterns(&self) -> impl Iterator<Item = &String> {
         self.short
             .iter()
-            .chain([&self.waiting, &self.busy, &self.alone])
+            .chain([&self.waiting, &self.busy, &self.alone, &self.debug])
             .flatten()
             .chain(self.full_only.keys())
     }

@@ -61,10 +61,12 @@ impl<'a> Run<'a> {
             let all = || workspace.packages(&Selection::default()).join(", ");
             ensure!(exists, "-p {pattern} selects no tests; the packages with tests are {}", all());
         }
-        let builds_server = workspace.needs(selection).server
-            && ["QUORATE_BIN", "QUORATE_SUBJECT"].iter().all(|name| env::var_os(name).is_none())
-            && !time_limit::is_long_test()
-            && !selection.options.iter().any(|option| option == "--release");
+        let has_other_build =
+            ["QUORATE_BIN", "QUORATE_SUBJECT"].iter().any(|name| env::var_os(name).is_some())
+                || time_limit::is_long_test()
+                || selection.options.iter().any(|option| option == "--release");
+        let builds_server =
+            workspace.needs(selection).server && (selection.server.is_some() || !has_other_build);
         let server = builds_server.then(|| workspace.target.join("debug/quorate"));
         Ok(Self { selection, workspace, packages, server })
     }
@@ -124,6 +126,7 @@ impl<'a> Run<'a> {
             queue.check_declarations(&self.packages)?;
         }
         queue.keep_tier(self.selection.tier);
+        queue.server = self.selection.server.as_deref();
         ensure!(
             programs.is_empty() || !queue.is_empty(),
             "no test matches `{}`",

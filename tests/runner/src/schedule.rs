@@ -10,6 +10,7 @@ use crate::selection::{Tier, matches};
 use crate::time_limit;
 use anyhow::{Result, ensure};
 use std::io::{Read as _, Seek as _};
+use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
@@ -28,6 +29,8 @@ pub struct Queue<'a> {
     shows_output: bool,
     /// A limit in addition to that of the load.
     pub(crate) tests_at_once: usize,
+    /// The program for the tests that do not need the debug build.
+    pub(crate) server: Option<&'a Path>,
 }
 
 struct Test<'a> {
@@ -58,7 +61,7 @@ impl<'a> Queue<'a> {
         let shows_output = filters
             .iter()
             .any(|word| ["--nocapture", "--no-capture", "--show-output"].contains(&word.as_str()));
-        Ok(Self { workspace, tests, shows_output, tests_at_once: usize::MAX })
+        Ok(Self { workspace, tests, shows_output, tests_at_once: usize::MAX, server: None })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -114,6 +117,9 @@ impl<'a> Queue<'a> {
             command.args(["--exact", &test.name]).args(self.shows_output.then_some("--no-capture"));
         }
         prepare(&mut command);
+        if !self.workspace.declarations[&test.program.package_name].needs_debug_build(&test.name) {
+            command.envs(self.server.map(|server| ("QUORATE_BIN", server)));
+        }
         run_command(label, test.load, command, self.shows_output)
     }
 }
@@ -196,13 +202,13 @@ fn run_within_capacity<T: Send>(
 mod tests {
     use super::*;
     use serde_json::json;
-    use std::path::Path;
     use std::sync::Mutex;
 
     fn workspace(target: &Path) -> Workspace {
         let package = |name: &str, tests| json!({"name": name, "metadata": {"tests": tests}});
         let packages = [
             json!({"name": "plain", "metadata": null}),
+            package("builds", json!({"debug": ["printenv"]})),
             package("slow", json!({"short": []})),
             package("mixed", json!({"group": "cluster", "full-only": {"f": "envtest"}})),
             package(
@@ -269,6 +275,22 @@ mod tests {
             outcome("echo 'ok. 0 passed; 0 failed; 1 ignored; 0'"),
             Outcome::Skipped(_)
         ));
+    }
+
+    #[test]
+    fn only_the_tests_that_need_the_debug_build_ignore_the_given_server() {
+        let workspace = workspace(Path::new(""));
+        for (name, expected) in [("env", "packaged"), ("printenv", "debug")] {
+            let programs = [Program::stub("builds", name)];
+            let mut queue = Queue::new(&programs, &workspace, &[]).unwrap();
+            queue.server = Some(Path::new("packaged"));
+            let tests = queue.run(|command| {
+                let script = format!("test $QUORATE_BIN = {expected}");
+                *command = crate::shell::command("sh", &["-c", &script]);
+                command.env("QUORATE_BIN", "debug");
+            });
+            assert_eq!(tests[0].outcome, Outcome::Passed, "{name}");
+        }
     }
 
     #[test]

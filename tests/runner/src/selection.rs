@@ -1,6 +1,7 @@
 //! The arguments of `./test`: a tier, or packages and tests in the syntax of `cargo test`.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use std::path::PathBuf;
 
 pub const USAGE: &str = "\
 ./test                    the short tier, which needs only Rust and a C compiler (also: --quick)
@@ -8,7 +9,8 @@ pub const USAGE: &str = "\
 ./test --all              all tests at their full sizes; installs etcd and other programs
 ./test --clusters         only the packages of --all that start servers
 ./test --no-clusters      only the other packages
-./test -p PACKAGE [NAME]  selected tests at their full sizes; accepts the arguments of `cargo test`";
+./test -p PACKAGE [NAME]  selected tests at their full sizes; accepts the arguments of `cargo test`
+./test --server PATH ...  tests this program, except in the tests that need the debug build";
 
 /// The options of `cargo test` that select targets, and have a value.
 const NAMED_TARGETS: [&str; 4] = ["--test", "--bench", "--bin", "--example"];
@@ -51,6 +53,8 @@ pub struct Selection {
     /// The arguments of the test programs, such as names of tests.
     pub filters: Vec<String>,
     pub no_run: bool,
+    /// The program for the tests that do not need the debug build.
+    pub server: Option<PathBuf>,
     /// The value of `--test-threads`.
     pub tests_at_once: Option<usize>,
 }
@@ -81,6 +85,12 @@ impl Selection {
                 "--clusters" => selection.clusters = Some(true),
                 "--no-clusters" => selection.clusters = Some(false),
                 "--no-run" => selection.no_run = true,
+                "--server" => {
+                    let path = value()?;
+                    let path = std::fs::canonicalize(&path)
+                        .with_context(|| format!("--server needs a program: {path}"))?;
+                    selection.server = Some(path);
+                }
                 "-p" | "--package" => selection.packages.push(value()?),
                 "--exclude" => selection.excluded.push(value()?),
                 "--lib" | "--bins" | "--tests" | "--benches" | "--examples" | "--all-targets"
@@ -150,9 +160,12 @@ mod tests {
 
     #[test]
     fn invalid_arguments_are_named() {
-        for (line, name) in
-            [("-p", "-p"), ("--quick x", "--quick"), ("-- --test-threads=0", "--test-threads")]
-        {
+        for (line, name) in [
+            ("-p", "-p"),
+            ("--quick x", "--quick"),
+            ("--server absent", "--server"),
+            ("-- --test-threads=0", "--test-threads"),
+        ] {
             assert!(Selection::from_line(line).unwrap_err().to_string().starts_with(name));
         }
     }
