@@ -132,7 +132,8 @@ pub(crate) fn options(program: &Program, seed: u64) -> Options {
         // etcd would wait for five seconds before it removes a member.
         "--strict-reconfig-check=false",
     ];
-    let options = flags.into_iter().fold(Options::without_sync(), Options::flag);
+    let options =
+        flags.into_iter().fold(Options::without_sync().with_drawn_workers(seed), Options::flag);
     // This limit is high, so that only the flags determine when a member creates a snapshot.
     let limits = format!("{seed},SNAPSHOT_LOG_BYTES={}", 256 << 20);
     let options = options.env("QUORATE_LIMITS", &limits);

@@ -53,7 +53,7 @@ fn main() {
     let round = Duration::from_secs(seconds.map_or(2, |text| text.parse().unwrap()));
     let files = raise_open_files();
     assert!(files > WATCHES as u64 + 1000, "{files} open files are too few");
-    let programs = [subject(), Program::newest_etcd()];
+    let programs = [subject(), Program::current_etcd().expect("run `cargo xtask peers`")];
     println!("{:<44} {:>12} {:>12}", "", programs[0].name, programs[1].name);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();

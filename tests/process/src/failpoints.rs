@@ -11,6 +11,17 @@ impl Server {
         self.send_request("GET", "", "").is_ok()
     }
 
+    /// Like [`Server::has_failpoints`], but reports the test as skipped if it returns false. The manifest must list
+    /// such a test in `debug`.
+    #[must_use]
+    pub fn require_failpoints(&self) -> bool {
+        let has_failpoints = self.has_failpoints();
+        if !has_failpoints {
+            testkit::installed::report_missing("a build with fail points");
+        }
+        has_failpoints
+    }
+
     /// Returns how often a fail point has had an effect since it was activated.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+use testkit::installed::{report_missing, report_skipped};
 
 /// A server program that accepts etcd's flags.
 #[derive(Clone, Debug)]
@@ -36,28 +37,21 @@ impl Program {
         Some(Self { path, name: format!("etcd {version}") })
     }
 
-    /// Returns the etcd release with which Quorate is compatible, if it is installed.
+    /// Returns the etcd release with which Quorate is compatible, if it is installed. Otherwise reports the test as skipped.
     #[must_use]
     pub fn current_etcd() -> Option<Self> {
         Self::etcd(VERSION)
     }
 
-    /// Returns the etcd release with which Quorate is compatible. On machines without Go, `cargo xtask peers` cannot
-    /// install it; then returns etcd 3.5.1.
-    ///
-    /// # Panics
-    /// If no etcd is installed: run `cargo xtask peers`.
-    #[must_use]
-    pub fn newest_etcd() -> Self {
-        let etcd = Self::current_etcd().or_else(|| Self::etcd("3.5.1"));
-        etcd.expect("no etcd in target/peers: run cargo xtask peers")
-    }
-
-    /// Returns the earlier release of Quorate at the path in `QUORATE_EARLIER_BIN`, if that is set.
+    /// Returns the earlier release of Quorate at the path in `QUORATE_EARLIER_BIN`, if that is set. Otherwise reports the
+    /// test as skipped.
     #[must_use]
     pub fn earlier_release() -> Option<Self> {
-        let path = std::env::var_os("QUORATE_EARLIER_BIN")?.into();
-        Some(Self { path, name: "earlier release".into() })
+        let Some(path) = std::env::var_os("QUORATE_EARLIER_BIN") else {
+            report_missing("QUORATE_EARLIER_BIN (see scripts/build-previous-release)");
+            return None;
+        };
+        Some(Self { path: path.into(), name: "earlier release".into() })
     }
 
     /// Returns true for Quorate.
@@ -91,6 +85,16 @@ const QUORATE: &str = "quorate";
 pub fn subject() -> Program {
     static SUBJECT: OnceLock<Program> = OnceLock::new();
     SUBJECT.get_or_init(find).clone()
+}
+
+/// Returns true if the server under test is Quorate. Otherwise reports the test as skipped.
+#[must_use]
+pub fn require_quorate() -> bool {
+    let is_quorate = subject().is_quorate();
+    if !is_quorate {
+        report_skipped("Quorate as the server under test");
+    }
+    is_quorate
 }
 
 fn find() -> Program {

@@ -1,7 +1,7 @@
 //! A server as a child process. It keeps its directory and its ports when it restarts, so that clients can reconnect.
 
 use crate::log::Log;
-use crate::{Program, TIMEOUT, Usage};
+use crate::{Program, TIMEOUT, Usage, WORKERS_VARIABLE, draw_workers};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -30,6 +30,8 @@ pub struct Options {
     pub env: Vec<(String, String)>,
     /// The size of the data in a test with a large store. It extends the time limit of a start and of a stop.
     pub store_mib: usize,
+    /// The seed from which each start draws its number of workers. Without it, there is one for each processor.
+    pub workers_seed: Option<u64>,
 }
 
 impl Options {
@@ -46,6 +48,12 @@ impl Options {
     #[must_use]
     pub fn with_rare_elections(self) -> Self {
         self.flag("--heartbeat-interval=200").flag("--election-timeout=3000")
+    }
+
+    /// Draws the number of workers from `seed`. Tests with faults use this.
+    #[must_use]
+    pub fn with_drawn_workers(self, seed: u64) -> Self {
+        Self { workers_seed: Some(seed), ..self }
     }
 
     /// Adds a flag.
@@ -81,6 +89,8 @@ impl Options {
 #[derive(Debug)]
 pub struct Server {
     child: Option<Child>,
+    /// The number of times that the process was started.
+    starts: u64,
     log: Log,
     program: Program,
     wrapper: Vec<String>,
@@ -149,6 +159,7 @@ impl Server {
         let child = None;
         Self {
             child,
+            starts: 0,
             log,
             program,
             wrapper: Vec::new(),
@@ -188,6 +199,7 @@ impl Server {
     /// If it is already running or cannot be started.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "the server already runs");
+        self.starts += 1;
         let mut command = self.command();
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}"));
@@ -228,6 +240,7 @@ impl Server {
         command.arg(format!("--listen-peer-urls={peer}"));
         command.arg(format!("--initial-advertise-peer-urls={advertised}"));
         command.arg(format!("--initial-cluster={members}")).args(&self.options.flags);
+        command.envs(self.workers().map(|count| (WORKERS_VARIABLE, count.to_string())));
         command.envs(self.options.env.iter().map(|(name, value)| (name, value)));
         if let Some(failpoints) = self.failpoints {
             command.env("GOFAIL_HTTP", failpoints.to_string());
@@ -235,6 +248,11 @@ impl Server {
         // Unix sockets are created in this directory: the address in `unix://127.0.0.1:2379` is a relative path.
         command.current_dir(self.folder.path());
         command
+    }
+
+    /// Returns the drawn number of workers of the last start.
+    fn workers(&self) -> Option<usize> {
+        Some(draw_workers(self.options.workers_seed?, self.name(), self.starts))
     }
 
     /// Puts the words of `wrapper` before the command of the next start.
@@ -530,7 +548,9 @@ impl Drop for Server {
                 let log = self.log();
                 let lines: Vec<&str> = log.lines().collect();
                 let end = lines[lines.len().saturating_sub(FAILURE_LOG_LINES)..].join("\n");
-                eprintln!("the log of {} ({}) ends with:\n{end}", self.name(), self.program.name);
+                let workers = self.workers().map(|count| format!(", {count} workers"));
+                let program = self.program.name.clone() + &workers.unwrap_or_default();
+                eprintln!("the log of {} ({program}) ends with:\n{end}", self.name());
             }
         }
     }

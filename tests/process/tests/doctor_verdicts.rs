@@ -75,8 +75,9 @@ fn issue(member: &Server, authority: &Authority, port: &str, is_valid: bool) {
 }
 
 impl Draw {
-    async fn start(size: usize, has_tls: bool, has_users: bool) -> Self {
+    async fn start(seed: u64, size: usize, has_tls: bool, has_users: bool) -> Self {
         let mut options = Options { with_failpoints: true, ..Options::default() }
+            .with_drawn_workers(seed)
             .flag("--quota-backend-bytes=8MB");
 
         let (programs, authority) = (vec![subject(); size], has_tls.then(|| Authority::new("ca")));
@@ -226,7 +227,7 @@ async fn check(seed: u64) -> Result<String, String> {
         "seed {seed}: {size} members, TLS {has_tls}, users {has_users}, distant {is_distant}, {troubles:?}"
     );
 
-    let mut draw = Draw::start(size, has_tls, has_users).await;
+    let mut draw = Draw::start(seed, size, has_tls, has_users).await;
     for index in (0..size).filter(|_| is_distant) {
         draw.cluster.proxy(index).set_fault(Fault::Delay(Duration::from_millis(15)));
     }

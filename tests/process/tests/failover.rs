@@ -1,5 +1,5 @@
 //! Measures the time without a write after each fault of a member, next to etcd. `cargo xtask long failover` runs it.
-//! `QUORATE_EARLIER_BIN` adds a cluster with an earlier release of Quorate.
+//! It also tests the upgrade from the earlier release in `QUORATE_EARLIER_BIN`.
 
 use futures_util::future::try_join_all;
 use quorate_process::{
@@ -57,7 +57,7 @@ async fn measure(program: Program, is_leader: bool, fault: Option<MemberFault>) 
 
 async fn compare(name: &str, is_leader: bool, fault: Option<MemberFault>) {
     let before = processor_times();
-    let programs = [Some(subject()), Program::earlier_release(), Some(Program::newest_etcd())];
+    let programs = [Some(subject()), Program::earlier_release(), Program::current_etcd()];
     let runs = programs
         .into_iter()
         .flatten()
@@ -103,12 +103,12 @@ async fn a_pause_below_the_timeout_causes_no_election() {
     }
 }
 
-/// Without `QUORATE_EARLIER_BIN`, the cluster starts with etcd.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_under_load_loses_no_write_and_no_event() {
-    let earlier = Program::earlier_release().unwrap_or_else(Program::newest_etcd);
+    let Some(earlier) = Program::earlier_release() else { return };
+    let options = Options::default().with_drawn_workers(testkit::first_seed());
     for size in [3, 5] {
-        let mut cluster = Cluster::start(&vec![earlier.clone(); size], &Options::default());
+        let mut cluster = Cluster::start(&vec![earlier.clone(); size], &options);
         let (load, mut clients) = ConsistencyLoad::start(&cluster.channels());
         clients.spawn(Arc::clone(&load).probe(cluster.channels()));
         let watchers = Watchers::start(&load, &cluster.channels());

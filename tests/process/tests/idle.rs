@@ -83,14 +83,14 @@ async fn open_idle_connections(server: &Server, count: usize) -> (Vec<TcpStream>
 
 #[test]
 fn ten_thousand_idle_connections_need_little_memory() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let files = usize::try_from(raise_open_files() - OTHER_FILES).unwrap();
     let connections = CONNECTIONS.min(files);
     if connections < CONNECTIONS {
-        println!("only {connections} connections: the limit of open files is too low");
+        testkit::installed::report_skipped("a higher limit of open files");
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = Server::start(&subject(), Options::without_sync());
-    let etcd = Program::newest_etcd();
     runtime.block_on(async {
         let before = server.memory_peak_mib();
         let probe = LatencyProbe::start(&server);

@@ -63,7 +63,8 @@ enum Change {
 }
 
 async fn change_leaders(change: Change) {
-    let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &Options::default()));
+    let options = Options::default().with_drawn_workers(testkit::first_seed());
+    let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
     let mut calls = 0;
     let changes: usize = scale::size(3, 10, 100);
     for _ in 0..changes {
@@ -107,7 +108,9 @@ enum Condition {
 }
 
 async fn observe(condition: Condition) {
-    let options = Options::default().flag("--auto-compaction-retention=10s");
+    let options = Options::default()
+        .with_drawn_workers(testkit::first_seed())
+        .flag("--auto-compaction-retention=10s");
     let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options).await;
     // `move-leader` would suspend automatic transfers.
     let leader = cluster.leader().await;

@@ -82,7 +82,8 @@ async fn run_on_new_cluster(settings: &Settings) -> Result<Report<'_>> {
         (0..members).map(|index| programs[index % programs.len()].clone()).collect();
     println!("starting a cluster of {members} members with {}", settings.programs.join(" and "));
     let flags = settings.member_flags.clone();
-    let options = Options { flags, with_failpoints: true, ..Options::default() };
+    let options = Options { flags, with_failpoints: true, ..Options::default() }
+        .with_drawn_workers(settings.seed);
     let mut cluster = Cluster::start_with_proxies(&member_programs, &options).await;
     if !cluster.members.iter().any(Server::has_failpoints) {
         let requested =

@@ -14,5 +14,5 @@ mod wait;
 
 pub use logs::Logs;
 pub use rng::Rng;
-pub use seeds::{seeds, seeds_from_environment, seeds_up_to};
+pub use seeds::{first_seed, seeds, seeds_from_environment, seeds_up_to};
 pub use wait::{Outcome, TIMEOUT, eventually, until};

@@ -17,6 +17,15 @@ pub fn seeds_up_to(full: u64, long: u64) -> Range<u64> {
     seeds_from_environment().unwrap_or_else(|| 0..crate::scale::size(full.div_ceil(10), full, long))
 }
 
+/// Returns the seed of a test that runs once: the first one that the user has selected, or else 1.
+///
+/// # Panics
+/// Like [`seeds_from_environment`].
+#[must_use]
+pub fn first_seed() -> u64 {
+    seeds_from_environment().map_or(1, |seeds| seeds.start)
+}
+
 /// Returns the seed in `QUORATE_SEED`, or the range in `QUORATE_SEEDS`, such as `0..100`.
 ///
 /// # Panics

@@ -150,6 +150,3 @@ fn required_libc(program: &Path) -> Result<String> {
         None => bail!("{} does not name a version of the C library", program.display()),
     }
 }
-
-#[cfg(test)]
-mod tests;

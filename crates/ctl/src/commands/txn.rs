@@ -274,7 +274,7 @@ mod tests {
     fn requests_after_too_many_empty_lines_are_rejected() {
         if std::io::stdin().is_terminal() {
             // `txn` does not check for surplus lines on a terminal.
-            return;
+            return testkit::installed::report_skipped("an input that is no terminal");
         }
         let _limit = SURPLUS_INPUT_WAIT.set(millis(60_000));
         let test_server = TestServer::start();
@@ -327,7 +327,7 @@ mod tests {
     async fn surplus_input_is_awaited_for_exactly_the_limit() {
         if std::io::stdin().is_terminal() {
             // `txn` does not wait on a terminal.
-            return;
+            return testkit::installed::report_skipped("an input that is no terminal");
         }
         let _limit = SURPLUS_INPUT_WAIT.set(millis(70));
         let (reader, writer) = std::io::pipe().expect("the pipe is created");

@@ -42,7 +42,9 @@ fn test_proxy(proxy: &str, ready_message: &str) {
     let (etcd, ok) = (Program::current_etcd(), |text: &str| (text.to_owned(), Some(0)));
     for _ in 0..4 {
         assert_eq!(run_command(None, &address, &["put", "a", "1"]), ok("OK\n"));
-        assert_eq!(run_command(etcd.as_ref(), &address, &["put", "a", "1"]), ok("OK\n"));
+        if let Some(etcd) = &etcd {
+            assert_eq!(run_command(Some(etcd), &address, &["put", "a", "1"]), ok("OK\n"));
+        }
     }
     let long = "x".repeat(1_000_000);
     assert_eq!(run_command(None, &address, &["put", "b", &long[..100_000]]), ok("OK\n"));

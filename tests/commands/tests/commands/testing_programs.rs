@@ -19,7 +19,7 @@ fn root() -> PathBuf {
 /// Quorate, or if `library` is missing.
 fn snippet(language: &str, file: &str, library: &str) -> Option<TempDir> {
     testkit::installed::peer(library)?;
-    if !subject().is_quorate() {
+    if !process::require_quorate() {
         return None;
     }
     let page =

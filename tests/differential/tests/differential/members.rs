@@ -123,10 +123,7 @@ async fn run_changes(server: &Server) -> Vec<String> {
 
 #[test]
 fn membership_changes_have_equal_responses() {
-    let reference = Program::newest_etcd();
-    if reference.is_older() {
-        return;
-    }
+    let Some(reference) = Program::current_etcd() else { return };
     let servers =
         [reference, subject()].map(|program| Server::start(&program, Options::without_sync()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

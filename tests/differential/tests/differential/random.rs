@@ -166,7 +166,8 @@ fn number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn random_programs_have_equal_responses() {
-    let (reference, subject) = (Program::newest_etcd(), subject());
+    let Some(reference) = Program::current_etcd() else { return };
+    let subject = subject();
     if let Some(file) = std::env::var_os("QUORATE_DIFF_REPLAY") {
         let program = text::read(&std::fs::read_to_string(file).unwrap()).unwrap();
         let result = run_on_new_servers(&reference, &subject, &program);

@@ -66,10 +66,8 @@ fn log_fields(server: &Server) -> LogFields {
 /// fields, except that Quorate adds the name to the id of a member.
 async fn compare_logs(scenario: impl AsyncFn(&Program) -> LogFields, lines: &[(&str, &str)]) {
     let tested = scenario(&subject()).await;
-    let reference = match Program::current_etcd() {
-        Some(etcd) => scenario(&etcd).await,
-        None => tested.clone(),
-    };
+    let Some(etcd) = Program::current_etcd() else { return };
+    let reference = scenario(&etcd).await;
     for (level, text) in lines {
         let line = ((*level).to_owned(), (*text).to_owned());
         assert!(
@@ -293,7 +291,7 @@ async fn wait_for_page(member: &Server, path: &str, text: &str) {
 /// Members of Quorate compare their states without any flags. Without a majority, they only report a difference.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_differs_repairs_itself_once_a_majority_contradicts_it() {
-    if subject().name != "quorate" {
+    if !process::require_quorate() {
         return;
     }
     let mut cluster = start_cluster(&subject(), &[]);
@@ -312,7 +310,7 @@ async fn a_follower_that_differs_repairs_itself_once_a_majority_contradicts_it()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_differs_repairs_itself() {
-    if subject().name != "quorate" {
+    if !process::require_quorate() {
         return;
     }
     let mut cluster = start_cluster(&subject(), &[]);
@@ -324,7 +322,7 @@ async fn a_leader_that_differs_repairs_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_different_store_of_the_first_version_is_repaired_before_it_is_served() {
-    if subject().name != "quorate" {
+    if !process::require_quorate() {
         return;
     }
     let mut cluster = start_cluster(&subject(), &["--bcrypt-cost=4"]);
@@ -361,7 +359,7 @@ async fn expect_repair_during_writes(cluster: &Cluster, altered: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_waits_for_a_repair_is_alive_but_not_ready() {
-    if subject().name != "quorate" {
+    if !process::require_quorate() {
         return;
     }
     let mut cluster = start_cluster(&subject(), &[]);

@@ -100,7 +100,8 @@ async fn a_killed_import_loses_no_data() {
     let Some(etcd) = Program::etcd("3.7.5") else { return };
     let mib: usize = scale::size(24, 24, 2048);
     let kills: usize = scale::size(5, 5, 100);
-    let options = Options { store_mib: mib, ..Options::without_sync() };
+    let options = Options { store_mib: mib, ..Options::without_sync() }
+        .with_drawn_workers(testkit::first_seed());
     let options = options.flag("--quota-backend-bytes=17179869184");
     let mut member = Server::start(&etcd, options);
     process::fill(&member, mib << 8, 4096).await;

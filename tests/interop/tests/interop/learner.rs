@@ -162,8 +162,10 @@ async fn a_learner_has_the_data_of_etcd_members() {
     while fixture.applied_index().await < 600 {
         fixture.run_program().await;
     }
-    let options =
-        Options::without_sync().flag("--snapshot-count=300").flag("--snapshot-catchup-entries=50");
+    let options = Options::without_sync()
+        .with_drawn_workers(seed)
+        .flag("--snapshot-count=300")
+        .flag("--snapshot-catchup-entries=50");
     fixture.cluster.add_learner(&subject(), options).await;
     fixture.compare_hashes().await;
 

@@ -22,7 +22,7 @@ async fn no_acknowledged_write_is_lost_during_faults() {
     let seed = testkit::seeds_from_environment().map_or(DEFAULT_SEED, |seeds| seeds.start);
     for version in versions() {
         println!("etcd {version}: QUORATE_SEED={seed}");
-        let mut options = Options::default().flag("--snapshot-count=500");
+        let mut options = Options::default().with_drawn_workers(seed).flag("--snapshot-count=500");
         if version != "3.5.1" {
             options = options.flag("--snapshot-catchup-entries=500");
         }

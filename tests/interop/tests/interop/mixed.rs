@@ -346,6 +346,7 @@ async fn run_rounds(etcd_members: usize, time: Duration) {
     let is_quorate: [bool; SIZE] = std::array::from_fn(|index| index >= etcd_members);
     let programs = is_quorate.map(|quorate| if quorate { subject() } else { etcd.clone() });
     let options = Options::default()
+        .with_drawn_workers(testkit::first_seed())
         .flag(&format!("--snapshot-count={SNAPSHOT_COUNT}"))
         .flag(&format!("--snapshot-catchup-entries={ENTRIES_KEPT}"));
     let cluster = Cluster::start_with_proxies(&programs, &options).await;

@@ -14,7 +14,10 @@ async fn members_are_replaced_under_load_in_both_directions() {
     let (Some(old), Some(new)) = (Program::etcd("3.5.1"), Program::etcd("3.7.5")) else {
         return;
     };
-    let mut cluster = Cluster::start(&[old.clone(), old.clone(), old], &Options::default());
+    let mut cluster = Cluster::start(
+        &[old.clone(), old.clone(), old],
+        &Options::default().with_drawn_workers(testkit::first_seed()),
+    );
     let channels = cluster.channels();
     let grant = pb::LeaseGrantRequest { ttl: 3600, id: LEASE };
     LeaseClient::new(channels[0].clone()).lease_grant(grant).await.unwrap();

@@ -13,7 +13,7 @@ mod schemas;
 use chart::{NAME, NAMESPACE, helm, object, objects, render, root, tools};
 use client::{Client, Config};
 use pods::Release;
-use process::{TIMEOUT, subject};
+use process::TIMEOUT;
 use quorate_kubernetes::{error_of, items, name};
 use schemas::faults;
 use serde_json::{Value, json};
@@ -324,7 +324,7 @@ fn names(pods: std::ops::Range<u8>) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_return_without_manual_steps() {
-    let Some(tools) = tools().filter(|_| subject().is_quorate()) else { return };
+    let Some(tools) = tools().filter(|_| process::require_quorate()) else { return };
     let mut release = Release::new(&tools, &["replicaCount=3"]);
     let mut steps = Steps::new();
     block_in_place(|| {
@@ -412,7 +412,7 @@ impl Steps {
 
 #[test]
 fn members_with_tls_and_users_are_backed_up_and_restored() {
-    let Some(tools) = tools().filter(|_| subject().is_quorate()) else { return };
+    let Some(tools) = tools().filter(|_| process::require_quorate()) else { return };
     let values = [&ALL[..], &["tls.existingSecret=quorate-tls", "backup.keep=2"]].concat();
     let mut release = Release::new(&tools, &values);
     // Secrets that are created from a file often end with a line break.

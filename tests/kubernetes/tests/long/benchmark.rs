@@ -65,9 +65,10 @@ async fn measure(program: &Program) -> Vec<(&'static str, f64)> {
 
 #[tokio::test]
 async fn costs_next_to_etcd() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let mut pairs = Vec::new();
     for _ in 0..testkit::scale::size::<usize>(1, 1, 3) {
-        pairs.push([measure(&subject()).await, measure(&Program::newest_etcd()).await]);
+        pairs.push([measure(&subject()).await, measure(&etcd).await]);
     }
     let rows = pairs[0][0].iter().enumerate().map(|(row, (name, _))| {
         let [ours, etcd] = [0, 1].map(|side| {

@@ -71,7 +71,7 @@ pub async fn run(scenario: Scenario, program: Program, folder: PathBuf) -> Repor
     let mut clients = Command::new("nice");
     clients.arg(go_program("day")).env("GOMAXPROCS", "1").env("GOGC", "400");
     clients.arg(day.client_settings(&authority, balancer)).stdout(Stdio::piped());
-    let mut clients = Process(clients.spawn().expect("the long test builds it"));
+    let mut clients = Process(clients.spawn().expect("scripts/bad-days builds it"));
     let mut lines = BufReader::new(clients.0.stdout.take().expect("it is piped")).lines();
     let mut next_line =
         || block_in_place(|| lines.next()).and_then(Result::ok).expect("the clients run");

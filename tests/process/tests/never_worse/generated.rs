@@ -63,6 +63,7 @@ pub fn scenario(seed: u64) -> Scenario {
     ]);
     let checked = rng.pick(&[Balancer::Checked, Balancer::WithBackups]);
     Scenario {
+        seed,
         voters,
         has_learner: has(&[Kind::PromoteMember]) || (!has(&[Kind::AddMember]) && rng.one_in(8)),
         is_secure: rng.one_in(3),

@@ -2,7 +2,7 @@
 
 use crate::network::THIN_LINK_BYTES_PER_SECOND;
 use crate::report::EventKind;
-use crate::scenario::{Fault, Kind, Neighbour, Scenario};
+use crate::scenario::{Fault, Kind, Scenario};
 use chrono::{DateTime, Utc};
 use quorate_process::{Options, Program, Server, Usage, free_address, is_panic_line};
 use std::collections::BTreeSet;
@@ -21,14 +21,14 @@ const RESTART_PAUSE: Duration = Duration::from_secs(2);
 /// `Server` keeps only the last lines of a log, and etcd can fill them in a minute.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
-/// Returns a path in the folder of the long test.
+/// Returns a path in the folder of the search.
 pub fn state(name: &str) -> PathBuf {
-    PathBuf::from(std::env::var_os("STATE").expect("the long test sets it")).join(name)
+    PathBuf::from(std::env::var_os("STATE").expect("scripts/bad-days sets it")).join(name)
 }
 
-/// Returns the path of a Go program that the long test has built.
+/// Returns the path of a Go program that `scripts/bad-days` has built.
 pub fn go_program(name: &str) -> PathBuf {
-    PathBuf::from(std::env::var_os("BIN").expect("the long test sets it")).join(name)
+    PathBuf::from(std::env::var_os("BIN").expect("scripts/bad-days sets it")).join(name)
 }
 
 pub struct Machine {
@@ -65,16 +65,13 @@ impl Machine {
     ) -> Self {
         let program = match scenario.neighbour(position) {
             None => subject.clone(),
-            Some(Neighbour::OldEtcd) => Program::etcd("3.5.1").expect("it is installed"),
-            Some(Neighbour::Etcd) => Program::newest_etcd(),
-            Some(Neighbour::EarlierRelease) => {
-                Program::earlier_release().unwrap_or_else(Program::newest_etcd)
-            }
+            Some(neighbour) => neighbour.program().expect("the search has found it before"),
         };
         let scheme = scenario.scheme();
         let options =
             Options { name: format!("m{position}"), peer_scheme: scheme, ..Options::default() };
-        // Further threads would only compete with other clusters.
+        let options = options.with_drawn_workers(scenario.seed);
+        // Further threads of Go would only compete with other clusters.
         let options =
             options.env("GOMAXPROCS", "1").env("SLOWDISK_PROGRAM", &program.path.to_string_lossy());
         let mut server =

@@ -1,4 +1,4 @@
-//! Searches for days on which a healthy majority does not serve a client in time. `cargo xtask long never-worse` runs
+//! Searches for days on which a healthy majority does not serve a client in time. `scripts/bad-days` runs
 //! it, and `tests/README.md` explains it.
 
 mod balancer;
@@ -108,13 +108,15 @@ fn scenarios(item: &str) -> Vec<(String, Scenario)> {
 
 async fn search(default_list: String) {
     let _limit = quorate_process::raise_open_files();
+    let Some(etcd) = quorate_process::Program::current_etcd() else { return };
     let search = Search {
         runner: Runner::new(),
         subject: Build::new(quorate_process::subject()),
-        etcd: Build::new(quorate_process::Program::newest_etcd()),
+        etcd: Build::new(etcd),
     };
     let list = std::env::var("QUORATE_SEEDS").unwrap_or(default_list);
-    let days = Vec::from_iter(list.split(',').flat_map(scenarios));
+    let mut days = Vec::from_iter(list.split(',').flat_map(scenarios));
+    days.retain(|(_, day)| day.neighbours.is_none_or(|(other, _)| other.program().is_some()));
     let outcomes = join_all(days.iter().map(|(name, scenario)| search.judge(scenario, name))).await;
     if let [outcome @ (Outcome::Violated | Outcome::Wrong)] = outcomes[..] {
         let (name, scenario) = days[0].clone();
@@ -134,7 +136,8 @@ async fn search(default_list: String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_healthy_majority_serves_on_generated_days() {
-    let count: u64 = testkit::scale::size(2, 30, 210);
+    // 42 consecutive days have all pairs of effects and roles (`generated.rs`).
+    let count: u64 = testkit::scale::size(2, 42, 210);
     search(format!("0..{count}")).await;
 }
 

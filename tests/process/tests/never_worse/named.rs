@@ -1,21 +1,24 @@
 //! The scenarios for statements of the manual. Their names look like `Cut-Leader`.
 
 use crate::scenario::{Balancer, Fault, Kind, Neighbour, Role, Scenario};
-use quorate_process::Program;
 
 fn three_members(faults: Vec<Fault>) -> Scenario {
     Scenario { voters: 3, timeouts: [5; 3], lease_ttl: 10, faults, ..Scenario::default() }
 }
 
 pub fn scenarios() -> Vec<(String, Scenario)> {
-    [
+    let mut days = [
         bad_machine(Role::Leader),
         bad_machine(Role::Follower),
         balancers(),
         restarts(),
         lost_leaders(),
     ]
-    .concat()
+    .concat();
+    for (seed, (_, scenario)) in (0..).zip(&mut days) {
+        scenario.seed = seed;
+    }
+    days
 }
 
 fn bad_machine(role: Role) -> Vec<(String, Scenario)> {
@@ -76,8 +79,7 @@ fn lost_leaders() -> Vec<(String, Scenario)> {
             Fault::new(Kind::Pause, Role::Leader, 5 * round + 2, 3),
         ]
     }));
-    let earlier = Program::earlier_release().map(|_| Neighbour::EarlierRelease);
-    Vec::from_iter([Neighbour::OldEtcd, Neighbour::Etcd].into_iter().chain(earlier).map(|other| {
+    Vec::from_iter([Neighbour::OldEtcd, Neighbour::Etcd, Neighbour::EarlierRelease].map(|other| {
         let neighbours = Some((other, 1));
         let scenario = Scenario { neighbours, extra_calls: 200, ..three_members(faults.clone()) };
         (format!("LostLeaders-{other:?}"), scenario)

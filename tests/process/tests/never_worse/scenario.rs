@@ -1,5 +1,6 @@
 //! The description of a bad day. All times are seconds.
 
+use quorate_process::Program;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -115,8 +116,21 @@ pub enum Neighbour {
     EarlierRelease,
 }
 
+impl Neighbour {
+    /// Returns the program, if it is installed. Otherwise reports the test as skipped.
+    pub fn program(self) -> Option<Program> {
+        match self {
+            Self::OldEtcd => Program::etcd("3.5.1"),
+            Self::Etcd => Program::current_etcd(),
+            Self::EarlierRelease => Program::earlier_release(),
+        }
+    }
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct Scenario {
+    /// Determines the members' numbers of workers.
+    pub seed: u64,
     pub voters: usize,
     pub has_learner: bool,
     /// TLS and users.

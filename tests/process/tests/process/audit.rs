@@ -20,7 +20,8 @@ const FILE: &str = "audit.log";
 
 /// Returns options with an audit log, or `None` if the program is not Quorate.
 fn options() -> Option<Options> {
-    subject().is_quorate().then(|| Options::without_sync().flag("--audit-log=audit.log"))
+    quorate_process::require_quorate()
+        .then(|| Options::without_sync().flag("--audit-log=audit.log"))
 }
 
 fn start(options: Options) -> Server {

@@ -435,6 +435,7 @@ fn mask_ids(message: &str) -> String {
 
 #[test]
 fn invalid_requests_have_the_same_responses_as_in_etcd() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let mut rows = key_requests();
     rows.extend(transactions());
@@ -444,7 +445,7 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     rows.extend(encodings::malformed());
     rows.extend(encodings::compressed());
     let mut tested = Server::start(&subject(), Options::without_sync());
-    let mut reference = Server::start(&Program::newest_etcd(), Options::without_sync());
+    let mut reference = Server::start(&etcd, Options::without_sync());
     let mut different = Vec::new();
     let intended = runtime.block_on(async {
         for server in [&tested, &reference] {
@@ -495,6 +496,7 @@ async fn wait_for_cluster_version(raw_client: &mut RawClient, started: Instant) 
 /// within the first four seconds. If they take too long, they are repeated with a new server.
 #[test]
 fn downgrade_requests_have_the_same_responses_as_in_etcd() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let rows = downgrades();
     let responses_in_time = |program: &Program| {
@@ -507,7 +509,7 @@ fn downgrade_requests_have_the_same_responses_as_in_etcd() {
             (unset.elapsed() < Duration::from_secs(4)).then_some(responses)
         })
     };
-    let responses = [subject(), Program::newest_etcd()].map(|program| {
+    let responses = [subject(), etcd].map(|program| {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(responses) = responses_in_time(&program) {

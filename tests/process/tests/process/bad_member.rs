@@ -15,6 +15,10 @@ use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 use tonic::transport::Endpoint;
 
+fn options() -> Options {
+    Options::without_sync().with_drawn_workers(testkit::first_seed())
+}
+
 async fn health(member: &Server, service: &str) -> ServingStatus {
     let request = HealthCheckRequest { service: service.to_owned() };
     HealthClient::new(member.channel()).check(request).await.expect("it runs").into_inner().status()
@@ -31,7 +35,7 @@ pub(crate) async fn wait_for_readiness(member: &Server, status: ServingStatus) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_cut_off_sends_on_only_clients_that_repeat() {
-    let options = Options::without_sync().flag("--bcrypt-cost=4");
+    let options = options().flag("--bcrypt-cost=4");
     let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options).await;
     let bad = (cluster.leader().await + 1) % 3;
     let token = users::enable(&cluster.members[bad]).await;
@@ -62,8 +66,8 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
     let options = Options { with_failpoints: true, ..Options::default() };
     let options = options.flag("--heartbeat-interval=20").flag("--election-timeout=200");
     let members = [block_in_place(|| Server::start(&subject(), options))];
-    if !members[0].has_failpoints() {
-        return testkit::installed::report_skipped("a build with fail points");
+    if !members[0].require_failpoints() {
+        return;
     }
     members[0].set_failpoint("diskSync", "sleep(6000)").unwrap();
     let client = crate::rejoin::client(&members);
@@ -84,7 +88,7 @@ async fn renew(url: String, lease: i64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_gets_no_entries_keeps_renewals_until_they_fail() {
-    let cluster = Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    let cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options()).await;
     let leader = cluster.leader().await;
     let bad = (leader + 1) % 3;
     cluster.proxy(bad).set_fault(Fault::DropLargePackets);
@@ -134,8 +138,7 @@ pub(crate) async fn balancer(cluster: &Cluster, first: usize) -> (String, Relay)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
-    let mut cluster =
-        Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options()).await;
     let bad = (cluster.leader().await + 1) % 3;
     cluster.set_fault(bad, Some(MemberFault::Blocked));
     wait_for_readiness(&cluster.members[bad], ServingStatus::NotServing).await;
@@ -165,8 +168,7 @@ async fn a_client_leaves_through_a_balancer_and_outlasts_a_lost_quorum() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_stops_sends_on_the_calls_that_wait_for_it() {
-    let mut cluster =
-        Cluster::start_with_proxies(&vec![subject(); 3], &Options::without_sync()).await;
+    let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options()).await;
     cluster.members[1..].iter_mut().for_each(Server::kill);
     wait_for_readiness(&cluster.members[0], ServingStatus::NotServing).await;
     let endpoint =

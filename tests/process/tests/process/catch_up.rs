@@ -105,6 +105,7 @@ async fn a_lagging_follower_receives_the_store_after_interrupted_transfers() {
     let program = subject();
     let programs = [program.clone(), program.clone(), program.clone()];
     let options = Options::default()
+        .with_drawn_workers(testkit::first_seed())
         .flag(&format!("--snapshot-count={SNAPSHOT_COUNT}"))
         .flag(&format!("--snapshot-catchup-entries={ENTRIES_KEPT}"))
         .flag(&format!("--quota-backend-bytes={}", 8_u64 << 30));

@@ -121,7 +121,8 @@ async fn no_event_is_lost_or_repeated_while_members_are_killed() {
     let kills: usize = testkit::scale::size(3, 3, 300);
     let program = subject();
     let programs = [program.clone(), program.clone(), program];
-    let mut cluster = Cluster::start(&programs, &Options::default());
+    let mut cluster =
+        Cluster::start(&programs, &Options::default().with_drawn_workers(testkit::first_seed()));
     let client = client(&cluster.members);
     let lease = client.grant(20).await.unwrap().id;
     let keep_alive = client.keep_alive(lease);

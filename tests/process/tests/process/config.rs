@@ -140,7 +140,7 @@ fn outcome_with_free_ports(program: &Program, case: Case<'_>) -> Outcome {
 fn difference(case: Case<'_>) -> Option<String> {
     let name = format!("{} {:?} {:?}", case.args, case.env, case.file);
     let tested = outcome_with_free_ports(&subject(), case);
-    let reference = outcome_with_free_ports(&Program::newest_etcd(), case);
+    let reference = outcome_with_free_ports(&Program::current_etcd()?, case);
     let is_same = match (&tested, &reference) {
         (Outcome::Rejected(code, tested), Outcome::Rejected(etcd_code, reference)) => {
             (code, without_details(tested)) == (etcd_code, without_details(reference))
@@ -240,7 +240,8 @@ fn invalid_flags_have_the_same_errors_as_in_etcd() {
 
 #[test]
 fn help_and_version_exit_with_0() {
-    for program in [subject(), Program::newest_etcd()] {
+    let Some(etcd) = Program::current_etcd() else { return };
+    for program in [subject(), etcd] {
         for line in ["--help", "-h", "--version", "--name=a -version=1"] {
             let folder = TempDir::new().expect("a temporary directory can be created");
             let (mut run, _) = start(&program, folder.path(), args(line));
@@ -257,7 +258,8 @@ fn help_and_version_exit_with_0() {
 
 #[test]
 fn help_lists_every_flag_of_etcd() {
-    let [tested, reference] = [subject(), Program::newest_etcd()].map(|program| {
+    let Some(etcd) = Program::current_etcd() else { return };
+    let [tested, reference] = [subject(), etcd].map(|program| {
         let folder = TempDir::new().expect("a temporary directory can be created");
         let (mut run, _) = start(&program, folder.path(), args("--help"));
         run.wait();

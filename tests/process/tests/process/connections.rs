@@ -57,8 +57,9 @@ async fn ping(stream: &mut TcpStream, pings_max: usize) -> (usize, Option<(u32, 
 }
 
 fn with_quorate_and_etcd(flags: &[&str], test: impl AsyncFn(Server)) {
+    let Some(etcd) = Program::current_etcd() else { return };
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
-    for program in [subject(), Program::newest_etcd()] {
+    for program in [subject(), etcd] {
         let options = flags.iter().fold(Options::without_sync(), |all, flag| all.flag(flag));
         runtime.block_on(test(Server::start(&program, options)));
     }

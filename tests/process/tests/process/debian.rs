@@ -1,23 +1,26 @@
-//! Runs the package's scripts in a temporary folder that stands for the root of a host. `deb-systemd-helper` is the real
+//! Runs the scripts of the Debian package in a temporary folder that stands for the root of a host. `deb-systemd-helper` is the real
 //! program; the other commands of the system only print their arguments.
+#![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
-use crate::root;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
+const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
+
 struct Host(TempDir);
 
 impl Host {
-    /// Returns `None` on a system without Debian's tools.
+    /// On a system without Debian's tools, reports the test as skipped and returns `None`.
     fn new() -> Option<Host> {
         if !Path::new("/usr/bin/deb-systemd-helper").exists() {
+            testkit::installed::report_missing("deb-systemd-helper (package init-system-helpers)");
             return None;
         }
         let host = Host(tempfile::tempdir().unwrap());
-        let unit = fs::read_to_string(root().join("packaging/quorate.service")).unwrap();
+        let unit = fs::read_to_string(Path::new(PACKAGING).join("quorate.service")).unwrap();
         host.write("usr/lib/systemd/system/quorate.service", &unit);
         host.write("run/systemd/system/other.service", "");
         Some(host)
@@ -36,7 +39,7 @@ impl Host {
 
     /// Runs a script, and returns its output.
     fn run(&self, name: &str, args: &[&str]) -> String {
-        let mut script = fs::read_to_string(root().join("packaging").join(name)).unwrap();
+        let mut script = fs::read_to_string(Path::new(PACKAGING).join(name)).unwrap();
         for folder in ["etc", "opt", "proc", "run", "snap", "usr", "var"] {
             for before in [' ', '='] {
                 script = script.replace(

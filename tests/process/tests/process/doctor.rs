@@ -122,8 +122,8 @@ impl Patient {
 async fn the_reason_for_a_new_leader_is_named() {
     let patient = Patient::of_quorate(Options::default().with_rare_elections()).await;
     let leader = &patient.cluster.members[patient.cluster.leader().await];
-    if !leader.has_failpoints() {
-        return testkit::installed::report_skipped("a build with fail points");
+    if !leader.require_failpoints() {
+        return;
     }
     leader.set_failpoint("diskSync", "sleep(6000)").unwrap();
     patient.expect_text("", "its disk did not respond");
@@ -139,8 +139,8 @@ async fn a_slow_disk_a_slow_link_and_a_wrong_clock() {
     assert_ne!(patient.cluster.leader().await, 1);
 
     let member = &patient.cluster.members[2];
-    if !member.has_failpoints() {
-        return testkit::installed::report_skipped("a build with fail points");
+    if !member.require_failpoints() {
+        return;
     }
     for (point, terms, check) in
         [("diskSync", "sleep(120)", "slow-disk"), ("wallClock", "return(\"-5000\")", "clock")]
@@ -349,8 +349,8 @@ async fn one_endpoint_shows_an_idle_member_whose_disk_hangs() {
     assert!(patient.expect_text("--before-stop m1", "can be stopped").0);
 
     let member = &patient.cluster.members[2];
-    if !member.has_failpoints() {
-        return testkit::installed::report_skipped("a build with fail points");
+    if !member.require_failpoints() {
+        return;
     }
     member.set_failpoint("diskSync", "sleep(600000)").unwrap();
     let (can_stop, reason) = patient.doctor("--before-stop m1");

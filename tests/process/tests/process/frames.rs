@@ -390,7 +390,7 @@ fn invalid_peer_requests(cluster_ids: &ClusterIds) -> Vec<(String, String, Vec<u
 
 #[test]
 fn invalid_peer_requests_have_the_same_responses_as_in_etcd() {
-    let etcd = Program::newest_etcd();
+    let Some(etcd) = Program::current_etcd() else { return };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut tested = Server::start(&subject(), Options::without_sync());
     let mut reference = Server::start(&etcd, Options::without_sync());

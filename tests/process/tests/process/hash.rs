@@ -94,10 +94,7 @@ async fn hashes(server: &Server) -> Vec<(u32, i64)> {
 
 #[test]
 fn the_hash_of_all_data_equals_etcds() {
-    let etcd = Program::newest_etcd();
-    if etcd.is_older() {
-        return;
-    }
+    let Some(etcd) = Program::current_etcd() else { return };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (tested, reference) = (start(&subject()), start(&etcd));
     let (tested, reference) =

@@ -27,7 +27,7 @@ const KUBESPRAY_HEALTH: &str =
 
 /// Returns nodes with Quorate's server and the programs of `tools`, or `None` if the subject is etcd.
 fn nodes<const N: usize>(settings: &str, tools: &Program) -> Option<[Node; N]> {
-    let mut nodes = subject().is_quorate().then(|| Node::create(settings))?;
+    let mut nodes = quorate_process::require_quorate().then(|| Node::create(settings))?;
     for node in &mut nodes {
         node.install(&subject(), tools);
         node.set(if settings == KUBESPRAY { "ETCD_REPAIR" } else { "--repair" }, "keep-id");

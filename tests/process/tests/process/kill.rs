@@ -98,7 +98,8 @@ fn no_acknowledged_write_is_lost_after_kills() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let program = subject();
     // With syncs, because acknowledged writes must survive the kills.
-    let mut server = Server::start(&program, Options::default());
+    let seed = testkit::first_seed();
+    let mut server = Server::start(&program, Options::default().with_drawn_workers(seed));
     let first_revision = runtime.block_on(async {
         fill(&server, keys, VALUE_BYTES).await;
         let range = RangeRequest { key: key(0), ..RangeRequest::default() };
@@ -107,7 +108,7 @@ fn no_acknowledged_write_is_lost_after_kills() {
     });
     let mut written = vec![Written::default(); usize::try_from(WRITERS).unwrap()];
     let mut events: Vec<(i64, Bytes, Bytes)> = Vec::new();
-    let (mut rng, mut pauses) = (Rng::new(1), Vec::new());
+    let (mut rng, mut pauses) = (Rng::new(seed), Vec::new());
     for _ in 0..rounds {
         runtime.block_on(async {
             let next = events.last().map_or(first_revision, |(revision, ..)| revision + 1);

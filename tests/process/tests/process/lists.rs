@@ -104,7 +104,8 @@ fn concurrent_large_lists_are_complete_or_rejected() {
         );
     });
     drop(server);
-    let etcd = Server::start(&Program::newest_etcd(), Options::without_sync());
+    let Some(etcd) = Program::current_etcd() else { return };
+    let etcd = Server::start(&etcd, Options::without_sync());
     runtime.block_on(async {
         fill(&etcd, KEYS, VALUE_BYTES).await;
         list_concurrently(&etcd, ETCD_LISTS).await;

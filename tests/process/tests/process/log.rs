@@ -151,8 +151,8 @@ fn compare(tested: &[Map<String, Value>], reference: &[Map<String, Value>], text
 
 #[test]
 fn log_lines_equal_etcds() {
-    let (tested, reference) =
-        (Restartable::new(subject()), Restartable::new(Program::newest_etcd()));
+    let Some(etcd) = Program::current_etcd() else { return };
+    let (tested, reference) = (Restartable::new(subject()), Restartable::new(etcd));
     compare(&tested.run_once(), &reference.run_once(), START);
     compare(&tested.run_once(), &reference.run_once(), RESTART);
     let errors = tested.run_once();
@@ -162,7 +162,8 @@ fn log_lines_equal_etcds() {
 
 #[test]
 fn log_files_contain_the_same_lines_as_the_output() {
-    for program in [subject(), Program::newest_etcd()] {
+    let Some(etcd) = Program::current_etcd() else { return };
+    for program in [subject(), etcd] {
         let restartable = Restartable::new(program);
         let mut run =
             restartable.start(&["--log-outputs=e.log,stdout", "--log-format=console"], &[]);
@@ -194,7 +195,8 @@ fn log_files_contain_the_same_lines_as_the_output() {
 
 #[test]
 fn log_files_are_rotated() {
-    for program in [subject(), Program::newest_etcd()] {
+    let Some(etcd) = Program::current_etcd() else { return };
+    for program in [subject(), etcd] {
         let restartable = Restartable::new(program);
         let path = restartable.folder.path().join("e.log");
         // The file already has the maximum size of a log file with these settings.
@@ -239,8 +241,9 @@ fn the_log_level_is_respected() {
 
 #[test]
 fn header_fields_are_logged_on_request() {
+    let Some(etcd) = Program::current_etcd() else { return };
     // Only etcd writes tokens to its log.
-    for (program, logs_tokens) in [(subject(), false), (Program::newest_etcd(), true)] {
+    for (program, logs_tokens) in [(subject(), false), (etcd, true)] {
         let restartable = Restartable::new(program);
         let mut run = restartable.start(&[], &[("GODEBUG", "http2debug=2")]);
         run.wait_for(READY).expect("the server starts");
@@ -263,7 +266,7 @@ fn header_fields_are_logged_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_line_of_a_slow_write_has_the_time_in_each_stage() {
-    if !subject().is_quorate() {
+    if !quorate_process::require_quorate() {
         return;
     }
     let options = Options::default().flag("--warning-unary-request-duration=1ns");
@@ -299,8 +302,9 @@ fn systemd_is_notified() {
 
 #[test]
 fn auto_compaction_runs() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let text = "completed auto periodic compaction";
-    let lines = [subject(), Program::newest_etcd()].map(|program| {
+    let lines = [subject(), etcd].map(|program| {
         let restartable = Restartable::new(program);
         let mut run = restartable.start(&["--auto-compaction-retention=1s"], &[]);
         run.wait_for("serving client traffic").expect("the server starts");
@@ -334,7 +338,8 @@ fn auto_compaction_runs() {
 
 #[test]
 fn signals_that_etcd_ignores_are_ignored() {
-    for program in [subject(), Program::newest_etcd()] {
+    let Some(etcd) = Program::current_etcd() else { return };
+    for program in [subject(), etcd] {
         let restartable = Restartable::new(program);
         let mut run = restartable.start(&[], &[]);
         wait_until_started(&mut run);

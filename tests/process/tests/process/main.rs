@@ -13,6 +13,7 @@ mod clientv3;
 mod cluster;
 mod config;
 mod connections;
+mod debian;
 mod demo;
 mod discovery;
 mod doctor;

@@ -136,7 +136,8 @@ async fn an_update_to_a_working_url_is_not_undone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_url_that_works_only_for_other_members_is_kept() {
-    let programs = [subject(), Program::newest_etcd()];
+    let Some(etcd) = Program::current_etcd() else { return };
+    let programs = [subject(), etcd];
     let mut cluster = Cluster::start_with_proxies(&programs, &Options::without_sync()).await;
     let stored = cluster.members.iter().map(Server::peer_url).collect();
     // The member's own probes fail, and the streams of the other member work.

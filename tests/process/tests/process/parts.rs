@@ -93,8 +93,9 @@ async fn range(client: &mut Client, request: &pb::RangeRequest) -> Result<pb::Ra
 
 #[tokio::test]
 async fn large_lists_equal_etcds() {
+    let Some(etcd) = Program::current_etcd() else { return };
     let tested = Server::start(&subject(), Options::without_sync());
-    let etcd = Server::start(&Program::newest_etcd(), Options::without_sync());
+    let etcd = Server::start(&etcd, Options::without_sync());
     let (mut client, mut etcd_client) = (client(&tested), client(&etcd));
     let (mut rng, mut etcd_rng) = (Rng::new(11), Rng::new(11));
     let (mut compared, mut large) = (0, 0);

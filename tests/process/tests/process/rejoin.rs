@@ -17,7 +17,8 @@ const POLL_PERIOD: Duration = Duration::from_millis(20);
 /// Prepares the members `m0`, `m1` and so on. Each has the first `listed` ones in `--initial-cluster`.
 pub(crate) fn prepare(count: usize, listed: usize) -> Vec<Server> {
     let member = |index| {
-        let options = Options { name: format!("m{index}"), ..Options::without_sync() };
+        let options = Options { name: format!("m{index}"), ..Options::without_sync() }
+            .with_drawn_workers(testkit::first_seed());
         Server::prepare(&subject(), options.flag("--initial-cluster-state=auto"))
     };
     let mut members: Vec<Server> = (0..count).map(member).collect();

@@ -18,8 +18,8 @@ pub(crate) fn run(server: &Server, line: &str) -> String {
 
 /// Returns a server whose folder has the file `backup`, or `None` if the subject is etcd.
 async fn server_with_backup() -> Option<Server> {
-    let server =
-        subject().is_quorate().then(|| Server::start(&subject(), Options::without_sync()))?;
+    let server = quorate_process::require_quorate()
+        .then(|| Server::start(&subject(), Options::without_sync()))?;
     fill(&server, 10, 10).await;
     run(&server, &format!("etcdctl --endpoints={} snapshot save backup", server.client_address()));
     Some(server)

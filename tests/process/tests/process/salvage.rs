@@ -19,7 +19,7 @@ fn run(server: &Server, line: &str, succeeds: bool) -> String {
 
 #[test]
 fn a_member_with_the_same_damage_in_store_and_log_is_salvaged() {
-    if !subject().is_quorate() {
+    if !quorate_process::require_quorate() {
         return;
     }
     let mut server = Server::start(&subject(), Options::without_sync());

@@ -188,7 +188,7 @@ fn memory_is_locked_on_request() {
     if run.wait_for("published local member").is_none() {
         let output = run.output.join("\n");
         assert!(output.contains("--memory-mlock: cannot lock the memory"), "{output}");
-        return;
+        return testkit::installed::report_skipped("the right to lock memory");
     }
     let status = std::fs::read_to_string(format!("/proc/{}/status", run.id()));
     let status = status.expect("a running process has status files");

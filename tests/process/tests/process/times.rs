@@ -36,7 +36,7 @@ async fn write_for_a_while(members: &[Server]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_time_selects_the_same_state_after_an_absence_and_after_restarts() {
-    if !subject().is_quorate() {
+    if !quorate_process::require_quorate() {
         return;
     }
     let options = Options::without_sync().with_rare_elections();

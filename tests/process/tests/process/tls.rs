@@ -84,7 +84,8 @@ impl Ctl<'_> {
     }
 
     fn run_once(&self, words: &str) -> String {
-        let etcdctl = Program::newest_etcd().path.with_file_name("etcdctl");
+        let etcd = Program::current_etcd().expect("the test has found it before");
+        let etcdctl = etcd.path.with_file_name("etcdctl");
         let mut command = Command::new(etcdctl);
         command.arg(format!("--endpoints={}://{}", self.scheme, self.server.client_address()));
         command.args(["--dial-timeout=1s", "--command-timeout=1s"]);
@@ -120,10 +121,10 @@ fn logged_rejections(log: &str) -> BTreeSet<String> {
     errors.filter(|error| error.contains("tls: ") || error.contains("transport: ")).collect()
 }
 
-/// Runs the same steps with Quorate and etcd. Returns the results, which must be equal.
-fn compare(name: &str, scenario: impl Fn(&Program) -> Vec<String> + Sync) -> Vec<String> {
+/// Runs the same steps with Quorate and etcd. Returns the results, which must be equal, or `None` without etcd.
+fn compare(name: &str, scenario: impl Fn(&Program) -> Vec<String> + Sync) -> Option<Vec<String>> {
     let started = Instant::now();
-    let etcd = Program::newest_etcd();
+    let etcd = Program::current_etcd()?;
     let (tested, reference) = std::thread::scope(|scope| {
         let tested = scope.spawn(|| scenario(&subject()));
         let reference = scenario(&etcd);
@@ -134,7 +135,7 @@ fn compare(name: &str, scenario: impl Fn(&Program) -> Vec<String> + Sync) -> Vec
         "tls",
         format!("{name}: {} results equal {}'s, {:?}", tested.len(), etcd.name, started.elapsed()),
     );
-    tested
+    Some(tested)
 }
 
 #[test]
@@ -158,6 +159,7 @@ fn certificates_from_files_are_used() {
         results.extend(rejections(&server, 2));
         results
     });
+    let Some(results) = results else { return };
     assert_eq!(results[..3], ["OK", "a 1", "OK"]);
 }
 
@@ -191,6 +193,7 @@ fn client_certificates_are_checked() {
         results.extend(rejections(&server, 3));
         results
     });
+    let Some(results) = results else { return };
     let succeeded: Vec<bool> = results[..5].iter().map(|result| result == "OK").collect();
     assert_eq!(succeeded, [true, false, false, false, true], "{results:?}");
 }
@@ -245,6 +248,7 @@ fn a_common_name_is_a_user() {
         results.push(run_client("ann", "--user root:wrong put /app/a 4"));
         results
     });
+    let Some(results) = results else { return };
     assert_eq!(results[0], "root: get /app/a: /app/a 1");
 }
 
@@ -269,13 +273,14 @@ fn auto_tls() {
         results.push(put(&server, &trusting));
         results
     });
+    let Some(results) = results else { return };
     assert_eq!(results, ["OK"; 3]);
 }
 
 /// Each program uses the certificate that the other one has created.
 #[test]
 fn auto_tls_certificates_are_compatible() {
-    let etcd = Program::newest_etcd();
+    let Some(etcd) = Program::current_etcd() else { return };
     for (first, second) in [(&subject(), &etcd), (&etcd, &subject())] {
         let mut options = Options::without_sync().flag("--auto-tls");
         options.client_schemes = vec!["https"];
@@ -324,6 +329,7 @@ fn unix_sockets() {
         results.push(ctl.run("get a"));
         results
     });
+    let Some(results) = results else { return };
     assert_eq!(results, ["OK", "a 1", "a 1", "OK", "a 2"]);
 }
 
@@ -342,6 +348,7 @@ fn a_port_can_serve_clients_with_and_without_tls() {
             ctl("http", &[]).run("get a"),
         ]
     });
+    let Some(results) = results else { return };
     assert_eq!(results, ["OK", "a 1", "OK", "a 2"]);
 }
 
@@ -367,6 +374,7 @@ fn renewed_certificates_are_used_without_a_restart() {
         results.extend([put("others.crt"), put("ca.crt")]);
         results
     });
+    let Some(results) = results else { return };
     let succeeded: Vec<bool> = results.iter().map(|result| result == "OK").collect();
     assert_eq!(succeeded, [true, false, true, false], "{results:?}");
 }

@@ -17,7 +17,8 @@ const NO_PROFILE: (&str, &str) = ("LLVM_PROFILE_FILE", "/dev/null");
 
 /// Returns `None` if the subject is etcd, which has other files and messages.
 fn options() -> Option<Options> {
-    subject().is_quorate().then(|| Options::without_sync().env(NO_PROFILE.0, NO_PROFILE.1))
+    quorate_process::require_quorate()
+        .then(|| Options::without_sync().env(NO_PROFILE.0, NO_PROFILE.1))
 }
 
 /// Makes all writes after the first `bytes` of a file fail. `None` removes the limit.

@@ -3,8 +3,6 @@
 use client::Client;
 use process::{Options, Program, Server, subject};
 use quorate_tester::{Settings, run};
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
@@ -56,12 +54,12 @@ fn disk_faults_clock_jumps_and_freezes_lose_nothing() {
     let faults_flag = format!("--faults={}", faults.join(","));
     let flags = ["--seconds=25", &*faults_flag, &*report];
     let settings = Settings::parse_flags(&flags).unwrap();
-    let outcome = run(&settings).or_else(|error| {
-        assert!(error.to_string().contains("members with fail points"), "{error:#}");
-        let program = format!("--program={}", with_failpoints().display());
-        run(&Settings::parse_flags(&[&flags[..], &[&program]].concat())?)
-    });
-    let outcome = outcome.unwrap();
+    let outcome = match run(&settings) {
+        Err(error) if error.to_string().contains("members with fail points") => {
+            return testkit::installed::report_missing("a build with fail points");
+        }
+        outcome => outcome.unwrap(),
+    };
     folder.disable_cleanup(outcome.violations > 0);
     assert_eq!(outcome.violations, 0, "see {}", outcome.page.display());
     let page = std::fs::read_to_string(outcome.page).unwrap();
@@ -70,6 +68,9 @@ fn disk_faults_clock_jumps_and_freezes_lose_nothing() {
 
 #[test]
 fn bugs_of_an_old_etcd_are_found() {
+    if Program::etcd("3.5.1").is_none() {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let report = format!("--report={}", folder.path().display());
     let flags = ["--program=etcd-3.5.1", "--faults=none", "--seconds=12", "--keep=20", &report];
@@ -94,10 +95,10 @@ fn bugs_of_an_old_etcd_are_found() {
 /// In etcd, the same loop saves entries and confirms reads. Tests that let this loop sleep rely on waiting reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_wait_while_raft_sleeps() {
-    let options = || Options { with_failpoints: true, ..Options::without_sync() };
-    let mut member = Server::start(&subject(), options());
-    if !member.has_failpoints() {
-        member = Server::start(&Program { path: with_failpoints(), ..subject() }, options());
+    let member =
+        Server::start(&subject(), Options { with_failpoints: true, ..Options::without_sync() });
+    if !member.require_failpoints() {
+        return;
     }
     let client = Client::connect([format!("http://{}", member.client_address())]);
     let client = client.expect("the URL is valid");
@@ -124,14 +125,4 @@ async fn reads_wait_while_raft_sleeps() {
         let read = client.get("a").await.expect("the member responds");
         assert_eq!(read.kvs[0].value, "2");
     }
-}
-
-/// Builds the server with fail points and returns its path. `./test` has built it already.
-fn with_failpoints() -> PathBuf {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--quiet", "-p", "quorate", "--features", "failpoints"]);
-    cargo.args(["--target-dir", "target/failpoints"]).current_dir(&root);
-    assert!(cargo.status().expect("cargo can be started").success(), "building the server failed");
-    root.join("target/failpoints/debug/quorate")
 }

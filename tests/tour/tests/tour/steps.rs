@@ -22,10 +22,10 @@ fn client(release: &str, name: &str) -> Option<PathBuf> {
 #[track_caller]
 fn check(release: &str, name: &str, steps: &[Step]) -> Vec<String> {
     let figure = format!("tour-{release}");
-    let Some(client) = client(release, name) else {
+    let (Some(client), Some(judge)) = (client(release, name), Program::current_etcd()) else {
         return Vec::new();
     };
-    let (subject, judge) = (subject(), Program::newest_etcd());
+    let subject = subject();
     let (expected, found) = (outputs(&client, &judge, steps), outputs(&client, &subject, steps));
     assert_eq!(expected.len(), found.len());
     for (expected, found) in expected.iter().zip(&found) {

@@ -32,6 +32,7 @@ pub(super) struct Deployment {
     /// The current step, for failure messages.
     pub step: String,
     pub rng: Rng,
+    workers_seed: u64,
     names_used: usize,
     /// Contains the log of each member.
     folder: TempDir,
@@ -49,6 +50,7 @@ impl Deployment {
             quorate_flags: Vec::from_iter(plan.holds_version.then_some("--hold-cluster-version")),
             step: "first start".to_owned(),
             rng: plan.rng.clone(),
+            workers_seed: plan.rng.clone().next_u64(),
             names_used: 0,
             folder: TempDir::with_prefix("past-").unwrap(),
         }
@@ -67,7 +69,8 @@ impl Deployment {
         let name = format!("m{}", self.names_used);
         self.names_used += 1;
         let log_file = self.folder.path().join(format!("{name}.log"));
-        let server = Server::prepare(program, Options { name, ..Options::default() });
+        let options = Options { name, ..Options::default() }.with_drawn_workers(self.workers_seed);
+        let server = Server::prepare(program, options);
         let client = Client::new(&server);
         let flags = Vec::new();
         self.members.push(Member {

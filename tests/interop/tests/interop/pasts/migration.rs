@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant, SystemTime};
 use testkit::until;
@@ -23,11 +22,6 @@ const WRITE_PERIOD: Duration = Duration::from_millis(30);
 
 /// The time within which a new member that is ready must save the v2 keys.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// False for an earlier release in `QUORATE_BIN` that lacks `quorate check`.
-static HAS_CHECK: LazyLock<bool> = LazyLock::new(|| {
-    Command::new(subject().path).args(["check", "--help"]).output().unwrap().status.success()
-});
 
 /// The findings of a migration. A fault after which the migration cannot continue is a panic instead.
 #[derive(Default)]
@@ -151,10 +145,6 @@ impl<'a> Migration<'a> {
 
     /// Runs `quorate check` with the flags of a member. Returns the text if it reports an obstacle.
     fn obstacle(&mut self, index: usize) -> Option<String> {
-        if !*HAS_CHECK {
-            self.report.observed.insert("no check");
-            return None;
-        }
         self.cluster.configure(index, &subject());
         let start = self.cluster.members[index].server.command();
         let output =

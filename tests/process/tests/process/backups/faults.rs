@@ -148,9 +148,7 @@ impl Run<'_> {
             Fault::NewLeader => self.cluster.transfer_leadership(other).await,
             Fault::KilledWriter => restart(&mut members[writer..=writer]),
             Fault::AllKilled => restart(members),
-            Fault::WrongClock if !members[writer].has_failpoints() => {
-                return testkit::installed::report_skipped("a build with fail points");
-            }
+            Fault::WrongClock if !members[writer].require_failpoints() => return,
             Fault::WrongClock => {
                 let seconds = [10, -10, 365 * 86_400, -3600][self.rng.below(4_usize)];
                 members[writer]
@@ -244,8 +242,10 @@ async fn run(name: &str, backup: &Backup, first: usize, controls: Controls<'_>) 
     // Two tests share the kinds of faults.
     let half = FAULTS.len() as u64 / 2;
     let faults: usize = testkit::scale::size(half, half, 50);
-    let options =
-        Options { with_failpoints: true, ..backup.options() }.flag(&backup.create_key("backup"));
+    let seed = testkit::first_seed();
+    let options = Options { with_failpoints: true, ..backup.options() }
+        .with_drawn_workers(seed)
+        .flag(&backup.create_key("backup"));
     let cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
     wait_until_saved(&cluster.members).await;
     let (live, running) = (client(&cluster.members), Arc::new(()));
@@ -255,7 +255,7 @@ async fn run(name: &str, backup: &Backup, first: usize, controls: Controls<'_>) 
         controls,
         options,
         cluster,
-        rng: Rng::new(1),
+        rng: Rng::new(seed),
         odd: None,
         copy: None,
         injected: Vec::new(),

@@ -144,7 +144,8 @@ fn server(seed: u64) -> Arc<Server> {
     if let Some(server) = servers.get(&seed).and_then(Weak::upgrade) {
         return server;
     }
-    let options = Options::without_sync().env("QUORATE_LIMITS", &seed.to_string());
+    let options =
+        Options::without_sync().with_drawn_workers(seed).env("QUORATE_LIMITS", &seed.to_string());
     // Permit frequent keepalive pings of clients.
     let options = options.flag("--grpc-keepalive-min-time=1ms");
     let server = Arc::new(Server::start(&subject(), options));

@@ -1,7 +1,7 @@
 //! Runs the commands that `prepare` prints. The disk of a host is a folder with its address as the name.
 
 use super::{DOCTOR, QUORATE, Site};
-use quorate_process::TIMEOUT;
+use quorate_process::{TIMEOUT, WORKERS_VARIABLE, draw_workers};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -15,6 +15,8 @@ pub struct Hosts {
     pub site: Site,
     /// The place in `Site::members` of each host's process, by the last part of its address.
     processes: BTreeMap<u8, usize>,
+    /// Determines the numbers of workers.
+    seed: u64,
 }
 
 pub fn list(hosts: &[u8]) -> String {
@@ -24,13 +26,13 @@ pub fn list(hosts: &[u8]) -> String {
 impl Hosts {
     /// Starts a cluster with an encrypted backup.
     pub fn first_day(hosts: &[u8]) -> Self {
-        let all = Self::start(&list(hosts), |_| true);
+        let all = Self::start(testkit::first_seed(), &list(hosts), |_| true);
         all.wait_until_well(hosts.len());
         all
     }
 
-    pub fn start(members: &str, exists: impl Fn(u8) -> bool) -> Self {
-        let mut all = Self { site: Site::new(), processes: BTreeMap::new() };
+    pub fn start(seed: u64, members: &str, exists: impl Fn(u8) -> bool) -> Self {
+        let mut all = Self { site: Site::new(), processes: BTreeMap::new(), seed };
         let printed = all.site.run(&format!(
             "quorate backup keygen backup.key >backup.pub
              {PREPARE} {members} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub"
@@ -65,7 +67,9 @@ impl Hosts {
         self.stop(host);
         self.processes.insert(host, self.site.members.len());
         self.site.run(&format!(": >$NET.{host}/log"));
-        let process = self.site.shell(&format!("cd $NET.{host}; exec {QUORATE} 2>log")).spawn();
+        let workers = draw_workers(self.seed, &host.to_string(), self.site.members.len() as u64);
+        let mut shell = self.site.shell(&format!("cd $NET.{host}; exec {QUORATE} 2>log"));
+        let process = shell.env(WORKERS_VARIABLE, workers.to_string()).spawn();
         self.site.members.push(process.expect("the shell starts"));
     }
 

@@ -301,7 +301,8 @@ fn run(seed: u64) {
     let members = vec![1, 2, 3];
     let mut rng = Rng::new(seed);
     let third = rng.pick(&[3, 3, 3, 200]);
-    let mut hosts = Hosts::start(&format!("m1=$NET.1 m2=$NET.2 m3=$NET.{third}"), |host| host <= 3);
+    let mut hosts =
+        Hosts::start(seed, &format!("m1=$NET.1 m2=$NET.2 m3=$NET.{third}"), |host| host <= 3);
     if third != 3 {
         println!("seed {seed}: a wrong address on the first day");
         hosts.wait_for_log(2, ".200");

@@ -10,7 +10,8 @@ fn assert_has(text: &str, expected: &str) {
 
 #[test]
 fn a_corrected_address_starts_the_cluster_and_later_slips_are_refused() {
-    let mut hosts = Hosts::start("m1=$NET.1 m2=$NET.2 m3=$NET.33", |host| host == 2);
+    let mut hosts =
+        Hosts::start(testkit::first_seed(), "m1=$NET.1 m2=$NET.2 m3=$NET.33", |host| host == 2);
     hosts.site.wait_for("quoratectl compare cluster", "m2 waits");
     hosts.follow(&format!("{PREPARE} {}", list(&[1, 2, 3])));
     hosts.wait_until_well(3);
@@ -98,6 +99,23 @@ fn a_recovery_is_previewed_and_canceled_and_replaced_data_stays_out() {
     hosts.stop(1);
     hosts.follow("quorateutl prepare recovered");
     hosts.wait_for_log(1, "has old data");
+}
+
+/// The name selects the data directory, in which the hosts have the writes that the operator has discarded.
+#[test]
+fn a_recovery_keeps_its_name_until_it_is_canceled() {
+    let mut hosts = Hosts::first_day(&[1]);
+    hosts.site.wait_for(REHEARSE, "hash equals");
+    hosts.stop(1);
+    let recover = || {
+        let name = "sed -n 's/^recovery: .*\\(recovery-[0-9a-f]*\\).*/\\1/p' cluster/cluster.yml";
+        hosts.site.run(&format!("{RECOVER} >/dev/null 2>&1; {name}"))
+    };
+    let first = recover();
+    assert_has(&first, "recovery-");
+    assert_eq!(recover(), first);
+    hosts.site.run(&format!("{RECOVER} --cancel --discard {first}"));
+    assert_ne!(recover(), first);
 }
 
 #[test]
