@@ -99,4 +99,28 @@ mod tests {
             assert_eq!(machine.auth().role("r").unwrap().key_permission.len() as u64, granted);
         }
     }
+
+    #[test]
+    fn a_kept_request_is_applied_only_once() {
+        let mut machine = machine();
+        machine.set_cluster_version(member::Version::parse("3.5.0").unwrap()).unwrap();
+        let auth_role_add = Some(pb::AuthRoleAddRequest { name: "r".into() });
+        machine.apply_request(&InternalRaftRequest { auth_role_add, ..<_>::default() });
+        for key in ["b", "c"] {
+            let perm = Some(Permission { key: key.into(), range_end: "a".into(), perm_type: 0 });
+            let grant = Some(pb::AuthRoleGrantPermissionRequest { name: "r".into(), perm });
+            machine.apply_request(&InternalRaftRequest {
+                auth_role_grant_permission: grant,
+                ..<_>::default()
+            });
+            let auth_revision = machine.auth().revision() + 1;
+            let header = Some(pb::RequestHeader { auth_revision, ..<_>::default() });
+            machine.apply_request(&InternalRaftRequest {
+                header,
+                alarm: Some(<_>::default()),
+                ..<_>::default()
+            });
+            assert_eq!(machine.auth().revision(), auth_revision, "{key}");
+        }
+    }
 }

@@ -245,6 +245,29 @@ mod tests {
     }
 
     #[test]
+    fn an_addition_that_the_buckets_lack_counts_only_if_etcd_does_not_read_them() {
+        let founders = Cluster::with_members(vec![member(1)]);
+        let change = ConfChange {
+            r#type: Some(raftpb::ConfChangeType::ConfChangeAddNode.into()),
+            node_id: Some(2),
+            context: Some(member(2).to_json().into()),
+            ..ConfChange::default()
+        };
+        let addition = [Entry { data: Some(change.encode_to_vec().into()), ..removal(11, 2) }];
+        for (reads_buckets, expected) in [(false, vec![1, 2]), (true, vec![1])] {
+            let mut opened = database(11);
+            founders.clone().replace_in(&mut opened.store).unwrap();
+            if reads_buckets {
+                opened.store.set(Bucket::Meta, STORAGE_VERSION, b"3.6.0");
+            }
+            import_members(&mut opened, Some(v2_store_json(&founders).as_bytes()), &addition)
+                .unwrap();
+            let voters = Cluster::load(opened.store.buckets()).unwrap().conf_state().voters;
+            assert_eq!(voters, expected, "{reads_buckets}");
+        }
+    }
+
+    #[test]
     fn raft_decides_the_roles_whatever_the_buckets_and_the_v2_store_list() {
         let promoted = Member { is_learner: true, ..member(2) };
         let stale = Cluster::with_members(vec![member(1), promoted, member(3), member(99)]);

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use vfs::{Fs, MemFs};
 
 mod members;
+mod merging;
 mod pace;
 mod timelines;
 

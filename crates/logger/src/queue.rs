@@ -150,4 +150,21 @@ mod tests {
             assert!((3000..4000).all(|number| read() == number));
         }
     }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the sleep makes the reader slow")]
+    fn an_exit_does_not_wait_for_the_whole_backlog_of_a_slow_reader() {
+        const LINES: u32 = 1500;
+        let (reader, writer) = UnixStream::pair().unwrap();
+        let queue = Queue::start(Sink::File(OwnedFd::from(writer).into()));
+        for _ in 0..LINES {
+            queue.push(Text::plain("x".repeat(10_000) + "\n"));
+        }
+        let pause = 2 * EXIT_TIMEOUT / LINES;
+        std::thread::spawn(move || {
+            BufReader::new(reader).lines().for_each(|_| std::thread::sleep(pause))
+        });
+        queue.flush();
+        assert!(queue.state.lock().bytes > 0);
+    }
 }

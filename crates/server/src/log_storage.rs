@@ -453,6 +453,24 @@ mod tests {
     }
 
     #[test]
+    fn membership_changes_are_found_in_each_chunk_and_in_memory() {
+        let change_indexes = [2, 25, LAST - 1];
+        let entry = |index: u64| Entry {
+            index: Some(index),
+            term: Some(1),
+            r#type: change_indexes.contains(&index).then_some(EntryType::EntryConfChange.into()),
+            data: Some(vec![0; 100].into()),
+        };
+        let mut log = LogStorage::new();
+        log.append(&Vec::from_iter((1..=LAST).map(entry)));
+        log.allow_spilling(Arc::new(MemFs::new()), "/spilled".into());
+        let _limit = SPILLED_CHUNK_BYTES.set(1000);
+        log.spill(40).unwrap();
+        let raw = RawNode::new(raft::Config { id: 1, ..raft::Config::default() }, log).unwrap();
+        assert_eq!(Vec::from_iter(changes(&raw).iter().map(Entry::index)), change_indexes);
+    }
+
+    #[test]
     fn a_snapshot_replaces_the_spilled_entries() {
         let (mut log, _) = example(&MemFs::new(), &mut Rng::new(1));
         log.spill(30).unwrap();

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use tree::Tree;
 
 /// The crates in which a user would notice a mistake.
-const CRATES: [&str; 23] = [
+const CRATES: [&str; 26] = [
     "lease",
     "lineage",
     "wal",
@@ -50,6 +50,9 @@ const CRATES: [&str; 23] = [
     "config",
     "bolt",
     "vfs",
+    "backup",
+    "doctor",
+    "logger",
 ];
 
 /// The number of mutants of a crate in a shard.
@@ -78,9 +81,9 @@ pub struct Options {
     /// that group of mutants, which takes less time than a second run
     #[arg(long, value_name = "PATH", num_args = 1..)]
     planted: Vec<PathBuf>,
-    /// Only show that each bug in `tests/planted` is found by the test that is named for it
-    #[arg(long, exclusive = true)]
-    known: bool,
+    /// Only show that each bug in `tests/planted` is found by the test that is named for it; or only these bugs
+    #[arg(long, exclusive = true, value_name = "BUG", num_args = 0..)]
+    known: Option<Vec<String>>,
 }
 
 /// Tries the chosen mutants that have no result yet, and prints the table.
@@ -96,8 +99,8 @@ pub fn run(options: &Options) -> Result<()> {
         .collect();
     let home = crate::root().join("target/mutants");
     let mut results = Results::open(&home.join("results"))?;
-    if options.known {
-        return known::run(&home);
+    if let Some(names) = &options.known {
+        return known::run(&home, names);
     }
     let mut planted = planted::read(&options.planted)?;
     planted.mutants.retain(|mutant| crates.contains(&mutant.krate.as_str()));

@@ -64,7 +64,7 @@ impl Tree {
         }
         fs::write(&list_file, &listed)?;
         let peers = sources.join("target/peers");
-        if !peers.exists() {
+        if !peers.is_symlink() {
             fs::create_dir_all(sources.join("target"))?;
             std::os::unix::fs::symlink(root().join("target/peers"), &peers)?;
         }

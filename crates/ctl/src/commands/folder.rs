@@ -213,3 +213,46 @@ pub(super) async fn with_comparison(
     }
     Ok(cluster)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::call;
+    use api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
+    use fake_server::{FakeServer, Outcome};
+
+    /// Returns whether `m1` may restart, if the three members report these leaders.
+    async fn may_restart(leaders: [u64; 3]) -> bool {
+        let servers = [(); 3].map(|()| FakeServer::default());
+        let mut members = Vec::new();
+        for (id, server) in (1..).zip(&servers) {
+            let client_urls = vec![format!("http://{}", server.listen().await)];
+            members.push(Member { id, name: format!("m{id}"), client_urls, ..Member::default() });
+        }
+        for ((member_id, server), leader) in (1..).zip(&servers).zip(leaders) {
+            let header = Some(ResponseHeader { member_id, ..ResponseHeader::default() });
+            let status = StatusResponse { header, leader, ..StatusResponse::default() };
+            let list = MemberListResponse { header, members: members.clone() };
+            // More responses than an examination needs.
+            for _ in 0..20 {
+                server.queue_outcome("Status", Outcome::message(&status));
+                server.queue_outcome("MemberList", Outcome::message(&list));
+                if leader == 0 {
+                    server.queue_outcome(
+                        "Range",
+                        Outcome::FailWith(api::Code::Internal, "no leader"),
+                    );
+                }
+            }
+        }
+        let access = Access::new(Config::new(members[0].client_urls.clone())).unwrap();
+        let (mut call, _) = call("compare folder m1 --restart --wait=0s");
+        wait_for_the_others(&mut call, &access, "m1", false).await.unwrap().is_none()
+    }
+
+    #[tokio::test]
+    async fn a_needed_member_may_restart_only_if_no_member_has_a_leader() {
+        assert!(!may_restart([1, 1, 0]).await);
+        assert!(may_restart([0, 0, 0]).await);
+    }
+}

@@ -99,3 +99,22 @@ fn only_a_response_stops_a_copy() {
     assert_eq!(kind(&folder, "former", State::Unverified(String::new())), None);
     assert_eq!(kind(&folder, "former", running("a", "")), Some(Kind::OtherCluster));
 }
+
+#[test]
+fn a_host_with_an_unknown_key_stops_a_new_key_for_the_others() {
+    let mut folder = folder(&[("a", ""), ("ab", "")]);
+    folder.hosts.push(Host {
+        name: "b".into(),
+        address: "b".into(),
+        url: "b".into(),
+        settings: settings(""),
+        generations: generations("ab"),
+        newest_generation: Some("b".into()),
+    });
+    for (key, is_stopped) in [("a", true), ("ab", false)] {
+        let states =
+            vec![("a".into(), running(key, "")), ("b".into(), State::Unverified(String::new()))];
+        let differences = Comparison { folder: &folder, states }.differences();
+        assert_eq!(differences.iter().any(|found| found.stops("a")), is_stopped, "{differences:?}");
+    }
+}

@@ -67,3 +67,27 @@ fn first_directory(dir: &Path) -> PathBuf {
         _ => dir.to_owned(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vfs::MemFs;
+
+    #[test]
+    fn replaced_data_serves_again_only_if_the_recovery_that_replaced_it_is_discarded() {
+        let fs = MemFs::new();
+        let [first, recovered] = ["/hosts/data", "/hosts/data-recovery-0000000b"].map(Path::new);
+        for dir in [first, recovered] {
+            fs.create_dir_all(&dir.join("member")).unwrap();
+        }
+        mark_others(&fs, recovered);
+        let starts = |dir, discarded: &str| {
+            let options = Options { discarded_recovery: discarded.into(), ..Options::default() };
+            check(&fs, dir, &options).is_ok()
+        };
+        assert!(!starts(first, "") && !starts(first, "recovery-0000000a"));
+        assert!(starts(recovered, "recovery-0000000a"));
+        assert!(starts(first, "recovery-0000000b"));
+        assert!(starts(first, "") && !starts(recovered, ""));
+    }
+}

@@ -73,3 +73,32 @@ async fn withdraw(server: &Server) {
     // Wakes an idle driver. One with a full queue is awake.
     let _ = server.send_to_driver(Input::Tick);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use std::fs;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[expect(clippy::disallowed_methods, reason = "the rename need not survive a power failure")]
+    async fn a_member_with_a_deleted_log_leaves_other_data_at_its_path_unchanged() {
+        let folder = tempfile::tempdir().unwrap();
+        let data_dir = folder.path().join("data");
+        let server = Server::start(Config { data_dir, ..Config::default() }).await.unwrap();
+        assert!(server.ready().await);
+        let (shared, old) = (&server.shared, folder.path().join("old"));
+        // A rename is atomic, so no file of the running member disturbs the deletion.
+        fs::rename(&shared.dirs.member, &old).unwrap();
+        fs::remove_dir_all(old.join("wal")).unwrap();
+        testkit::eventually("the member withdraws", async || shared.raft.is_in(Phase::LogDeleted))
+            .await;
+
+        fs::create_dir_all(&shared.dirs.member).unwrap();
+        shared.save_findings();
+        let record = shared.history.guard().record().clone();
+        shared.save_record(record).unwrap();
+        assert_eq!(fs::read_dir(&shared.dirs.member).unwrap().count(), 0);
+        server.stop().await;
+    }
+}

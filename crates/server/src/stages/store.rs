@@ -311,6 +311,7 @@ mod tests {
     use crate::{Config, Server};
     use mvcc::{KeyRange, Read as _};
     use tokio::sync::oneshot;
+    use vfs::{Fs as _, MemFs};
 
     #[test]
     fn requests_that_exceed_the_stores_queue_fail() {
@@ -431,5 +432,43 @@ mod tests {
         }
         let after = file_bytes(&single);
         assert!(after < before / 2, "{before} bytes before the defragmentation, {after} after it");
+    }
+
+    #[test]
+    fn a_defragmentation_during_another_one_erases_the_values_of_a_later_compaction() {
+        let disk = MemFs::new();
+        let config = Config { data_dir: "/data".into(), ..Config::default() };
+        let mut single = SingleMember::start_on(Arc::new(disk.clone()), config);
+        let defragment = |single: &mut SingleMember| {
+            single.compact();
+            let (reply, done) = oneshot::channel();
+            let request = ApplyRequest::Defragment(Defragmentation { removes_all: true, reply });
+            assert!(single.member.shared().queues.apply.try_send(request).is_ok());
+            single.settle();
+            done
+        };
+        // Next to this value, the secret is too small to cause a rewrite by its unused bytes.
+        single.put("large", &"v".repeat(500_000));
+        single.put("key", "old");
+        single.put("key", "secret");
+        let mut first = defragment(&mut single);
+        let step = |store: &mut StoreStage| store.write().and_then(|_| store.rewrite());
+        while !matches!(single.with_store(step).expect("the disk works"), Step::Done { .. }) {
+            single.advance_clock(Duration::from_millis(100));
+            assert!(first.try_recv().is_err(), "the file of the secret is rewritten first");
+        }
+
+        single.put("key", "new");
+        let mut second = defragment(&mut single);
+        while second.try_recv().is_err() {
+            single.advance_clock(Duration::from_millis(100));
+            single.run(Stage::Store);
+            single.settle();
+        }
+        let store = &single.member.shared().dirs.store;
+        for name in disk.read_dir(store).expect("the directory exists") {
+            let content = disk.read(&store.join(&name)).expect("the file exists");
+            assert!(!String::from_utf8_lossy(&content).contains("secret"), "{name}");
+        }
     }
 }

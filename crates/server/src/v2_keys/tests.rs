@@ -75,3 +75,18 @@ fn saved_keys_survive_a_restart_and_a_snapshot_without_them() {
     assert_eq!(keys.count(), 1);
     assert!(std::fs::read_to_string(dirs.v2_keys()).unwrap().contains("\"/folder/key\""));
 }
+
+#[test]
+fn the_next_flush_repeats_a_failed_save() {
+    let home = tempfile::tempdir().unwrap();
+    let config = crate::Config { data_dir: home.path().to_owned(), ..<_>::default() };
+    let dirs = Dirs::new(&config, &<_>::default());
+    let keys = V2Keys::load(&dirs);
+    log(true, &[(5, "PUT")]).iter().for_each(|entry| keys.apply(entry));
+    // The folder for the files is missing.
+    keys.flush(&dirs).unwrap_err();
+
+    dirs.fs.create_dir_all(&dirs.member).unwrap();
+    keys.flush(&dirs).unwrap();
+    assert_eq!(V2Keys::load(&dirs).count(), 1);
+}

@@ -359,6 +359,29 @@ fn replay_drops_the_data_of_applied_entries_above_the_memory_limit() {
 }
 
 #[test]
+fn replay_spills_only_committed_entries_and_one_term_at_a_time() {
+    let _limit = REPLAYED_BYTES_MAX.set(1);
+    let fs = Arc::new(MemFs::new());
+    let terms = (1..).zip([1, 1, 2, 3, 3, 3]);
+    let entries = Vec::from_iter(
+        terms.map(|(index, term)| Entry { term: Some(term), ..entry_with(index, 100) }),
+    );
+    let mut wal = create(&fs, SMALL);
+    wal.save(&HardState { term: Some(3), vote: None, commit: Some(5) }, &entries[..5]).unwrap();
+    wal.save(&HardState::default(), &entries[5..]).unwrap();
+    drop(wal);
+
+    let mut spilled = Vec::new();
+    let mut spill = |entries: &[Entry]| {
+        spilled.push(entries.to_vec());
+        true
+    };
+    let locked = Wal::lock(fs, Path::new(DIR), &Snapshot::default()).unwrap();
+    locked.read_and_spill(SMALL, 0, &mut spill).unwrap();
+    assert_eq!(spilled, [&entries[..2], &entries[2..3], &entries[3..5]]);
+}
+
+#[test]
 fn a_log_is_read_in_parts_unless_a_record_is_larger() {
     let _limit = LOG_READ_BYTES.set(64);
     let fs = Arc::new(MemFs::new());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::{TestServer, connect};
-use api::etcdserverpb::{PutRequest, TxnRequest};
+use api::etcdserverpb::{PutRequest, RangeResponse, ResponseHeader, TxnRequest};
 use fake_server::Outcome;
 use std::io::{BufReader, Write as _};
 use std::time::Duration;
@@ -191,4 +191,19 @@ fn text_that_is_not_json_is_reported_with_its_line() {
     let expected = "Error: line 2: the text is not valid JSON: expected value; 1 keys were set \
                     before this error\n";
     assert_eq!(error, expected);
+}
+
+#[test]
+fn pruning_keeps_the_keys_that_were_written_after_the_import_began() {
+    let test_server = TestServer::start();
+    let revision = test_server.server.put("app/old", "1");
+    test_server.server.put("app/new", "2");
+    // The first read of the import finds the revision before the second put.
+    let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+    let response = RangeResponse { header, ..RangeResponse::default() };
+    test_server.server.queue_outcome("Range", Outcome::message(&response));
+
+    let result = test_server.run(&["import", "--prefix=app/", "--prune"], &line("app/set", "3"));
+    assert_eq!(test_server.succeed(&["get", "app/", "--prefix"], ""), "app/new\n2\napp/set\n3\n");
+    assert!(result.code == 1 && result.errors.contains("app/new"), "{result:?}");
 }

@@ -152,3 +152,33 @@ fn deletion(key: &Bytes, mod_revision: i64) -> Bytes {
     let kv = api::mvccpb::KeyValue { key: key.clone(), mod_revision, ..Default::default() };
     kv.encode_to_vec().into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::simulated::testing::{SingleMember, put};
+    use api::etcdserverpb::{InternalRaftRequest, RequestOp, TxnRequest, request_op};
+    use std::time::Duration;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the sleep is a slow read")]
+    fn a_slow_disk_ends_a_turn_after_a_whole_transaction() {
+        let mut single = SingleMember::start(Config::default());
+        let operation =
+            |key| RequestOp { request: put(key, "1").put.map(request_op::Request::RequestPut) };
+        let txn =
+            Some(TxnRequest { success: ["a", "b", "c"].map(operation).into(), ..<_>::default() });
+        single.propose(InternalRaftRequest { txn, ..<_>::default() }).unwrap();
+        single.put("d", "2");
+        let view = single.member.view();
+        let changes = view.history(KeyRange::From(b""), 2, view.revision(), 9).unwrap().changes;
+        assert_eq!(changes.len(), 4);
+
+        let mut waits = DiskWaits::start();
+        while !waits.are_too_long() {
+            waits.measure(|| std::thread::sleep(Duration::from_millis(3)));
+        }
+        assert_eq!(read_events(&changes, false, &view, &mut waits).unwrap().len(), 3);
+    }
+}
