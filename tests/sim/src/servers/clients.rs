@@ -77,6 +77,13 @@ impl World {
         let odds = if matches!(op, Op::Renew(_) | Op::Change(_)) { 850 } else { 500 };
         let to_leader = !leaders.is_empty() && self.rng.per_mille(odds);
         let n = self.rng.pick(if to_leader { &leaders } else { &running });
+        if self.plan.has_read_bursts && matches!(op, Op::Read(_)) {
+            for other in (0..self.plan.clients).filter(|other| *other != index) {
+                if self.clients[other].pending.is_none() {
+                    self.send_request(other, op.clone(), n);
+                }
+            }
+        }
         self.send_request(index, op, n);
     }
 
@@ -105,7 +112,9 @@ impl World {
                 .note(now, format_args!("client {index}.{seq} sends to {n}: {}", op.describe()));
         }
         self.clients[index].pending = Some(op);
-        let (incarnation, delay) = (self.incarnation(n), self.rng.below(4));
+        // The requests of a burst arrive in about the time that a write needs to be committed.
+        let delay_limit = if self.plan.has_read_bursts { 20 } else { 4 };
+        let (incarnation, delay) = (self.incarnation(n), self.rng.below(delay_limit));
         self.clients[index].member = (n, incarnation);
         self.schedule(delay, Event::RequestArrives(index, seq, n, incarnation));
         self.schedule(self.plan.client_timeout, Event::ClientGivesUp(index, seq));

@@ -66,6 +66,8 @@ pub(crate) struct Plan {
     pub(crate) client_timeout: Millis,
     /// The maximum pause of a client between two requests.
     pub(crate) pause_max: Millis,
+    /// Whether all idle clients join each linearizable read, so that several reads of one member overlap.
+    pub(crate) has_read_bursts: bool,
     /// The maximum pause of the operator, which changes the members; 0 for no operator.
     pub(crate) change_pause: Millis,
     pub(crate) learners_max: usize,
@@ -103,6 +105,7 @@ impl Plan {
             keys: rng.between(3, 9),
             client_timeout: rng.pick(&[300, 800, 2500]),
             pause_max: rng.pick(&[60, 120, 300]),
+            has_read_bursts: false,
             change_pause: rng.pick(&[0, 0, 300, 1000, 2500]),
             learners_max: rng.pick(&[1, 2]),
             strict: rng.coin(),

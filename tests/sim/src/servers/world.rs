@@ -127,7 +127,7 @@ impl Simulated for World {
 
     fn new(seed: u64, traced: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = Plan::random(&mut rng);
+        let plan = Plan { has_read_bursts: seed % 16 == 9, ..Plan::random(&mut rng) };
         Self::with_plan(plan, rng, traced)
     }
 

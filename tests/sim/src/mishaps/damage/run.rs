@@ -5,7 +5,7 @@ use super::coverage::{Coverage, Point};
 use super::harm::{self, Files, HARMS, LOG, SNAPSHOTS, STORE};
 use crate::mishaps::coverage::Point as WorldPoint;
 use crate::mishaps::faults::Mishap;
-use crate::mishaps::host::{DamageFacts, Ticks};
+use crate::mishaps::host::{DamageFacts, Ticks, Volume};
 use crate::mishaps::world::{FAULT_PHASE, World, value_of};
 use crate::seeds::Simulated;
 use crate::world::Outcome;
@@ -40,6 +40,11 @@ pub(super) struct Run<const IS_MIXED: bool> {
     coverage: Coverage,
     /// Whether a member has started without writes whose loss looked like a power failure.
     has_hidden_loss: bool,
+    /// Whether members often move to machines that have a copy from before the first damage. A repair can have given
+    /// them another store since then.
+    returns_to_old_machines: bool,
+    /// These copies, by host.
+    old_machines: Vec<Volume>,
 }
 
 /// The passing faults of a host's disk.
@@ -85,6 +90,8 @@ impl<const IS_MIXED: bool> Simulated for Run<IS_MIXED> {
             clients,
             coverage: Coverage::default(),
             has_hidden_loss: false,
+            returns_to_old_machines: IS_MIXED && seed % 10 == 8,
+            old_machines: Vec::new(),
         }
     }
 
@@ -103,6 +110,12 @@ impl<const IS_MIXED: bool> Simulated for Run<IS_MIXED> {
                         .is_some_and(|member| member.cluster().voters().count() == self.world.size)
             });
             if is_founded {
+                if self.returns_to_old_machines && times.iter().min() == Some(&self.world.now) {
+                    let (hosts, seed) =
+                        (&self.world.hosts[..self.world.size], self.world.rng.next());
+                    self.old_machines =
+                        Vec::from_iter(hosts.iter().map(|host| host.volume.copy(seed)));
+                }
                 self.inject_faults();
                 self.inject_damage(&times);
             }
@@ -219,18 +232,18 @@ impl<const IS_MIXED: bool> Run<IS_MIXED> {
                 (self.disks[n].unreadable_until, world.hosts[n].volume.damage.had_read_errors) =
                     (world.now + ticks, true);
             }
-            83 | 84 if self.kind != Point::RunsWithoutDamage => self.copy_into_used_directory(n),
+            83 | 84 if self.kind != Point::RunsWithoutDamage => {
+                let old = world.hosts[n].copies.first().cloned();
+                self.copy_into_used_directory(n, old);
+            }
+            85..=100 => self.copy_into_used_directory(n, self.old_machines.get(n).cloned()),
             _ => {}
         }
     }
 
     /// Moves a stopped member to a machine that still has an earlier copy of its store.
-    fn copy_into_used_directory(&mut self, n: usize) {
-        let Some(old) =
-            self.world.hosts[n].copies.first().cloned().filter(|old| !old.damage.is_damaged)
-        else {
-            return;
-        };
+    fn copy_into_used_directory(&mut self, n: usize, old: Option<Volume>) {
+        let Some(old) = old.filter(|old| !old.damage.is_damaged) else { return };
         self.world.crash(n, 1);
         let count = harm::add_leftovers(&self.world.hosts[n].volume.fs, &old.fs, STORE.0);
         self.world.note(format_args!("{n} has {count} leftover files"));
