@@ -1,25 +1,28 @@
 //! The profile by which the compiler optimizes the program of a release.
 
+use crate::installed::Installed;
 use crate::package::{Platform, Profile, commit_time};
 use crate::{root, shell};
 use anyhow::{Context as _, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns a file in `home` with the `earlier` profile or a new one, or `None` if the tool for a new one is missing.
+/// Returns a file in `home` with the `earlier` profile or a new one, or `None` if the tool for a new one cannot be
+/// installed. `verify` does not accept a release without a profile.
 pub fn obtain(host: Platform, home: &Path, earlier: Option<&Path>) -> Result<Option<PathBuf>> {
     let file = home.join("training.profdata");
     if let Some(earlier) = earlier {
-        fs::write(
-            &file,
-            fs::read(earlier)
-                .with_context(|| format!("reading --profile {}", earlier.display()))?,
-        )?;
+        let content = fs::read(earlier)
+            .with_context(|| format!("reading --profile {}", earlier.display()))?;
+        // A new time of this file would make cargo compile every crate again.
+        if !fs::read(&file).is_ok_and(|present| present == content) {
+            fs::write(&file, content)?;
+        }
         return Ok(Some(file));
     }
     let Some(tool) = find_tool()? else { return Ok(None) };
     shell::read(shell::command("openssl", &["version"])).context("install the package openssl")?;
-    shell::run(shell::cargo(&["build", "--release", "-p", "quorate", "-p", "quorate-benchmark"]))?;
+    shell::run(shell::cargo(&["build", "--release", "-p", "quorate-benchmark"]))?;
     let program = host.build(&commit_time()?, Profile::Collect)?;
     let counts = tempfile::tempdir()?;
     let mut train = std::process::Command::new(root().join("scripts/train"));
@@ -32,21 +35,28 @@ pub fn obtain(host: Platform, home: &Path, earlier: Option<&Path>) -> Result<Opt
     Ok(Some(file))
 }
 
-/// Returns an `llvm-profdata` with the compiler's version of LLVM.
+/// Returns an `llvm-profdata` with the compiler's version of LLVM, and installs it if it is missing.
 fn find_tool() -> Result<Option<String>> {
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
     let about = shell::read(shell::command(&rustc, &["-vV"]))?;
     let major = llvm_major(&about).context("the compiler names no version of LLVM")?;
     let libraries = shell::read(shell::command(&rustc, &["--print", "target-libdir"]))?;
-    let tools = [
-        format!("{libraries}/../bin/llvm-profdata"),
-        format!("llvm-profdata-{major}"),
-        "llvm-profdata".to_owned(),
-    ];
-    let tool = tools.into_iter().find(|tool| {
-        let about = shell::command(tool, &["merge", "--version"]).output();
-        about.is_ok_and(|about| llvm_major(&String::from_utf8_lossy(&about.stdout)) == Some(major))
-    });
+    let find = || {
+        let tools = [
+            format!("{libraries}/../bin/llvm-profdata"),
+            root().join("target/tools/profile/bin/llvm-profdata").display().to_string(),
+            format!("llvm-profdata-{major}"),
+            "llvm-profdata".to_owned(),
+        ];
+        tools.into_iter().find(|tool| {
+            let about = shell::command(tool, &["merge", "--version"]).output();
+            about.is_ok_and(|about| {
+                llvm_major(&String::from_utf8_lossy(&about.stdout)) == Some(major)
+            })
+        })
+    };
+    // `scripts/prepare` prints the reason of a failure.
+    let tool = find().or_else(|| Installed::prepare("profile").ok().and_then(|_| find()));
     if tool.is_none() {
         println!(
             "no profile is collected, because llvm-profdata {major} is missing: run `rustup component add llvm-tools`"
