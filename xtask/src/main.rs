@@ -70,7 +70,7 @@ enum Command {
     },
     /// Check the rules of the repository that no compiler checks
     Tidy,
-    /// Check a release: all tests at their full sizes, simulators, planted bugs and packages
+    /// Judge the files of `cargo xtask release` with all tests at their full sizes, or run another batch of checks
     Verify(verify::Options),
     /// List the tests that take too long for `./test`, or run one of them
     Long {

@@ -2,7 +2,7 @@
 //!
 //! The commit is no input. The versions of other programs, such as etcd, are in the files.
 
-use super::steps::Step;
+use super::step::Step;
 use crate::shell;
 use anyhow::{Context as _, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,11 +65,12 @@ impl Inputs {
         Ok(Self { manual: manual.finish(), others: others.finish() })
     }
 
-    /// Returns the hash of the inputs of `step`.
-    pub fn of(&self, step: &Step, scale: f64) -> u64 {
+    /// Returns the hash of the inputs of `step`. `checksums` are those of the release that the run judges.
+    pub fn of(&self, step: &Step, scale: f64, checksums: Option<&str>) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.others, step.reads_manual.then_some(self.manual), &step.commands, scale.to_bits())
             .hash(&mut hasher);
+        checksums.filter(|_| step.needs_release()).hash(&mut hasher);
         for name in STEP_VARIABLES {
             if step.requirements.iter().any(|requirement| requirement.test.contains(name)) {
                 hash_variable(name, &std::env::var_os(name).unwrap_or_default(), &mut hasher);

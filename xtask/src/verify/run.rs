@@ -1,7 +1,9 @@
 //! Runs steps, and saves their logs and passes in `target/verify/<step>/<hash of the inputs>`.
 
 use super::inputs::Inputs;
-use super::steps::Step;
+use super::release::{ARCH, Release};
+use super::step::{Server, Step};
+use super::steps::PREVIOUS_RELEASE;
 use crate::shell;
 use anyhow::{Context as _, Result, anyhow};
 use runner::time_limit;
@@ -14,9 +16,14 @@ use std::time::{Duration, Instant};
 /// The number of lines that are printed from the end of a failed command's output.
 const TAIL_LINES: usize = 30;
 
+/// The start of the last line of a failed command that has no result, because the machine does not suit it.
+const NOT_JUDGED: &str = "not judged: ";
+
 /// A run in one checkout.
 pub struct Run {
-    root: PathBuf,
+    checkout: PathBuf,
+    /// With a release, all steps run in the clone of its commit.
+    pub release: Option<Release>,
     scale: f64,
     /// The results of the builds, so that each runs once for the same inputs.
     builds: BTreeMap<(&'static str, u64), Result<(), String>>,
@@ -33,20 +40,47 @@ pub enum Outcome {
     Failed(String),
     /// The machine lacks this requirement.
     Skipped(&'static str),
+    /// The step has run, but says nothing about the release, for this reason.
+    NotJudged(String),
     Unfinished,
 }
 
 impl Run {
-    pub fn new(root: PathBuf, scale: f64) -> Result<Self> {
-        fs::create_dir_all(root.join("target/verify/bin"))?;
-        let lock = File::create(root.join("target/verify/lock"))?;
+    pub fn new(checkout: PathBuf, scale: f64) -> Result<Self> {
+        fs::create_dir_all(checkout.join("target/verify/bin"))?;
+        let lock = File::create(checkout.join("target/verify/lock"))?;
         lock.try_lock()
             .context("another `verify` or `long` runs in this checkout; wait until it ends")?;
-        Ok(Self { root, scale, builds: BTreeMap::new(), _lock: lock })
+        Ok(Self { checkout, release: None, scale, builds: BTreeMap::new(), _lock: lock })
+    }
+
+    /// Makes the run judge the files of `cargo xtask release`, and work in the folder `clone`.
+    pub fn open_release(&mut self, clone: PathBuf) -> Result<()> {
+        let home = self.checkout.join("target/verify/judged");
+        let release = Release::open(&self.checkout, &home, clone)?;
+        println!(
+            "release: {}
+clone: {}",
+            release.commit,
+            release.clone.display()
+        );
+        self.release = Some(release);
+        Ok(())
+    }
+
+    /// Returns the folder with the sources, in which the commands run.
+    fn root(&self) -> &Path {
+        self.release.as_ref().map_or(&self.checkout, |release| &release.clone)
     }
 
     /// Runs the commands that have no pass. A failure ends only its step.
     pub fn all(&mut self, steps: &[Step]) -> Result<Vec<Outcome>> {
+        // The user can provide a requirement while the earlier steps run.
+        for step in steps {
+            if let Some(requirement) = self.missing_requirement(step) {
+                println!("warning: {} needs {requirement}", step.name);
+            }
+        }
         let mut outcomes = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             println!("\n[{}/{}] {}: {}", number + 1, steps.len(), step.name, step.shows);
@@ -54,7 +88,7 @@ impl Run {
                 self.step(step).unwrap_or_else(|error| Outcome::Failed(format!("{error:#}"))),
             );
         }
-        let inputs = Inputs::read(&self.root)?;
+        let inputs = Inputs::read(self.root())?;
         for (step, outcome) in steps.iter().zip(&mut outcomes) {
             if matches!(outcome, Outcome::Passed { .. }) {
                 *outcome =
@@ -64,26 +98,31 @@ impl Run {
         Ok(outcomes)
     }
 
+    fn missing_requirement(&self, step: &Step) -> Option<&'static str> {
+        let mut requirements = step.requirements.iter();
+        let missing =
+            requirements.find(|requirement| shell::read(self.shell(requirement.test)).is_err());
+        missing.map(|requirement| requirement.description)
+    }
+
     fn step(&mut self, step: &Step) -> Result<Outcome> {
-        let inputs = Inputs::read(&self.root)?;
+        // A saved pass does not replace a requirement, because the hash of the inputs does not cover it.
+        if let Some(requirement) = self.missing_requirement(step) {
+            println!("skipped: it needs {requirement}");
+            return Ok(Outcome::Skipped(requirement));
+        }
+        let inputs = Inputs::read(self.root())?;
         let folder = self.folder(step, &inputs);
         if let Some(passed) = saved_pass(step, &folder) {
             println!("passed earlier with the same inputs");
             return Ok(passed);
         }
-        for requirement in &step.requirements {
-            if shell::read(self.shell(requirement.test)).is_err() {
-                println!("skipped: it needs {}", requirement.description);
-                return Ok(Outcome::Skipped(requirement.description));
-            }
-        }
         fs::create_dir_all(&folder)?;
         for (number, &build) in step.builds.iter().enumerate() {
             let key = (build, inputs.others);
             if !self.builds.contains_key(&key) {
-                let mut command = self.shell(build);
-                command.env("INPUTS", format!("{:016x}", inputs.others));
-                let result = self.execute(command, &folder.join(format!("build-{number}.log")));
+                let result =
+                    self.execute(self.shell(build), &folder.join(format!("build-{number}.log")));
                 self.builds.insert(key, result.map(drop).map_err(|error| error.to_string()));
             }
             self.builds[&key].clone().map_err(|error| anyhow!(error))?;
@@ -93,11 +132,14 @@ impl Run {
                 println!("$ {line}\n  passed earlier with the same inputs");
                 continue;
             }
-            let duration = self.execute(
-                self.test_command(step, line, &folder),
-                &folder.join(format!("{number}.log")),
-            )?;
-            if self.folder(step, &Inputs::read(&self.root)?) != folder {
+            let log = folder.join(format!("{number}.log"));
+            let duration = match self.execute(self.test_command(step, line, &folder)?, &log) {
+                Ok(duration) => duration,
+                Err(error) => {
+                    return reason_for_no_result(&log).map(Outcome::NotJudged).ok_or(error);
+                }
+            };
+            if self.folder(step, &Inputs::read(self.root())?) != folder {
                 // The partial results that the command has saved may belong to either state.
                 fs::remove_dir_all(&folder)?;
                 return Ok(Outcome::Unfinished);
@@ -113,38 +155,58 @@ impl Run {
     }
 
     fn folder(&self, step: &Step, inputs: &Inputs) -> PathBuf {
-        self.root.join(format!(
-            "target/verify/{}/{:016x}",
-            step.name,
-            inputs.of(step, self.scale_of(step))
-        ))
+        let checksums = self.release.as_ref().map(|release| &*release.checksums);
+        let hash = inputs.of(step, self.scale_of(step), checksums);
+        self.checkout.join(format!("target/verify/{}/{hash:016x}", step.name))
+    }
+
+    /// Returns the folder of `scripts/build-previous-release`.
+    fn previous_release(&self) -> PathBuf {
+        let commit = fs::read_to_string(self.root().join("packaging/previous-release"));
+        self.checkout.join("target/previous-release").join(commit.unwrap_or_default().trim())
     }
 
     fn shell(&self, line: &str) -> Command {
         let mut command = Command::new("sh");
-        command.args(["-ec", line]).current_dir(&self.root).stdin(Stdio::null());
-        command.env("BIN", self.root.join("target/verify/bin"));
+        command.args(["-ec", line]).current_dir(self.root()).stdin(Stdio::null());
+        command.env("BIN", self.checkout.join("target/verify/bin"));
+        command.env("PREVIOUS", self.previous_release());
+        if let Some(release) = &self.release {
+            command.env("FILES", &release.files).env("ARCH", ARCH);
+            // The clone must not share its builds with the checkout.
+            command.env_remove("CARGO_TARGET_DIR");
+        }
         command
     }
 
-    fn test_command(&self, step: &Step, line: &str, folder: &Path) -> Command {
+    fn test_command(&self, step: &Step, line: &str, folder: &Path) -> Result<Command> {
         let mut command = self.shell(line);
         command.env("STATE", folder).env("QUORATE_SCALE", self.scale_of(step).to_string());
         command
             .env("QUORATE_REQUIRE_PROGRAMS", "1")
             .envs(step.is_long.then_some(("QUORATE_LONG_TEST", "1")));
-        if let Some(server) = step.server
-            && std::env::var_os("QUORATE_BIN").is_none()
-        {
-            command.env("QUORATE_BIN", self.root.join("target/verify/bin").join(server));
+        match step.server {
+            Server::Debug => {}
+            Server::Packaged => {
+                let release = self.release.as_ref().context("the run has opened no release")?;
+                command.env("QUORATE_BIN", &release.program);
+            }
+            // `long` lets the user choose other programs.
+            Server::Built(_) if std::env::var_os("QUORATE_BIN").is_some() => {}
+            Server::Built(name) => {
+                command.env("QUORATE_BIN", self.checkout.join("target/verify/bin").join(name));
+            }
         }
-        command
+        if step.requirements.contains(&PREVIOUS_RELEASE) {
+            command.env("QUORATE_EARLIER_BIN", self.previous_release().join("quorate"));
+        }
+        Ok(command)
     }
 
     /// Runs a command of [`Self::shell`] with its output in `log`, and returns its duration.
     fn execute(&self, mut command: Command, log: &Path) -> Result<Duration> {
         let output = File::create(log)?;
-        let shown_log = log.strip_prefix(&self.root)?.display();
+        let shown_log = log.strip_prefix(&self.checkout)?.display();
         println!(
             "$ {}\n  log: {shown_log}",
             command.get_args().last().unwrap_or_default().display()
@@ -165,6 +227,10 @@ impl Run {
         println!("  ok in {}", shell::minutes_and_seconds(started.elapsed()));
         Ok(started.elapsed())
     }
+}
+
+fn reason_for_no_result(log: &Path) -> Option<String> {
+    Some(read_lines(log).ok()?.last()?.strip_prefix(NOT_JUDGED)?.to_owned())
 }
 
 fn saved_duration(folder: &Path, command: usize) -> Option<Duration> {
