@@ -112,8 +112,8 @@ impl World {
                 .note(now, format_args!("client {index}.{seq} sends to {n}: {}", op.describe()));
         }
         self.clients[index].pending = Some(op);
-        // The requests of a burst arrive in about the time that a write needs to be committed.
-        let delay_limit = if self.plan.has_read_bursts { 20 } else { 4 };
+        // The requests of a burst arrive within about one round trip between the members.
+        let delay_limit = 4 + 2 * self.plan.distance;
         let (incarnation, delay) = (self.incarnation(n), self.rng.below(delay_limit));
         self.clients[index].member = (n, incarnation);
         self.schedule(delay, Event::RequestArrives(index, seq, n, incarnation));

@@ -41,7 +41,7 @@ impl World {
         }
         self.coverage.add(Point::MessagesDuplicated, u64::from(delays.len() > 1));
         for delay in delays {
-            self.schedule(delay, Event::Deliver(Box::new(message.clone())));
+            self.schedule(delay + self.plan.distance, Event::Deliver(Box::new(message.clone())));
         }
     }
 

@@ -68,6 +68,8 @@ pub(crate) struct Plan {
     pub(crate) pause_max: Millis,
     /// Whether all idle clients join each linearizable read, so that several reads of one member overlap.
     pub(crate) has_read_bursts: bool,
+    /// The additional time for each message of raft on a link without a bandwidth.
+    pub(crate) distance: Millis,
     /// The maximum pause of the operator, which changes the members; 0 for no operator.
     pub(crate) change_pause: Millis,
     pub(crate) learners_max: usize,
@@ -106,6 +108,7 @@ impl Plan {
             client_timeout: rng.pick(&[300, 800, 2500]),
             pause_max: rng.pick(&[60, 120, 300]),
             has_read_bursts: false,
+            distance: 0,
             change_pause: rng.pick(&[0, 0, 300, 1000, 2500]),
             learners_max: rng.pick(&[1, 2]),
             strict: rng.coin(),

@@ -127,7 +127,11 @@ impl Simulated for World {
 
     fn new(seed: u64, traced: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = Plan { has_read_bursts: seed % 16 == 9, ..Plan::random(&mut rng) };
+        let mut plan = Plan::random(&mut rng);
+        if seed % 16 == 9 {
+            // The leader then commits further entries while a follower's reads wait for their index.
+            (plan.has_read_bursts, plan.distance) = (true, 15);
+        }
         Self::with_plan(plan, rng, traced)
     }
 
