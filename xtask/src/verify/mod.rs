@@ -132,20 +132,12 @@ fn select(all: Vec<Step>, names: &[String]) -> Result<Vec<Step>> {
 fn run_steps(steps: &[Step], left_out: usize, scale: f64) -> Result<()> {
     let started = Instant::now();
     let mut run = Run::new(root(), scale)?;
-    println!(
-        "{}
-scale: {scale}",
-        shell::heading()?
-    );
+    println!("{}\nscale: {scale}", shell::heading()?);
     if steps.iter().any(Step::needs_release) {
         run.open_release(release::usual_clone()?)?;
     }
     let outcomes = run.all(steps)?;
-    println!(
-        "
-{}",
-        table(steps, &outcomes)
-    );
+    println!("\n{}", table(steps, &outcomes));
     if let Some(release) = &run.release {
         println!("{}", release.description()?);
     }

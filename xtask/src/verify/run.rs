@@ -58,12 +58,7 @@ impl Run {
     pub fn open_release(&mut self, clone: PathBuf) -> Result<()> {
         let home = self.checkout.join("target/verify/judged");
         let release = Release::open(&self.checkout, &home, clone)?;
-        println!(
-            "release: {}
-clone: {}",
-            release.commit,
-            release.clone.display()
-        );
+        println!("release: {}\nclone: {}", release.commit, release.clone.display());
         self.release = Some(release);
         Ok(())
     }
