@@ -63,10 +63,12 @@ async fn failed_writes_of_a_received_snapshot_and_of_the_store_name_their_cause(
     let Some(options) = options() else { return };
     let options = options.flag("--snapshot-count=5").flag("--snapshot-catchup-entries=1");
     let mut cluster = Cluster::start(&vec![subject(); 3], &options.with_rare_elections());
-    let leader = cluster.leader().await;
-    let members = cluster.members.get_disjoint_mut([leader, (leader + 1) % 3]);
-    let [leader, follower] = members.unwrap();
-    follower.kill();
+    let first_leader = cluster.leader().await;
+    let [leader, follower] = [1, 2].map(|offset| (first_leader + offset) % 3);
+    cluster.members[follower].kill();
+    // If the first leader has sent a snapshot at the start, it keeps its log for the follower.
+    cluster.transfer_leadership_among(&[first_leader, leader], leader).await;
+    let [leader, follower] = cluster.members.get_disjoint_mut([leader, follower]).unwrap();
     // The snapshot exceeds the buffers of a connection, so the follower fails while the leader still sends.
     fill(leader, 5000, 4096).await;
     wait_for_line(leader, "saved snapshot to disk").await;
