@@ -11,6 +11,7 @@
 
 use crate::boot::etcd_directory;
 use crate::boot::force_new_cluster;
+use crate::boot::proven_commit;
 use crate::boot::recover;
 use crate::boot::restored;
 use crate::boot::without_log;
@@ -195,6 +196,7 @@ impl Files {
             self.contents.entries.iter().rfind(|entry| entry.index() == self.store_end());
         let log_term = last_applied.map_or(self.start.record.term(), Entry::term);
         recover::check_same_history(dirs, &self.restored.machine, log_term)?;
+        self.save_proven_commit()?;
         if intent.is_forced()
             && self.term() > 0
             && force_new_cluster::remove_others(
@@ -210,6 +212,15 @@ impl Files {
             self = Self::read(config, dirs)?;
         }
         self.load_raft(config, dirs)
+    }
+
+    fn save_proven_commit(&mut self) -> Result<(), Fatal> {
+        let wal::Contents { hard_state, entries, .. } = &mut self.contents;
+        if let Some(raised) = proven_commit::raised_state(*hard_state, entries) {
+            self.wal.save(&raised, &[])?;
+            *hard_state = raised;
+        }
+        Ok(())
     }
 
     fn load_raft(self, config: &Config, dirs: &Dirs) -> Result<Booted, Fatal> {

@@ -13,6 +13,7 @@ mod history_record;
 pub(crate) mod network;
 pub(crate) mod opening;
 pub mod preflight;
+mod proven_commit;
 mod recover;
 mod replaced;
 mod restored;

@@ -16,7 +16,7 @@ use crate::{Waiter, tasks};
 use apply::Image;
 use member::Cluster;
 use raft::SnapshotStatus;
-use raftpb::{ConfChange, ConfState, Message};
+use raftpb::{ConfChange, ConfState, Entry, Message};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -111,6 +111,15 @@ impl Member {
         // After a restart, raft starts with the configuration from the store, which is valid at `start_index`. Raft's
         // applied index can still be lower than that.
         Some((applied.max(self.start_index), conf_state))
+    }
+
+    /// Returns the membership changes that are in the log, but not in raft's configuration, if this member campaigns.
+    #[must_use]
+    pub fn unapplied_changes_of_candidate(&self) -> Vec<Entry> {
+        let driver = &self.parts.driver_loop.driver;
+        let mut changes = driver.changes_of_candidate();
+        changes.retain(|change| change.index() > driver.applied().max(self.start_index));
+        changes
     }
 
     /// Receives a message from another member. An unknown sender is added to the mailbox, so that it gets responses.

@@ -8,13 +8,21 @@ use super::member::Host;
 use super::plan::Fault;
 use super::world::{Event, World};
 use api::Error as Api;
-use raftpb::{ConfChange, ConfChangeType};
+use prost::Message as _;
+use raftpb::{ConfChange, ConfChangeType, EntryType};
 use server::simulated::Change;
 use std::collections::btree_map::Entry;
 
 const QUORUM: &str = "committed entries are in the logs of a majority of the voters";
 const READY: &str = "promoted learners have nearly the whole log";
 const CONFIGURATION: &str = "raft uses the members of the log";
+const CANDIDATE: &str = "no candidate is two proposed changes behind its log";
+
+/// Returns the request id of an entry with a membership change. It is 0 unless the change was proposed to a leader.
+pub(super) fn change_id(entry: &raftpb::Entry) -> Option<u64> {
+    let data = (entry.r#type() == EntryType::EntryConfChange).then(|| entry.data())?;
+    Some(ConfChange::decode(data).expect("the change is valid").id())
+}
 
 impl World {
     /// Returns the index of the client that changes members.
@@ -314,6 +322,17 @@ impl World {
         if !expected.matches_raft(&conf_state) {
             let text = format!("{n} at {index}: {conf_state:?}, expected {expected:?}");
             self.check(CONFIGURATION, Err(text));
+        }
+    }
+
+    /// Checks that each majority of a candidate's voters overlaps each majority of the last voters in its log.
+    pub(crate) fn check_candidate(&mut self, n: u64) {
+        let Some(member) = self.process(n) else { return };
+        let changes = member.unapplied_changes_of_candidate();
+        let proposed = changes.iter().filter(|change| change_id(change) != Some(0));
+        let indexes = Vec::from_iter(proposed.map(raftpb::Entry::index));
+        if indexes.len() > 1 {
+            self.check(CANDIDATE, Err(format!("{n} campaigns without the changes {indexes:?}")));
         }
     }
 }

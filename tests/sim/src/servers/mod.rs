@@ -30,6 +30,7 @@ mod requests;
 mod responses;
 mod storage;
 mod surroundings;
+mod torn_writes;
 mod uplinks;
 mod watchers;
 mod watches;
@@ -62,6 +63,12 @@ pub fn run_all_with_calm_end(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_with_late_ticks(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<late_ticks::WithLateTicks>(seeds)
+}
+
+/// Like [`run_all`], with power failures in the writes of several membership changes.
+#[must_use]
+pub fn run_all_with_torn_writes(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<torn_writes::WithTornWrites>(seeds)
 }
 
 /// Like [`run_all`], with a continuous backup.

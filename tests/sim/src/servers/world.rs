@@ -516,6 +516,7 @@ impl World {
         }
         self.check_state(n);
         self.check_configuration(n);
+        self.check_candidate(n);
     }
 
     fn committed(&mut self, n: u64, entry: &raftpb::Entry) {

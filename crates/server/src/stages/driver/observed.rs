@@ -32,6 +32,16 @@ impl Driver {
         Some((self.applied, conf_state))
     }
 
+    /// Returns the membership changes in the log, if this member campaigns.
+    pub(crate) fn changes_of_candidate(&self) -> Vec<Entry> {
+        match self.raw.basic_status().soft_state.state {
+            raft::StateType::PreCandidate | raft::StateType::Candidate => {
+                crate::log_storage::changes(&self.raw)
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns the index of the last entry that the apply stage has reported to the driver as applied.
     pub(crate) fn applied(&self) -> u64 {
         self.applied
