@@ -35,6 +35,7 @@ mod notify;
 mod options;
 mod pem;
 mod proxy;
+mod record_limit;
 mod reverse;
 mod revoked;
 mod rsa;

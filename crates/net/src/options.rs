@@ -7,7 +7,7 @@ use crate::Error;
 use crate::go_errors::quoted;
 use rustls::SupportedCipherSuite;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::crypto::aws_lc_rs::cipher_suite;
 use rustls::version::{TLS12, TLS13};
 use std::path::{Path, PathBuf};
 
@@ -144,7 +144,7 @@ impl TlsOptions {
 
     /// Returns the cryptography provider of rustls, restricted to the permitted cipher suites.
     pub(crate) fn provider(&self) -> Result<CryptoProvider, Error> {
-        let mut provider = default_provider();
+        let mut provider = crate::record_limit::provider();
         if self.cipher_suites.is_empty() {
             return Ok(provider);
         }
@@ -341,5 +341,25 @@ mod tests {
         assert_eq!(Version::parse(""), Ok(None));
         let text = "unexpected TLS version \"TLS1.1\" (must be one of: TLS1.2, TLS1.3)";
         assert_eq!(Version::parse("TLS1.1"), Err(text.to_owned()));
+    }
+
+    #[test]
+    fn only_the_version_that_can_change_its_keys_limits_their_use() {
+        // A million records a second for a hundred years.
+        let records = 1 << 52;
+        for names in [Vec::new(), supported_suites()] {
+            let cipher_suites = names.into_iter().map(str::to_owned).collect();
+            let provider =
+                TlsOptions { cipher_suites, ..TlsOptions::default() }.provider().unwrap();
+            assert_eq!(provider.cipher_suites.len(), 9);
+            for suite in provider.cipher_suites {
+                let limit = match suite {
+                    SupportedCipherSuite::Tls12(suite) => suite.common.confidentiality_limit,
+                    SupportedCipherSuite::Tls13(suite) => suite.common.confidentiality_limit,
+                };
+                let name = format!("{suite:?}");
+                assert_eq!(limit < records, name.starts_with("TLS13_AES"), "{name}");
+            }
+        }
     }
 }
