@@ -98,3 +98,12 @@ pub const REPEATS_CALLS: &str = "repeats-calls";
 #[doc(hidden)]
 pub const NOT_EXECUTED: &str =
     "the member is cut off from its cluster, and has not executed the call";
+
+/// A `DefragmentResponse` with a field that only Quorate sends, and that etcd's clients ignore.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct DefragmentProgress {
+    /// Whether the member has responded before the end of the work, because of the client's timeout.
+    #[prost(bool, tag = "1001")]
+    pub continues: bool,
+}

@@ -31,6 +31,7 @@
 //! rewritten.
 
 mod copy;
+mod select;
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameBuilder, RaftPosition};
@@ -82,9 +83,6 @@ limits::limit! {
     const THOROUGH_REWRITE_PERCENT: u64 = 5, random_min 1;
 }
 
-/// The size of a rewrite's inputs, in segments. It frees none of them before its end.
-const INPUT_SEGMENTS_MAX: u64 = 4;
-
 /// Decides whether a revision is still needed. `mvcc::LiveRevisions` implements this.
 pub trait Liveness {
     /// Returns the raft index of the compaction on which the decision is based. Nothing is removed before the store is
@@ -114,7 +112,7 @@ pub trait Liveness {
 /// Result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// No file needs a rewrite.
+    /// No file needs a rewrite, or those with little waste wait for disk space.
     Idle,
     /// Nothing was done, because the store is not synced up to the index of [`Liveness`], or a new file could not be
     /// written recently.
@@ -147,6 +145,13 @@ pub struct Compactor {
     steps_to_skip: u32,
     /// True if files with little waste are rewritten as well. See [`Compactor::set_thorough`].
     thorough: bool,
+    /// See [`Compactor::set_space_short`].
+    is_space_short: bool,
+    /// See [`Compactor::lacks_space`].
+    lacks_space: bool,
+    /// The free bytes with which a rewrite has filled the disk. They count as none, until a rewrite succeeds, `blocked_at`
+    /// changes, or a defragmentation starts.
+    insufficient_bytes: Option<u64>,
     /// The damaged files whose rewrite has failed. They are tried again when `blocked_at` changes.
     blocked: BTreeSet<Name>,
     /// The replaced files that could not be removed. Each later rewrite tries again.
@@ -205,6 +210,9 @@ impl Compactor {
         let (rewrite, sweep, swept_to) = (None, None, i64::MIN);
         let (steps_to_skip, thorough, failure) = (0, false, None);
         Self {
+            is_space_short: false,
+            lacks_space: false,
+            insufficient_bytes: None,
             blocked: BTreeSet::new(),
             unremoved: Vec::new(),
             blocked_at: (0, 0),
@@ -226,7 +234,25 @@ impl Compactor {
     /// Enables or disables thorough rewrites, which copy more data and leave less unused space. A defragmentation uses
     /// them.
     pub fn set_thorough(&mut self, thorough: bool) {
+        if thorough && !self.thorough {
+            // The operator may have freed space since the last attempt.
+            self.lacks_space = false;
+            self.insufficient_bytes = None;
+        }
         self.thorough = thorough;
+    }
+
+    /// Sets whether the rewrites that free most space come before those of a sweep.
+    #[doc(hidden)]
+    pub fn set_space_short(&mut self, is_space_short: bool) {
+        self.is_space_short = is_space_short;
+    }
+
+    /// Returns true if files wait for their rewrite, because the disk has no space for the copy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_space(&self) -> bool {
+        self.lacks_space
     }
 
     /// Rewrites each sealed file that has a record which compactions up to `revision` have made unused.
@@ -294,6 +320,8 @@ impl Compactor {
                 );
                 // If the file cannot be removed, the next attempt truncates it, or the next start removes it.
                 let _ = self.fs.remove(&error.path);
+                self.lacks_space = error.is_no_space();
+                self.insufficient_bytes = self.lacks_space.then(|| self.free_bytes());
                 self.steps_to_skip = COMPACTION_REST_STEPS.get();
                 Ok(Step::Waiting)
             }
@@ -334,94 +362,8 @@ impl Compactor {
         if self.sweep.is_some() {
             self.blocked.clear();
         }
+        self.insufficient_bytes = None;
         self.finish(rewrite)
-    }
-
-    /// Selects the files for the next rewrite: one file, and its neighbors that fit into the same new file. During a
-    /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of waste, if
-    /// that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
-    fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<StoreFile>>> {
-        // A file may be rewritten only if all its segments precede the segment with the last synced checkpoint.
-        let checkpoint_segment = self.shared.last_checkpoint_segment();
-        let state = self.shared.snapshot();
-        let files: Vec<_> =
-            state.files().filter(|file| file.name.last < checkpoint_segment).collect();
-        let progress = (compacted_to, self.shared.repair_progress.load(Ordering::Relaxed));
-        if std::mem::replace(&mut self.blocked_at, progress) != progress {
-            self.blocked.clear();
-        }
-        if let Some(file) = files.iter().find(|file| self.is_repair_due(file)) {
-            return Some(vec![Arc::clone(file)]);
-        }
-        if let Some(index) = self.next_of_sweep(&files, compacted_to) {
-            return Some(self.with_neighbors(&files, index));
-        }
-        // Compute the percentages only once, because other threads can change them during the
-        // sorting.
-        let waste = files.iter().map(|file| file.waste_percent()).enumerate();
-        let mut candidates: Vec<(usize, u64)> =
-            waste.filter(|(_, waste)| *waste >= self.rewrite_percent()).collect();
-        candidates.retain(|(index, _)| !self.blocked.contains(&files[*index].name));
-        candidates.sort_by_key(|(_, waste)| std::cmp::Reverse(*waste));
-        let mut groups =
-            candidates.into_iter().map(|(index, _)| self.with_neighbors(&files, index));
-        // Do not rewrite a single file that is itself the result of a rewrite (its generation is above 0) and has no
-        // unused records. The result would be the same. Such a file can pass the filter above if it is small, because
-        // its headers count as waste.
-        groups.find(|inputs| match &**inputs {
-            [only] => only.unused_bytes() > 0 || only.name.generation == 0,
-            _ => true,
-        })
-    }
-
-    /// Returns the file at `index`, and the consecutive neighbors that are small or have much waste. Neighbors are
-    /// added only while the live records of all returned files fit into `segment_bytes`, up to `INPUT_SEGMENTS_MAX`.
-    fn with_neighbors(&self, files: &[&Arc<StoreFile>], index: usize) -> Vec<Arc<StoreFile>> {
-        let segment_bytes = u64::from(self.options.segment_bytes);
-        let mut live_bytes = files[index].live_bytes();
-        let mut input_bytes = files[index].frames_end();
-        let mut try_include = |file: &StoreFile| {
-            let has_much_waste = file.waste_percent() >= self.rewrite_percent() / 2;
-            let is_small = file.live_bytes() < segment_bytes / 4;
-            let is_included = (has_much_waste || is_small)
-                && live_bytes + file.live_bytes() <= segment_bytes
-                && input_bytes < INPUT_SEGMENTS_MAX * segment_bytes
-                && !self.blocked.contains(&file.name);
-            if is_included {
-                live_bytes += file.live_bytes();
-                input_bytes += file.frames_end();
-            }
-            is_included
-        };
-        let (mut from, mut to) = (index, index + 1);
-        while to < files.len() && try_include(files[to]) {
-            to += 1;
-        }
-        while from > 0 && try_include(files[from - 1]) {
-            from -= 1;
-        }
-        files[from..to].iter().map(|file| Arc::clone(file)).collect()
-    }
-
-    /// Starts a sweep if one is due. Returns the index of the oldest file that the current sweep must still rewrite. If
-    /// there is no such file, ends the sweep and returns `None`.
-    fn next_of_sweep(&mut self, files: &[&Arc<StoreFile>], compacted_to: i64) -> Option<usize> {
-        if self.sweep.is_none() && compacted_to > self.swept_to {
-            let kept_tombstone_bytes: u64 =
-                files.iter().map(|file| file.kept_tombstone_bytes()).sum();
-            let total_bytes: u64 = files.iter().map(|file| file.frames_end()).sum();
-            self.sweep = (kept_tombstone_bytes > 0
-                && kept_tombstone_bytes * 100 >= total_bytes * SWEEP_PERCENT.get())
-            .then_some(compacted_to);
-        }
-        let target = self.sweep?;
-        let next = files
-            .iter()
-            .position(|file| file.needs_sweep(target) && !self.blocked.contains(&file.name));
-        if next.is_none() {
-            (self.sweep, self.swept_to) = (None, target);
-        }
-        next
     }
 
     /// Starts a rewrite: creates the new file under a temporary name.

@@ -20,7 +20,7 @@ use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 limits::limit! {
     /// Pause before a call is repeated. A unary call is repeated without a pause until its failed attempts exceed half
@@ -161,10 +161,18 @@ impl Caller {
         last_error: &mut Option<Arc<str>>,
     ) -> Result<Bytes> {
         let mut attempts = 0;
+        let started = method.sends_timeout.then(Instant::now);
         loop {
             let connection = self.pool.connection().await;
             let (failure, sent_token) = match self.headers_with_token(&connection).await {
-                Ok((headers, sent_token)) => {
+                Ok((mut headers, sent_token)) => {
+                    if let Some(started) = started {
+                        let limit = self.timeout.unwrap_or(Duration::MAX);
+                        headers.insert(
+                            "grpc-timeout",
+                            timeout_header(limit.saturating_sub(started.elapsed())),
+                        );
+                    }
                     match connection.unary(method.path, headers, frame.clone()).await {
                         Ok(response) => return Ok(response),
                         Err(failure) => (failure, sent_token),
@@ -330,6 +338,19 @@ impl Caller {
         }
         Ok((headers, sent_token))
     }
+}
+
+/// Returns the value of `grpc-timeout`, which has at most eight digits. It has a margin, so that the client's own timer
+/// ends the call, and not a reset of the stream, which looks like a lost connection.
+fn timeout_header(remaining: Duration) -> HeaderValue {
+    const NUMBER_MAX: u32 = 99_999_999;
+    let remaining = remaining.saturating_add(Duration::from_millis(200));
+    let text = if remaining.as_millis() < NUMBER_MAX.into() {
+        format!("{}m", remaining.as_millis())
+    } else {
+        format!("{}S", remaining.as_secs().saturating_add(1).min(NUMBER_MAX.into()))
+    };
+    HeaderValue::try_from(text).expect("it is ASCII")
 }
 
 /// Returns the error text of Go's clients if a message is longer than the limit from the settings.

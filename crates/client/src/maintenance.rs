@@ -11,7 +11,11 @@ use api::etcdserverpb::downgrade_request::DowngradeAction;
 
 const ALARM: Method = Method::repeatable("/etcdserverpb.Maintenance/Alarm");
 const STATUS: Method = Method::repeatable("/etcdserverpb.Maintenance/Status");
-const DEFRAGMENT: Method = Method::not_repeatable("/etcdserverpb.Maintenance/Defragment");
+/// Without a timeout, a member of Quorate would respond after a few seconds, and continue in the background.
+const DEFRAGMENT: Method = Method {
+    sends_timeout: true,
+    ..Method::not_repeatable("/etcdserverpb.Maintenance/Defragment")
+};
 const HASH: Method = Method::repeatable("/etcdserverpb.Maintenance/Hash");
 const HASH_KV: Method = Method::repeatable("/etcdserverpb.Maintenance/HashKV");
 const MOVE_LEADER: Method = Method::repeatable("/etcdserverpb.Maintenance/MoveLeader");
@@ -28,11 +32,18 @@ impl Client {
         self.caller().unary(STATUS, &pb::StatusRequest {}).await
     }
 
-    /// Releases unused disk space of the contacted member.
+    /// Releases unused disk space of the contacted member. If the work outlasts the client's timeout, a member of Quorate
+    /// responds shortly before that, and continues in the background.
     ///
     /// # Errors
     /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn defragment(&self) -> Result<pb::DefragmentResponse> {
+        self.caller().unary(DEFRAGMENT, &pb::DefragmentRequest {}).await
+    }
+
+    /// Like [`Client::defragment`], but reports whether the work continues.
+    #[doc(hidden)]
+    pub async fn defragment_with_progress(&self) -> Result<api::DefragmentProgress> {
         self.caller().unary(DEFRAGMENT, &pb::DefragmentRequest {}).await
     }
 

@@ -30,6 +30,14 @@ impl From<member::Rejected> for Error {
     }
 }
 
+/// The error of a defragmentation whose next file does not fit on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "no space left on device: the defragmentation needs up to 100 MB for a new file, so compacted values remain on the disk. \
+     Compact the history or free disk space, and defragment again"
+)]
+pub(crate) struct DiskTooFull;
+
 /// An error that prevents the start of a member, or stops it. The operations in `offline` and the code that saves a
 /// received database also return this type.
 #[derive(Debug, thiserror::Error)]

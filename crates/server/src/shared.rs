@@ -501,6 +501,15 @@ impl Shared {
         self.config.quota_bytes.is_some_and(|quota| self.reader.read().is_making_room(quota))
     }
 
+    /// Returns true if the store cannot grow by a tenth, because of its quota or its disk. Work that delays the freeing of
+    /// space then waits, or is omitted. Blocks.
+    pub(crate) fn is_space_short(&self) -> bool {
+        let size = self.file_bytes();
+        let below_quota = self.config.quota_bytes.map(|quota| quota.saturating_sub(size));
+        let on_disk = self.dirs.store_fs.free_bytes(&self.dirs.store);
+        [below_quota, on_disk].into_iter().flatten().any(|free| free < size / 10)
+    }
+
     /// Returns the sizes of the store and of its parts.
     pub(crate) fn usage(&self) -> backend::Usage {
         self.reader.read().usage()

@@ -136,6 +136,12 @@ impl MemFs {
         self.lock().full = full;
     }
 
+    /// Sets the free space that a disk reports unless it is full. Writes neither change nor obey it.
+    #[doc(hidden)]
+    pub fn set_free_bytes(&self, bytes: Option<u64>) {
+        self.lock().free_bytes = bytes;
+    }
+
     /// Sets whether removals fail, as those of open files do on a network file system.
     #[doc(hidden)]
     pub fn set_removals_fail(&self, fail: bool) {
@@ -188,6 +194,7 @@ impl MemFs {
             supports_locks,
             removals_fail: false,
             full,
+            free_bytes: None,
             recording,
             failing_reads: 0,
             has_no_cache: false,
@@ -245,7 +252,8 @@ impl Fs for MemFs {
     }
 
     fn free_bytes(&self, _dir: &Path) -> Option<u64> {
-        self.lock().full.then_some(0)
+        let disk = self.lock();
+        if disk.full { Some(0) } else { disk.free_bytes }
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {

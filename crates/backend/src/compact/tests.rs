@@ -505,3 +505,71 @@ fn unused_values_may_exceed_the_quota_by_a_limited_share() {
     assert!(reader.has_space(1000, 1_000_000) && !reader.is_making_room(1_000_000));
     assert!(!reader.has_space(0, 19_000), "the live records count");
 }
+
+/// Returns a store with a pending sweep. Its first file has one small unused record, and its third file is unused.
+fn store_with_sweep() -> TestStore {
+    let mut store = TestStore::new(Options { segment_bytes: 10_000, ..OPTIONS });
+    for bytes in [100, 10_000, 10_000, 10_000, 10_100, 100] {
+        store.put(bytes);
+    }
+    store.flush();
+    store.mark_unused(1);
+    store.mark_unused(4);
+    store.opened.compactor.sweep_to(0);
+    store
+}
+
+/// Runs a whole rewrite, and returns true if it has freed the unused file of `store_with_sweep`.
+fn frees_unused_file(store: &mut TestStore) -> bool {
+    match step(store, u64::MAX) {
+        Step::Done { before, after } => before - after > 5000,
+        step => panic!("{step:?}"),
+    }
+}
+
+#[test]
+fn a_sweep_comes_first_unless_space_is_short() {
+    for is_short in [false, true] {
+        let mut store = store_with_sweep();
+        store.opened.compactor.set_space_short(is_short);
+        assert_eq!([(); 2].map(|()| frees_unused_file(&mut store)), [is_short, !is_short]);
+    }
+}
+
+#[test]
+fn a_sweep_waits_until_its_copy_fits_and_blocks_no_other_rewrite() {
+    let mut store = store_with_sweep();
+    store.fs.set_free_bytes(Some(9000));
+    assert!(frees_unused_file(&mut store));
+    assert_eq!(step(&mut store, u64::MAX), Step::Idle);
+    assert!(store.opened.compactor.lacks_space());
+    store.fs.set_free_bytes(Some(20_000));
+    assert!(!frees_unused_file(&mut store));
+    assert!(!store.opened.compactor.lacks_space());
+}
+
+#[test]
+fn a_sweep_that_has_filled_the_disk_is_repeated_after_space_was_freed() {
+    let _limit = COMPACTION_REST_STEPS.set(0);
+    let mut store = store_with_sweep();
+    store.fs.fail_nth_with(2, std::io::ErrorKind::StorageFull);
+    assert_eq!(step(&mut store, u64::MAX), Step::Waiting);
+    assert!(store.opened.compactor.lacks_space());
+    assert_eq!([(); 2].map(|()| frees_unused_file(&mut store)), [true, false]);
+}
+
+#[test]
+fn without_reported_space_only_a_file_with_much_waste_is_rewritten() {
+    for (unused, is_rewritten) in [(1, false), (2, true)] {
+        let mut store = TestStore::new(Options { segment_bytes: 10_000, ..OPTIONS });
+        for bytes in [2000, 8000, 100] {
+            store.put(bytes);
+        }
+        store.flush();
+        store.mark_unused(unused);
+        store.fs.set_free_bytes(Some(0));
+        store.opened.compactor.set_thorough(true);
+        assert_eq!(step(&mut store, u64::MAX) != Step::Idle, is_rewritten);
+        assert_eq!(store.opened.compactor.lacks_space(), !is_rewritten);
+    }
+}

@@ -136,12 +136,18 @@ pub(crate) async fn defrag(call: &mut Call) -> Result<(), Exit> {
     let mut has_failed = false;
     for endpoint in endpoints(call, &client).await? {
         let start = Instant::now();
-        let result = client.at(&endpoint)?.defragment().await;
+        let result = client.at(&endpoint)?.defragment_with_progress().await;
         let took = format_duration(start.elapsed());
         match result {
-            Ok(_) => {
+            Ok(progress) => {
                 let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
                 call.io.print(line)?;
+                if progress.continues {
+                    call.io.print_error(&format!(
+                        "Note: {endpoint} continues in the background, so compacted values are still on its disk. To wait for \
+                         the end, repeat the command with a longer --command-timeout."
+                    ));
+                }
             }
             Err(error) => {
                 has_failed = true;
@@ -255,5 +261,17 @@ mod tests {
         let output = test_server.succeed(&["endpoint", "status", "--cluster"], "");
         assert_eq!(output.matches(&url).count(), 2, "{output}");
         assert_eq!(test_server.server.requests::<StatusRequest>("Status").len(), 2);
+    }
+
+    #[test]
+    fn a_defragmentation_that_continues_succeeds_with_a_note() {
+        let test_server = TestServer::start();
+        for continues in [false, true] {
+            let response = Outcome::message(&api::DefragmentProgress { continues });
+            test_server.server.queue_outcome("Defragment", response);
+            let result = test_server.run(&["defrag"], "");
+            assert!(result.code == 0 && result.output.starts_with("Finished"), "{result:?}");
+            assert_eq!(result.errors.contains("--command-timeout"), continues, "{result:?}");
+        }
     }
 }

@@ -9,10 +9,10 @@ use crate::status::{read_status, status, wrong_reply_type};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
-    HashResponse, InternalRaftRequest, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest,
-    SnapshotResponse, StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DowngradeInfo,
+    DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse,
+    InternalRaftRequest, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse,
+    StatusRequest, StatusResponse,
 };
 use api::version::VERSION;
 use apply::Reply;
@@ -79,7 +79,7 @@ pub(crate) fn own_status(server: &Server) -> StatusResponse {
 pub(crate) async fn defragment(
     call: Call<'_>,
     _: DefragmentRequest,
-) -> Result<DefragmentResponse, Status> {
+) -> Result<api::DefragmentProgress, Status> {
     // These failpoints have etcd's names. The names refer to the steps of etcd's defragmentation, which copies the
     // database and renames the copy.
     failpoint::hit("defragBeforeCopy");
@@ -92,8 +92,7 @@ pub(crate) async fn defragment(
     // The response must arrive before the client's deadline.
     let timeout =
         call.caller().timeout.unwrap_or_default().saturating_sub(std::time::Duration::from_secs(2));
-    call.server().defragment_within(timeout).await.map_err(status)?;
-    Ok(DefragmentResponse { header: None })
+    call.server().defragment_with_progress(timeout).await.map_err(status)
 }
 
 pub(crate) async fn hash(call: Call<'_>, _: HashRequest) -> Result<HashResponse, Status> {

@@ -3,6 +3,7 @@
 use super::{Progress, ProgressCallback};
 use crate::data_dir::Dirs;
 use crate::data_dir::store::{self, restore};
+use crate::error::DiskTooFull;
 use crate::metrics::Metrics;
 use crate::{Config, Fatal};
 use apply::RestoredMachine;
@@ -68,6 +69,11 @@ fn defragment_store(
     let (mut done, step_bytes) = (0, DEFRAGMENT_STEP_BYTES.get());
     loop {
         match compactor.step(&views.live_revisions(), step_bytes)? {
+            Step::Idle if compactor.lacks_space() => {
+                let cause = std::io::Error::new(std::io::ErrorKind::StorageFull, DiskTooFull);
+                let error = vfs::Error::new(vfs::Operation::Write, &dirs.store, cause);
+                return Err(Fatal::disk(&dirs.store)(error));
+            }
             Step::Idle => break,
             // The new file of a rewrite could not be written. The compactor would retry later, which is only useful in
             // a running server.

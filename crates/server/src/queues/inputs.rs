@@ -1,5 +1,6 @@
 //! Requests that the stages receive from each other and from tasks, and the queue of the driver.
 
+use crate::error::DiskTooFull;
 use crate::queues::driver::Input;
 use crate::sync::{Receiver, Sender, unbounded};
 use apply::{Image, Op};
@@ -190,7 +191,7 @@ pub(crate) struct Defragmentation {
     /// Also rewrites the files with a single compacted value, which may be a secret.
     pub removes_all: bool,
     /// Notified once no such file remains.
-    pub reply: oneshot::Sender<()>,
+    pub reply: oneshot::Sender<Result<(), DiskTooFull>>,
 }
 
 /// A request to the store's thread.

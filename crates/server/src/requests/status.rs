@@ -132,7 +132,7 @@ impl Server {
     ///
     /// # Errors
     /// [`api::Error::TooManyRequests`] if a queue on the way to the store is full; `Stopped` if the member is stopping
-    /// or has failed.
+    /// or has failed; [`Error::Other`] if the disk has no space for a new file.
     pub async fn defragment(&self) -> Result<(), Error> {
         self.defragment_within(Duration::ZERO).await
     }
@@ -140,26 +140,41 @@ impl Server {
     /// Like [`Server::defragment`], but waits for `timeout` if that is longer.
     #[doc(hidden)]
     pub async fn defragment_within(&self, timeout: Duration) -> Result<(), Error> {
+        self.defragment_with_progress(timeout).await.map(drop)
+    }
+
+    /// Like [`Server::defragment_within`], but reports whether the work continues.
+    #[doc(hidden)]
+    pub async fn defragment_with_progress(
+        &self,
+        timeout: Duration,
+    ) -> Result<api::DefragmentProgress, Error> {
         let (reply, done) = oneshot::channel();
         let before = self.shared.file_bytes();
         self.send_to_apply(ApplyRequest::Defragment(Defragmentation { removes_all: true, reply }))?;
         let started = Instant::now();
         let shared = Arc::downgrade(&self.shared);
         let logged = tokio::spawn(async move {
-            done.await.ok()?;
+            let result = done.await.ok()?;
             let after = shared.upgrade()?.file_bytes();
-            tracing::info!(before, after, took = ?started.elapsed(), "finished defragmenting");
-            Some(())
+            match &result {
+                Ok(()) => {
+                    tracing::info!(before, after, took = ?started.elapsed(), "finished defragmenting")
+                }
+                Err(error) => tracing::warn!(error = go::error_text(error), "failed to defragment"),
+            }
+            Some(result)
         });
         match tokio::time::timeout(timeout.max(DEFRAGMENT_TIMEOUT.get()), logged).await {
-            Ok(Ok(Some(()))) => Ok(()),
+            Ok(Ok(Some(Ok(())))) => Ok(api::DefragmentProgress { continues: false }),
+            Ok(Ok(Some(Err(error)))) => Err(Error::Other(go::error_text(&error))),
             // The request was dropped: the store's queue is full, or its thread has exited.
             Ok(_) if self.is_stopping() || self.has_failed() => Err(api::Error::Stopped.into()),
             Ok(_) => Err(api::Error::TooManyRequests.into()),
             Err(_) => {
                 let after = self.shared.file_bytes();
                 tracing::info!(before, after, "defragmentation continues in the background");
-                Ok(())
+                Ok(api::DefragmentProgress { continues: true })
             }
         }
     }

@@ -8,6 +8,7 @@
 //! writable record is *due* when its batch is old or large enough. A *segment* is a file of the store.
 
 use crate::Fatal;
+use crate::error::DiskTooFull;
 use crate::queues::inputs::{ApplyRequest, Defragmentation, Replacing, StoreRequest};
 use crate::queues::wakeup::{WakingSender, receive_unless};
 use crate::shared::{Phase, Shared};
@@ -27,6 +28,9 @@ const RETRY_PERIOD: Duration = Duration::from_millis(250);
 /// The longest time between two steps. The apply stage wakes the thread when it adds records, but nothing does so when
 /// a backup ends and its space can be reclaimed.
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
+
+/// The time after a rewrite within which its old files return their space. Another thread frees them, after their last reader.
+const FREEING_TIME: Duration = Duration::from_secs(1);
 
 limits::limit! {
     /// Bytes of old files that one step of a rewrite reads, every 5 ms, if nothing is urgent: about 50 MB/s. A higher limit
@@ -60,6 +64,8 @@ pub(crate) struct StoreStage {
     defragmenting: Vec<(u64, Defragmentation)>,
     /// The compact revision up to which those requests remove all values.
     sweeps_to: Option<i64>,
+    /// The time until which the last rewrite may still free space.
+    frees_until: Duration,
     /// The size of the store after the last step.
     file_bytes: u64,
     /// Whether the next rewrite must start with a sync, because a defragmentation was requested. A segment is only
@@ -86,6 +92,7 @@ impl ClosedStoreStage {
             .set_sync_interval(shared.config.store_sync_period, shared.config.store_sync_records);
         StoreStage {
             sweeps_to: None,
+            frees_until: Duration::ZERO,
             file_bytes: shared.file_bytes(),
             flusher,
             compactor,
@@ -107,7 +114,7 @@ impl StoreStage {
         self.compactor.discard_files();
         for (_, Defragmentation { reply, .. }) in self.defragmenting {
             // The receiver may have been dropped.
-            let _ = reply.send(());
+            let _ = reply.send(Ok(()));
         }
         ClosedStoreStage { views: self.views, shared: self.shared, durable: self.durable }
     }
@@ -198,10 +205,14 @@ impl StoreStage {
         if let Some(revision) = self.sweeps_to {
             self.compactor.sweep_to(revision);
         }
+        if self.is_rewriting {
+            self.compactor.set_space_short(self.shared.is_space_short());
+        }
         let live_revisions = self.views.live_revisions();
         let step = self.compactor.step(&live_revisions, self.step_bytes(is_repairing))?;
         self.file_bytes = self.shared.file_bytes();
         if matches!(step, Step::Done { .. }) {
+            self.frees_until = self.shared.now() + FREEING_TIME;
             let before = self.compactor.required_index(&live_revisions);
             // This fails only if the member stops.
             drop(self.shared.queues.apply.send(ApplyRequest::EndSegment { before }));
@@ -209,18 +220,28 @@ impl StoreStage {
         self.is_rewriting = matches!(step, Step::Working | Step::Done { .. });
         self.rewrite_waits = step == Step::Waiting;
         if !self.defragmenting.is_empty() {
-            let synced = self.flusher.synced_index();
-            let is_complete = |(index, _): &mut (u64, _)| step == Step::Idle && *index <= synced;
-            for (_, Defragmentation { reply, .. }) in self.defragmenting.extract_if(.., is_complete)
-            {
-                // The receiver may have been dropped.
-                let _ = reply.send(());
-            }
-            self.sweeps_to.take_if(|_| self.defragmenting.is_empty());
-            self.compactor.set_thorough(!self.defragmenting.is_empty());
-            self.is_rewriting |= !self.defragmenting.is_empty();
+            self.reply_to_defragmentations(step);
         }
         Ok(step)
+    }
+
+    /// Replies to the defragmentations that are complete, or cannot continue. A sweep stays pending until the disk has space.
+    fn reply_to_defragmentations(&mut self, step: Step) {
+        let result = if self.compactor.lacks_space() {
+            (self.shared.now() >= self.frees_until).then_some(Err(DiskTooFull))
+        } else {
+            (step == Step::Idle).then_some(Ok(()))
+        };
+        if let Some(result) = result {
+            let synced = self.flusher.synced_index();
+            for (_, request) in self.defragmenting.extract_if(.., |(index, _)| *index <= synced) {
+                // The receiver may have been dropped.
+                let _ = request.reply.send(result);
+            }
+        }
+        self.sweeps_to.take_if(|_| self.defragmenting.is_empty());
+        self.compactor.set_thorough(!self.defragmenting.is_empty());
+        self.is_rewriting |= !self.defragmenting.is_empty();
     }
 }
 
@@ -469,6 +490,29 @@ mod tests {
         for name in disk.read_dir(store).expect("the directory exists") {
             let content = disk.read(&store.join(&name)).expect("the file exists");
             assert!(!String::from_utf8_lossy(&content).contains("secret"), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_defragmentation_fails_without_space_and_succeeds_with_it() {
+        let disk = MemFs::new();
+        let config = Config { data_dir: "/data".into(), ..Config::default() };
+        let mut single = SingleMember::start_on(Arc::new(disk.clone()), config);
+        single.put("large", &"v".repeat(500_000));
+        single.put("key", "secret");
+        single.put("key", "new");
+        single.compact();
+        for (free_bytes, expected) in [(400_000, Err(DiskTooFull)), (700_000, Ok(()))] {
+            disk.set_free_bytes(Some(free_bytes));
+            let (reply, mut done) = oneshot::channel();
+            let request = ApplyRequest::Defragment(Defragmentation { removes_all: true, reply });
+            assert!(single.member.shared().queues.apply.try_send(request).is_ok());
+            let result = (0..20).find_map(|_| {
+                single.settle();
+                single.run(Stage::Store);
+                done.try_recv().ok()
+            });
+            assert_eq!(result, Some(expected));
         }
     }
 }

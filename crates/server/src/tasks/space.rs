@@ -81,7 +81,7 @@ async fn defragment(shared: &Shared) -> Option<()> {
     let (reply, done) = oneshot::channel();
     let request = ApplyRequest::Defragment(Defragmentation { removes_all: false, reply });
     shared.queues.apply.try_send(request).ok()?;
-    timeout(DEFRAGMENTATION_WAIT, done).await.map_or(Some(()), Result::ok)
+    timeout(DEFRAGMENTATION_WAIT, done).await.map_or(Some(()), |reply| reply.ok().map(drop))
 }
 
 /// Compacts if the history has at least `bytes_min` bytes. Otherwise, watchers would lose their events for nothing.

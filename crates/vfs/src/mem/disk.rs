@@ -31,6 +31,7 @@ pub(super) struct Disk {
     pub(super) removals_fail: bool,
     /// Whether operations that need more space fail.
     pub(super) full: bool,
+    pub(super) free_bytes: Option<u64>,
     /// The number of next reads that fail.
     pub(super) failing_reads: u64,
     /// Whether files report that their data is not cached.

@@ -92,3 +92,21 @@ fn a_member_uses_no_huge_pages() {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     assert!(!status.contains("THP_enabled:\t1"), "{status}");
 }
+
+#[tokio::test]
+async fn our_client_waits_for_a_defragmentation_as_long_as_its_timeout_allows() {
+    // A defragmentation waits for the running compaction, which takes about eight seconds here.
+    let options = Options::without_sync()
+        .flag("--compaction-batch-limit=1")
+        .flag("--compaction-sleep-interval=1s");
+    let server = Server::start(&subject(), options);
+    put(&server, "key", vec![1], 36).await.unwrap();
+    let compaction = pb::CompactionRequest { revision: 37, physical: false };
+    KvClient::new(server.channel()).compact(compaction).await.unwrap();
+    let continues = async |seconds: Option<u64>| {
+        let config = client::Config::new([format!("http://{}", server.client_address())]);
+        let client = config.timeout(seconds.map(std::time::Duration::from_secs)).connect().unwrap();
+        client.defragment_with_progress().await.unwrap().continues
+    };
+    assert_eq!(join_all([Some(5), Some(600), None].map(continues)).await, [true, false, false]);
+}

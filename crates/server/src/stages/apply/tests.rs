@@ -206,7 +206,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     let (reply, mut defragmented) = oneshot::channel();
     single.with_store(|store| store.defragment(Defragmentation { removes_all: false, reply }));
     single.install(&database, metadata);
-    assert_eq!(defragmented.try_recv(), Ok(()), "the new store has no unused space");
+    assert_eq!(defragmented.try_recv(), Ok(Ok(())), "the new store has no unused space");
     assert_eq!(
         (single.member.applied(), shared.snapshots.installed.load(Ordering::Acquire)),
         (index, index)
