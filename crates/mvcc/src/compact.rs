@@ -56,7 +56,7 @@ pub enum Progress {
         /// The compact revision.
         revision: i64,
         /// The hash of the history up to `revision`, or `None` if this compaction was requested before the previous one
-        /// was finished, was interrupted by a crash, or has found damage.
+        /// was finished, was interrupted by a crash, has found damage, or had to free space at once.
         hash: Option<KeyHash>,
     },
 }
@@ -125,6 +125,11 @@ impl Compaction {
     /// revision is removed before `pin` has copied the index and pinned the store.
     pub(crate) fn is_hashing(&self) -> bool {
         self.hashing.is_some()
+    }
+
+    /// Ends the computation of the hash without a result.
+    pub(crate) fn skip_hash(&mut self) {
+        self.hashing.take_if(|hashing| matches!(hashing, Hashing::Running(_)));
     }
 
     /// Runs one step of the hash, which reads some keys of the index or about `bytes` of records. Returns the hash

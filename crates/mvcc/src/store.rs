@@ -108,6 +108,14 @@ impl Mvcc {
         Ok(Progress::Finished { revision, hash })
     }
 
+    /// Lets the compaction in progress remove revisions from its next step on, even if its hash is incomplete.
+    #[doc(hidden)]
+    pub fn skip_compaction_hash(&mut self) {
+        if let Some(compaction) = &mut self.compaction {
+            compaction.skip_hash();
+        }
+    }
+
     /// Completes the compactions in progress at once, without a hash.
     ///
     /// # Errors

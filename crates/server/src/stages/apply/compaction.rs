@@ -103,6 +103,9 @@ impl<O: EventHandler> ApplyStage<O> {
         if self.compaction.is_none() {
             failpoint::hit("compactBeforeCommitScheduledCompact");
             failpoint::hit("compactAfterCommitScheduledCompact");
+        } else if self.shared.is_space_short() {
+            // The hash reads the whole history before any of it is freed. That of a small store is complete by now.
+            self.machine.mvcc_and_store().0.skip_compaction_hash();
         }
         failpoint::hit("compactAfterAcquiredBatchTxLock");
         let started = Instant::now();

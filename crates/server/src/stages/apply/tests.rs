@@ -288,7 +288,7 @@ fn a_defragmentation_waits_for_the_end_of_a_compaction() {
     assert!(done.try_recv().is_err(), "the compaction has not finished");
     single.settle();
     run_store(&mut single);
-    assert_eq!(done.try_recv(), Ok(()));
+    assert_eq!(done.try_recv(), Ok(Ok(())));
 }
 
 #[test]
@@ -401,4 +401,27 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
 fn checkpoints_of_leases_are_not_valid_after_the_loss_of_a_log() {
     assert_eq!(lease_terms(7, 1007), lease::Terms { current: 1007, previous: 7 });
     assert_eq!(lease_terms(7, 1008), lease::Terms { current: 1008, previous: 0 });
+}
+
+#[test]
+fn a_compaction_omits_its_hash_only_while_space_is_short() {
+    for (quota_bytes, free_bytes, has_hash) in [
+        (Some(5_000_000), Some(1_000_000), true),
+        (Some(4_200_000), None, false),
+        (None, Some(200_000), false),
+    ] {
+        let disk = vfs::MemFs::new();
+        disk.set_free_bytes(free_bytes);
+        let config = Config { data_dir: "/data".into(), quota_bytes, ..Config::default() };
+        let mut single = SingleMember::start_on(Arc::new(disk), config);
+        for _ in 0..20 {
+            single.put("key", &"v".repeat(200_000));
+        }
+        single.sync_store();
+        let logs = testkit::Logs::record("quorate_server");
+        single.compact();
+        let lines = logs.take(tracing::Level::INFO).concat();
+        assert!(lines.contains("finished scheduled compaction"), "{lines}");
+        assert_eq!(lines.contains("storing new hash"), has_hash, "{quota_bytes:?}, {free_bytes:?}");
+    }
 }
