@@ -55,6 +55,12 @@ impl Transport {
         let path = request.uri().path().to_owned();
         let response = match &*path {
             "/raft/probing" => probe_response(),
+            _ if path.split('/').nth(1) == Some("raft") && self.shared.has_withdrawn() => {
+                http_error(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "this member takes no part in raft; see its log",
+                )
+            }
             "/raft" => self.receive_message(request).await,
             "/raft/snapshot" => self.receive_snapshot(request).await,
             _ => match path.strip_prefix("/raft/stream/") {

@@ -55,6 +55,8 @@ struct Connections {
     /// One task for each removed peer or remote, which waits for its aborted tasks. `Transport::stop` joins these.
     stopping_tasks: JoinSet<()>,
     stopped: bool,
+    /// The peers at the time of [`Transport::withdraw`], which can still receive short requests.
+    former_peers: Option<BTreeMap<u64, Arc<PeerState>>>,
 }
 
 /// The queues for messages to a peer, and the tasks that send and receive its messages.
@@ -262,6 +264,19 @@ impl Transport {
         })
     }
 
+    /// Closes all streams, and rejects raft's requests from now on, so that the peers count this member as down. Other
+    /// requests continue in both directions.
+    #[doc(hidden)]
+    pub fn withdraw(&self) {
+        let mut connections = self.shared.connections.lock();
+        let states =
+            connections.peers.iter().map(|(id, peer)| (*id, Arc::clone(&peer.state))).collect();
+        connections.former_peers.get_or_insert(states);
+        connections.stopped = true;
+        drop(connections);
+        self.remove_all_peers();
+    }
+
     /// Stops all tasks and waits for them. Afterwards, the transport sends nothing and has no streams. The caller must
     /// also stop serving the peer port, because the HTTP handler (`Transport::handle` in `handler.rs`) still passes
     /// posted messages and snapshots to raft.
@@ -339,9 +354,17 @@ impl Shared {
         Remote { state, pipeline, tasks }
     }
 
-    /// Returns the state of a peer.
+    /// Returns the state of a peer, also after [`Transport::withdraw`].
     pub(crate) fn peer_state(&self, id: u64) -> Option<Arc<PeerState>> {
-        Some(Arc::clone(&self.connections.lock().peers.get(&id)?.state))
+        let connections = self.connections.lock();
+        match &connections.former_peers {
+            Some(states) => states.get(&id).cloned(),
+            None => Some(Arc::clone(&connections.peers.get(&id)?.state)),
+        }
+    }
+
+    pub(crate) fn has_withdrawn(&self) -> bool {
+        self.connections.lock().former_peers.is_some()
     }
 
     pub(crate) fn is_peer(&self, id: u64) -> bool {
@@ -473,6 +496,19 @@ mod tests {
         let failed = RequestError::Failed("the peer has no URLs".to_owned());
         assert_eq!(transport.request(2, &request).await, Err(failed));
         assert_eq!(transport.request(3, &request).await, Err(RequestError::Unknown(3)));
+        transport.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_member_that_has_withdrawn_sends_requests_and_starts_no_streams() {
+        let transport = transport();
+        let (url, _) = server(200, "response").await;
+        transport.add_peer(2, vec![url.clone()]);
+        transport.withdraw();
+        transport.add_peer(3, vec![url]);
+        assert_eq!(transport.peers(), []);
+        let response = transport.request(2, &PeerRequest::get("/version", 100)).await;
+        assert_eq!(response.map(|response| response.status), Ok(200));
         transport.stop().await;
     }
 }

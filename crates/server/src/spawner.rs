@@ -3,6 +3,7 @@
 use crate::stages::threads::FailureReporter;
 use crate::{Fatal, Server};
 use net::boxed;
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// The tasks of a member that is starting.
@@ -21,12 +22,15 @@ impl Spawner<'_> {
         self.tasks.spawn(boxed(task(self.server.clone_for_task())));
     }
 
-    /// Runs a task whose error stops the member. `name` is for the log.
+    /// Runs a task whose error stops the member, unless its log is deleted. `name` is for the log.
     pub(crate) fn supervise<F>(&mut self, name: &'static str, task: impl FnOnce(Server) -> F)
     where
         F: Future<Output = Result<(), Fatal>> + Send + 'static,
     {
         let (task, reporter) = (task(self.server.clone_for_task()), self.reporter.clone());
-        self.tasks.spawn(boxed(async move { reporter.report(name, task.await) }));
+        let log_file = Arc::clone(&self.server.shared.life.log_file);
+        self.tasks.spawn(boxed(async move {
+            reporter.report(name, log_file.unless_deleted(task.await))
+        }));
     }
 }

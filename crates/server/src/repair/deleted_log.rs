@@ -1,8 +1,10 @@
 //! The reaction of a running member to the deletion of its log.
 //!
 //! Writes to the open file still succeed, but the next start would lack them. So the member stops acknowledging, leading and
-//! voting. It does not exit, because its open files may be the last copy of the data. A quorum of its peers does not
-//! disprove that, because they may have been restored or created again.
+//! voting, and its peers count it as down. It does not exit, because its open files may be the last copy of the data. A quorum of
+//! its peers does not disprove that, because they may have been restored or created again.
+//!
+//! Its peer port still lists the members. Otherwise, peers that were emptied too would found a new cluster.
 
 use super::running::confirms_quorum;
 use crate::Server;
@@ -70,6 +72,7 @@ async fn withdraw(server: &Server) {
     // This comes first, so that the last step of the store has all acknowledged writes.
     shared.waiters.close(shared.now());
     shared.raft.enter(Phase::LogDeleted);
+    server.transport.withdraw();
     // Wakes an idle driver. One with a full queue is awake.
     let _ = server.send_to_driver(Input::Tick);
 }
@@ -99,6 +102,29 @@ mod tests {
         let record = shared.history.guard().record().clone();
         shared.save_record(record).unwrap();
         assert_eq!(fs::read_dir(&shared.dirs.member).unwrap().count(), 0);
+        server.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_report_of_a_peer_stops_a_member_with_a_deleted_log() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { data_dir: folder.path().to_owned(), ..Config::default() };
+        let server = Server::start(config).await.unwrap();
+        assert!(server.ready().await);
+        let shared = &server.shared;
+        assert!((0..10).any(|_| fs::remove_dir_all(&shared.dirs.wal).is_ok()));
+
+        // Both reports arrive before the member's next check of its log.
+        let mut greeting = shared.greeting(shared.id);
+        greeting.from = 7;
+        greeting.duplicate = Some(greeting.run.process);
+        let _ = shared.receive_greeting(7, Some(greeting), lineage::Channel::Response);
+        assert!(shared.history.guard().exit().is_some());
+        shared.own_removal_confirmed();
+
+        testkit::eventually("the member withdraws", async || server.may_have_last_copy()).await;
+        assert!(!server.has_failed(), "the report of a duplicate");
+        assert!(!*shared.life.stopping.borrow(), "the report of its removal");
         server.stop().await;
     }
 }

@@ -38,7 +38,10 @@ pub(crate) async fn exit_after_removal(server: Server) {
         );
         wait().await;
     }
-    shared.stop_removed();
+    // The open files of a member without its log may be the last copy of the data.
+    if !shared.life.log_file.is_deleted() {
+        shared.stop_removed();
+    }
 }
 
 /// Time between two checks whether a removed member can exit.

@@ -73,6 +73,33 @@ async fn a_leader_without_its_log_neither_leads_nor_counts_for_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_its_log_counts_as_down_and_outlives_its_removal() {
+    let cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &Options::without_sync()));
+    let first = cluster.leader().await;
+    let [leader, healthy, deleted] = [0, 1, 2].map(|offset| &cluster.members[(first + offset) % 3]);
+    let id = async |member| wait_for_status(member).await.header.unwrap().member_id;
+    delete_files(deleted);
+    wait_for_readiness(deleted, ServingStatus::NotServing).await;
+    // A peer counts as healthy after five seconds without an interruption.
+    sleep(Duration::from_secs(8)).await;
+
+    let at_leader = client(std::slice::from_ref(leader));
+    let refusal = at_leader.member_remove(id(healthy).await).await.unwrap_err();
+    assert!(refusal.to_string().contains("unhealthy cluster"), "{refusal}");
+    let members = block_in_place(|| send_request(deleted.peer_address(), "GET", "/members", &[]));
+    assert_eq!(members.body.matches("peerURLs").count(), 3);
+    let message = block_in_place(|| send_request(deleted.peer_address(), "POST", "/raft", &[]));
+    assert!(message.body.contains("takes no part in raft"), "{}", message.body);
+
+    at_leader.member_remove(id(deleted).await).await.unwrap();
+    at_leader.put("key", "value").await.unwrap();
+    // Any other member would exit within this time.
+    sleep(Duration::from_secs(2)).await;
+    let save = format!("etcdctl --endpoints={} snapshot save backup", deleted.client_address());
+    block_in_place(|| run(deleted, &save));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_its_log_joins_again_after_a_restart() {
     let options = Options::without_sync().flag("--initial-cluster-state=auto");
     let mut cluster = block_in_place(|| Cluster::start(&vec![subject(); 3], &options));
