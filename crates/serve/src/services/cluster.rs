@@ -62,7 +62,8 @@ pub(crate) async fn member_list(
         call.server().linearizable().await.map_err(status)?;
     }
     let members = list(&call.server().cluster());
-    Ok(MemberListResponse { header: header(call), members })
+    let header = Some(call.server().headers().of_read(0, !request.linearizable));
+    Ok(MemberListResponse { header, members })
 }
 
 pub(crate) async fn member_promote(
@@ -77,7 +78,7 @@ pub(crate) async fn member_promote(
 
 /// Returns the header of a response. Compat: as in etcd, responses about members have the revision 0.
 fn header(call: Call<'_>) -> Option<ResponseHeader> {
-    Some(call.server().headers().at(0))
+    Some(call.server().headers().confirmed_at(0))
 }
 
 fn list(cluster: &member::Cluster) -> Vec<Member> {

@@ -97,9 +97,7 @@ pub(crate) async fn defragment(
 
 pub(crate) async fn hash(call: Call<'_>, _: HashRequest) -> Result<HashResponse, Status> {
     let hash = call.server().hash().await.map_err(status)?;
-    let mut response = HashResponse { header: None, hash };
-    fill_revision(call.server(), &mut response.header);
-    Ok(response)
+    Ok(HashResponse { header: Some(call.server().headers().at(call.server().revision())), hash })
 }
 
 pub(crate) async fn hash_kv(
@@ -111,14 +109,12 @@ pub(crate) async fn hash_kv(
     let result =
         outcome.ok_or_else(|| Status::new(Code::Internal, "failed to compute the hash"))?;
     let hash = result.map_err(|error| read_status(&error))?;
-    let mut response = HashKvResponse {
-        header: None,
+    Ok(HashKvResponse {
+        header: Some(call.server().headers().at(call.server().revision())),
         hash: hash.hash,
         compact_revision: hash.compact_revision,
         hash_revision: hash.hash_revision,
-    };
-    fill_revision(call.server(), &mut response.header);
-    Ok(response)
+    })
 }
 
 /// Sends the database in parts, as a file in etcd's format. The last message contains the SHA-256 of the file.

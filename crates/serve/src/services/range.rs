@@ -187,7 +187,7 @@ impl PendingRange {
         share: Option<MemoryShare>,
     ) -> Result<RangeReply, Status> {
         let result = self.check_auth_unchanged(resources, result).map(|result| {
-            let header = resources.headers.at(result.revision);
+            let header = resources.headers.of_read(result.revision, self.request.serializable);
             EncodedRange { header, result }
         });
         let (keys, bytes) = result.as_ref().map_or((0, 0), |range| {
@@ -214,7 +214,9 @@ impl PendingRange {
     ) -> Result<RangeReply, Status> {
         let result = self.check_auth_unchanged(resources, result).map(|records| {
             let outline = RangeResponse {
-                header: Some(resources.headers.at(records.revision)),
+                header: Some(
+                    resources.headers.of_read(records.revision, self.request.serializable),
+                ),
                 ..<_>::default()
             };
             (records.len(), records.count, LargeResponse::of_range(outline, records, Some(share)))

@@ -6,10 +6,10 @@ use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{read_prefix, read_size, sender};
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
+use crate::call::sending_on::is_serializable;
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;
 use crate::grpc::large_message::Delivered;
-use crate::services::complete_header;
 use crate::services::read::Read;
 use crate::status::read_status;
 use api::etcdserverpb::response_op::Response;
@@ -50,7 +50,8 @@ impl ReadOnlyTxn {
         let mut response =
             apply::read_or_defer(&server.view(), &request, &mut operations, deferred);
         if let Ok(response) = &mut response {
-            complete_header(&resources.headers, &mut response.header);
+            let revision = response.header.map_or(0, |header| header.revision);
+            response.header = Some(resources.headers.of_read(revision, is_serializable(&request)));
         }
         // Compat: the metrics and `log_read` use `reading`, the duration without the wait for the read index. Only
         // `slow_log` and the usage statistics use the total duration.

@@ -4,9 +4,10 @@ mod machine;
 
 use crate::bad_member::{balancer, wait_for_readiness};
 use crate::rejoin::client;
+use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest, WatchRequest};
 use api::healthpb::health_check_response::ServingStatus;
 use client::{Config, Kv as _};
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject};
@@ -36,6 +37,16 @@ async fn redirects_of_go_watch(member: &Server, needs_leader: bool) -> Option<us
         );
     }
     None
+}
+
+async fn repeat_until_ok<T>(call: impl AsyncFn() -> Result<T, tonic::Status>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match call().await {
+            Ok(response) => return response,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+    }
 }
 
 /// Returns the number of connections that a client opens, whose call waits at the first member.
@@ -108,9 +119,23 @@ async fn a_member_that_has_not_caught_up_redirects_clients_and_marks_its_data() 
     let mut created = std::pin::pin!(async {
         plain.watch(futures_util::stream::iter([create])).await?.into_inner().message().await
     });
-    timeout(Duration::from_secs(1), &mut created).await.unwrap_err();
+    // These calls wait for a leader, and end before the member counts as caught up.
+    let kv = KvClient::new(cluster.members[alone].channel());
+    let range = RangeRequest { key: "key".into(), ..<_>::default() };
+    let delete = DeleteRangeRequest { key: "missing".into(), ..<_>::default() };
+    let read =
+        repeat_until_ok(async || Ok(kv.clone().range(range.clone()).await?.into_inner().header));
+    let write = repeat_until_ok(async || {
+        Ok(kv.clone().delete_range(delete.clone()).await?.into_inner().header)
+    });
+    let (read, write, ()) = tokio::join!(read, write, async {
+        timeout(Duration::from_secs(1), &mut created).await.unwrap_err();
+        cluster.clear_faults();
+    });
+    for header in [read, write] {
+        assert!(header.unwrap().raft_term >= current.raft_term, "{read:?}, {write:?}");
+    }
 
-    cluster.clear_faults();
     let created = timeout(TIMEOUT, created).await.unwrap().unwrap().unwrap();
     assert_eq!(created.header.unwrap().revision, current.revision);
     wait_for_readiness(&cluster.members[alone], ServingStatus::Serving).await;
