@@ -1,18 +1,24 @@
 //! Receives the `tracing` events of the process, and writes them to the log.
 
 use super::line::{Fields, Line, caller};
+use super::sampling::Sampler;
 use super::{Severity, State, headers, output};
 use parking_lot::RwLock;
+use std::time::Instant;
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
 /// The `tracing` subscriber. It writes events to a log, and ignores spans, because nothing reads them.
-struct Events(&'static RwLock<State>);
+struct Events {
+    log: &'static RwLock<State>,
+    sampler: Sampler,
+}
 
 /// Installs the subscriber, unless the program that embeds the server has installed another one.
 pub(super) fn start(log: &'static RwLock<State>) {
-    let _ = tracing::subscriber::set_global_default(Events(log));
+    let _ = tracing::subscriber::set_global_default(Events::new(log));
 }
 
 /// Makes a change of the log level take effect. `tracing` caches for each call site whether it is enabled.
@@ -21,6 +27,14 @@ pub(super) fn refresh_levels() {
 }
 
 impl Events {
+    fn new(log: &'static RwLock<State>) -> Self {
+        Self { log, sampler: Sampler::default() }
+    }
+
+    fn has_logged_level(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() <= self.max_level(metadata.target())
+    }
+
     /// Returns the most detailed level that is logged for a `tracing` target. If the configured level is debug or info,
     /// third-party crates are logged one level less detailed, as their events are mainly useful to developers.
     ///
@@ -30,7 +44,7 @@ impl Events {
         if target == http2::HEADER_FIELDS && headers::is_enabled() {
             return LevelFilter::TRACE;
         }
-        match self.0.read().level {
+        match self.log.read().level {
             level if target.starts_with("quorate") => level.filter(),
             Severity::Debug => LevelFilter::INFO,
             Severity::Info => LevelFilter::WARN,
@@ -40,8 +54,15 @@ impl Events {
 }
 
 impl Subscriber for Events {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        // With `sometimes`, `tracing` calls `enabled` for each event, before it evaluates the fields.
+        if self.has_logged_level(metadata) { Interest::sometimes() } else { Interest::never() }
+    }
+
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= self.max_level(metadata.target())
+        self.has_logged_level(metadata)
+            && (metadata.target() == http2::HEADER_FIELDS
+                || self.sampler.keeps(metadata.callsite(), Instant::now()))
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -72,7 +93,7 @@ impl Subscriber for Events {
         if level >= Severity::Warn {
             crate::warnings::complete_and_keep(&mut line);
         }
-        let state = self.0.read();
+        let state = self.log.read();
         output::log(&state.outputs, &line);
     }
 
@@ -103,7 +124,7 @@ mod tests {
         let path = folder.path().join("log");
         let state = State { level: Severity::Info, outputs: Vec::new() };
         let log: &'static RwLock<State> = Box::leak(Box::new(RwLock::new(state)));
-        let dispatch = Dispatch::new(Events(log));
+        let dispatch = Dispatch::new(Events::new(log));
         // Calls `write` with the log set to `level`, and returns the logged lines.
         let lines = |level: Severity, write: fn()| -> Vec<Value> {
             let settings =
@@ -163,5 +184,22 @@ mod tests {
         };
         let levels = [Severity::Debug, Severity::Info, Severity::Error, Severity::Fatal];
         assert_eq!(levels.map(messages), ["1345", "45", "5", ""]);
+    }
+
+    #[test]
+    fn a_flood_of_lines_builds_few_texts_unless_it_is_a_dump_of_headers() {
+        let state = State { level: Severity::Info, outputs: Vec::new() };
+        let dispatch = Dispatch::new(Events::new(Box::leak(Box::new(RwLock::new(state)))));
+        let mut built = 0..;
+        with_default(&dispatch, || {
+            refresh_levels();
+            (0..10_000).for_each(|_| tracing::info!(number = built.next(), "rejected"));
+        });
+        assert!((199..2000).contains(&built.start), "{built:?}");
+
+        let dump = tracing::callsite! {
+            name: "dump", kind: tracing::metadata::Kind::EVENT, target: http2::HEADER_FIELDS, level: Level::INFO, fields:
+        };
+        assert!((0..1000).all(|_| dispatch.enabled(tracing::Callsite::metadata(dump))));
     }
 }

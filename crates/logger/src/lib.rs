@@ -8,7 +8,7 @@
 //! parsed. `events.rs` receives `tracing` events, `line.rs` formats lines, `readable.rs` formats them for a
 //! terminal, `output.rs` opens the outputs, `sink.rs` writes to them,
 //! `journal.rs` sends lines to systemd's journal,
-//! `rotate.rs` rotates files, and `headers.rs` logs the header fields of requests.
+//! `sampling.rs` limits repeated lines, `rotate.rs` rotates files, and `headers.rs` logs the header fields of requests.
 //!
 //! Invariants:
 //!
@@ -28,6 +28,7 @@ mod output;
 mod queue;
 mod readable;
 mod rotate;
+mod sampling;
 mod sink;
 mod user_info;
 mod warnings;

@@ -13,6 +13,7 @@ use api::etcdserverpb::{
 use apply::{Op, Reply};
 use go::format_duration;
 use prost::Message as _;
+use std::cell::LazyCell;
 use std::time::Duration;
 
 /// Logs that a request took longer than expected. Compat: the message and the fields are etcd's. `prefix` names the
@@ -25,27 +26,28 @@ pub fn took_too_long(
     response: &str,
     error: Option<&str>,
 ) {
-    let (took, expected_duration) = (format_duration(took), format_duration(expected));
-    // Without an error, the log line has no field `error`.
-    match error {
-        Some(error) => tracing::warn!(
-            took,
-            expected_duration,
-            prefix,
-            request,
-            response,
-            error,
-            "apply request took too long"
-        ),
-        None => tracing::warn!(
-            took,
-            expected_duration,
-            prefix,
-            request,
-            response,
-            "apply request took too long"
-        ),
-    }
+    log_slow_request(took, expected, prefix, error, || (request.to_owned(), response.to_owned()));
+}
+
+/// Like [`took_too_long`], but builds the texts of the request and the response only if the logger keeps the line.
+#[doc(hidden)]
+pub fn log_slow_request(
+    took: Duration,
+    expected: Duration,
+    prefix: &str,
+    error: Option<&str>,
+    texts: impl FnOnce() -> (String, String),
+) {
+    let texts = LazyCell::new(texts);
+    tracing::warn!(
+        took = format_duration(took),
+        expected_duration = format_duration(expected),
+        prefix,
+        request = texts.0,
+        response = texts.1,
+        error,
+        "apply request took too long"
+    );
 }
 
 /// Describes the request in the data of a raft log entry. Returns an empty string if the data cannot be decoded.

@@ -3,7 +3,7 @@
 //! uses it to record the read of a health check.
 //!
 //! Invariant: a fast request only costs one or two reads of the clock. The text of a log entry is
-//! created only for slow requests.
+//! created only for slow requests whose line the logger keeps.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/interceptor.go`, `server/etcdserver/v3_server.go`.
 
@@ -13,23 +13,8 @@ use apply::{Op, Operations};
 use server::Server;
 use server::describe;
 use server::metrics::StageTimes;
-use std::cell::Cell;
+use std::cell::LazyCell;
 use std::time::{Duration, Instant, SystemTime};
-
-/// A thread logs this many slow requests in a second, and then one in this many. A line costs more than a request, so lines
-/// for all of them would keep a member slow after a single stall.
-const SAMPLING: u32 = 100;
-
-fn is_sampled(now: Instant) -> bool {
-    thread_local! {
-        /// The start of the present second, and its slow requests.
-        static SECOND: Cell<Option<(Instant, u32)>> = const { Cell::new(None) };
-    }
-    let second = SECOND.get().filter(|(start, _)| now - *start < Duration::from_secs(1));
-    let (start, count) = second.unwrap_or((now, 0));
-    SECOND.set(Some((start, count + 1)));
-    count < SAMPLING || count.is_multiple_of(SAMPLING)
-}
 
 /// The timer of a read that does not go through the raft log.
 #[derive(Debug, Clone, Copy)]
@@ -102,10 +87,7 @@ pub(crate) fn log_read(
     let threshold = server.config().warning_apply;
     if elapsed > threshold {
         server.metrics().slow_applies.inc();
-        if is_sampled(Instant::now()) {
-            let (request, response) = texts();
-            describe::took_too_long(elapsed, threshold, prefix, &request, &response, error);
-        }
+        describe::log_slow_request(elapsed, threshold, prefix, error, texts);
     }
 }
 
@@ -163,16 +145,16 @@ impl SlowRequestLog {
         stages: Option<&StageTimes>,
         details: impl FnOnce() -> RequestDetails,
     ) {
-        if !self.is_slow(elapsed) || !is_sampled(Instant::now()) {
+        if !self.is_slow(elapsed) {
             return;
         }
-        let remote = match self.origin {
+        let remote = || match self.origin {
             // Compat: the text of etcd.
             Origin::Unknown => "No remote client info.".to_owned(),
             Origin::Local => "@".to_owned(),
             Origin::Address(address) => address.to_string(),
         };
-        let details = details();
+        let details = LazyCell::new(details);
         let time = |stage: fn(&StageTimes) -> Duration| {
             stages.map(|stages| go::format_duration(stage(stages)))
         };
@@ -180,7 +162,7 @@ impl SlowRequestLog {
         tracing::warn!(
             "start time" = log::timestamp_of(start),
             "time spent" = go::format_duration(elapsed),
-            remote,
+            remote = remote(),
             // Compat: etcd logs the path of the method under this name.
             "response type" = format!("/{}", self.method),
             "request count" = details.request_count,
@@ -196,20 +178,5 @@ impl SlowRequestLog {
             "response time" = time(|stages| stages.response),
             "request stats"
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn few_slow_requests_are_all_logged_and_a_flood_is_sampled() {
-        let start = Instant::now();
-        let lines = |second, requests| {
-            (0..requests).filter(|_| is_sampled(start + Duration::from_secs(second))).count()
-        };
-        assert!((100..500).contains(&lines(0, 20_000)));
-        assert_eq!(lines(1, 50), 50);
     }
 }

@@ -317,10 +317,11 @@ impl<O: EventHandler> ApplyStage<O> {
         let expected = self.shared.config.warning_apply;
         if took > expected {
             metrics.slow_applies.inc();
-            let response = applied.reply.as_ref().map(describe::reply).unwrap_or_default();
-            let request = describe::entry(entry.data());
             let error = applied.reply.as_ref().err().map(ToString::to_string);
-            describe::took_too_long(took, expected, "", &request, &response, error.as_deref());
+            describe::log_slow_request(took, expected, "", error.as_deref(), || {
+                let response = applied.reply.as_ref().map(describe::reply).unwrap_or_default();
+                (describe::entry(entry.data()), response)
+            });
         }
     }
 
