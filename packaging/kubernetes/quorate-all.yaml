@@ -605,7 +605,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.2.0"
   annotations:
-    checksum/pod: "24eedd734aee8b28e705e7f3ceeef4eee6505dc9691de706c3ae405b4cda1695"
+    checksum/pod: "35e397571e0bcc0f0659be42a2580b1c39e8864f0eba2e69893ddbdd9de02a58"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -692,6 +692,9 @@ spec:
             # An image without this setting ignores the variable.
             - name: ETCD_COMPACT_NEAR_QUOTA
               value: "true"
+            # Behind a Service, a client that loses its connection during a loss of the quorum finds no ready pod, and backs off.
+            - name: ETCD_CLOSE_WHEN_CUT_OFF
+              value: "false"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS
               value: https://localhost:2379

@@ -106,7 +106,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.2.0"
   annotations:
-    checksum/pod: "65abb3be03f9c0bda6c937b6806f2af17ee4f443043bc71bb8753cbd65a02206"
+    checksum/pod: "80205a862399202087681f1f98226c575ec40075ca0037221a514908c4dedfb9"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -183,6 +183,9 @@ spec:
             # An image without this setting ignores the variable.
             - name: ETCD_COMPACT_NEAR_QUOTA
               value: "true"
+            # Behind a Service, a client that loses its connection during a loss of the quorum finds no ready pod, and backs off.
+            - name: ETCD_CLOSE_WHEN_CUT_OFF
+              value: "false"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS
               value: http://127.0.0.1:2379

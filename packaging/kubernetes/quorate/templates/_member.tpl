@@ -167,6 +167,12 @@ spec:
         - name: ETCD_COMPACT_NEAR_QUOTA
           value: "true"
         {{- end }}
+        {{- /* A member rejects a setting that is both a flag and a variable. */}}
+        {{- if not (regexMatch "--close-when-cut-off|ETCD_CLOSE_WHEN_CUT_OFF" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+        # Behind a Service, a client that loses its connection during a loss of the quorum finds no ready pod, and backs off.
+        - name: ETCD_CLOSE_WHEN_CUT_OFF
+          value: "false"
+        {{- end }}
         # For `kubectl exec`.
         - name: ETCDCTL_ENDPOINTS
           value: {{ $scheme }}://{{ if .Values.tls.enabled }}localhost{{ else }}127.0.0.1{{ end }}:2379

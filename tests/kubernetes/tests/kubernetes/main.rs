@@ -157,6 +157,24 @@ fn an_empty_list_of_flags_is_accepted() {
 }
 
 #[test]
+fn members_keep_their_connections_unless_the_user_decides() {
+    let Some(tools) = tools() else { return };
+    for (values, expected) in [
+        (&[][..], r#"etcd_close_when_cut_off value: "false""#),
+        (&["extraArgs={--close-when-cut-off=true}"], "__close_when_cut_off=true"),
+        (
+            &["extraEnv[0].name=ETCD_CLOSE_WHEN_CUT_OFF", "extraEnv[0].value=t"],
+            "etcd_close_when_cut_off value: t",
+        ),
+    ] {
+        let rendered = render(&tools, values, &[]).to_lowercase().replace('-', "_");
+        let rendered = Vec::from_iter(rendered.split_whitespace()).join(" ");
+        assert!(rendered.contains(expected), "{rendered}");
+        assert_eq!(rendered.matches("close_when_cut_off").count(), 1, "{values:?}");
+    }
+}
+
+#[test]
 fn build_metadata_in_the_version_leaves_labels_valid() {
     let Some(tools) = tools() else { return };
     let folder = tempfile::tempdir().unwrap();
