@@ -43,6 +43,19 @@ pub(crate) struct Part {
     pub end: Position,
 }
 
+impl Part {
+    /// No name has the revision and the time at which a part was cut. The part before it gives a lower bound, but can
+    /// expire. The last earlier one of the sorted `bases` gives another.
+    fn raise_cut_end(&mut self, bases: &[Name]) {
+        if self.end.index < self.name.end.index
+            && let Some(base) = bases.iter().rfind(|base| base.end.index <= self.end.index)
+        {
+            self.end.revision = self.end.revision.max(base.end.revision);
+            self.end.time = self.end.time.max(base.end.time);
+        }
+    }
+}
+
 /// States that can be restored: a base, and the parts that follow it without a gap.
 #[derive(Debug, Clone, Copy)]
 pub struct Span<'a> {
@@ -112,13 +125,17 @@ impl Catalog {
         let (mut known_runs, mut known_parts) = (BTreeSet::new(), BTreeSet::new());
         timelines.retain(|timeline| {
             let own = Vec::from_iter(
-                timeline.parts.iter().filter(|part| !known_parts.contains(&(part.name, part.end))),
+                timeline
+                    .parts
+                    .iter()
+                    .filter(|part| !known_parts.contains(&(part.name, part.end.index))),
             );
             let is_short = own.len() <= DUPLICATE_PARTS_MAX
                 && own.iter().all(|part| part.name.kind != Kind::Merged);
             let is_duplicate = !known_runs.insert(timeline.runs[0]) && is_short;
-            known_parts
-                .extend(own.iter().filter(|_| !is_duplicate).map(|part| (part.name, part.end)));
+            known_parts.extend(
+                own.iter().filter(|_| !is_duplicate).map(|part| (part.name, part.end.index)),
+            );
             !is_duplicate
         });
         timelines.sort_by_key(|timeline| timeline.alive_until);
@@ -156,9 +173,10 @@ impl Catalog {
             }
         }
         bases.sort_by_key(|base| base.end);
+        parts.iter_mut().for_each(|part| part.raise_cut_end(&bases));
         let last_base =
             bases.last().filter(|base| base.end.index > end.index).map(|base| (*base, base.end));
-        let (last_object, end) = last_base.or(parts.last().map(|part| (part.name, end)))?;
+        let (last_object, end) = last_base.or(parts.last().map(|part| (part.name, part.end)))?;
         let alive_until = end.time.max(last_sign);
         Some(Timeline { id, end, alive_until, last_object, runs, parts, bases })
     }
@@ -206,7 +224,7 @@ impl Timeline {
     /// Returns the time of the oldest object.
     pub(crate) fn began(&self) -> i64 {
         let (base, part) = (self.bases.first(), self.parts.first());
-        let first = [base.map(|base| base.end.time), part.map(|part| part.end.time)];
+        let first = [base.map(|base| base.end.time), part.map(|part| part.name.end.time)];
         first.into_iter().flatten().fold(self.end.time, i64::min)
     }
 

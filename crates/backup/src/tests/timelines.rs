@@ -1,6 +1,7 @@
 //! A restore takes the right timeline, or none.
 
 use super::*;
+use crate::name::{Root, Run};
 
 const SEVERAL: &str = "several timelines match";
 
@@ -171,5 +172,50 @@ fn members_of_one_cluster_are_no_rivals() {
     for value in 1..40 {
         site.write_together(&mut members, [value], value % 20 < 10);
         assert!(members.iter().all(|member| member.feed().status().rival.is_none()), "{value}");
+    }
+}
+
+#[test]
+fn a_part_that_was_cut_has_a_time_after_the_earlier_parts_have_expired() {
+    let root = Root { id: 1, revision: 1 };
+    let first = Run { root, id: 1, parent: 0, start: 0 };
+    let second = Run { id: 2, parent: 1, start: 15, ..first };
+    let name = |run, kind, after, index: u64| {
+        let end =
+            Position { index, revision: index.cast_signed(), time: index.cast_signed() * 1000 };
+        (Name { run, after, end, kind }.to_string(), 1)
+    };
+    let timeline = |base| {
+        let names = [base, name(first, Kind::Merged, 10, 20), name(second, Kind::LatePart, 15, 30)];
+        Catalog::new(names).timeline(2).unwrap()
+    };
+    let with_earlier_base = timeline(name(first, Kind::LastBasePiece, 0, 10));
+    assert_eq!(with_earlier_base.began(), 10_000);
+    assert_eq!(with_earlier_base.spans()[0].time_gaps().next(), Some(10_001..30_000));
+    assert_eq!(timeline(name(second, Kind::LastBasePiece, 0, 30)).began(), 20_000);
+}
+
+#[test]
+fn a_restored_cluster_needs_no_choice_while_its_writers_overlap_and_objects_expire() {
+    for seed in testkit::seeds(10) {
+        let mut rng = testkit::Rng::new(seed);
+        let site = Site::new();
+        site.write(&mut Member { cluster_id: 2, ..Member::new() }, 1..=3);
+        let mut members = Member::three();
+        for member in &mut members {
+            (10..20).for_each(|value| member.put(value));
+        }
+        let mut last = 20;
+        while last < 400 {
+            for hear_each_other in [last > 150 || rng.one_in(2), true] {
+                if rng.one_in(2) {
+                    members[rng.pick(&[0, 1, 2])].process = None;
+                }
+                let count = rng.pick(&[8, 11, 15]);
+                site.write_together(&mut members, last + 1..=last + count, hear_each_other);
+                last += count;
+            }
+            assert_eq!(site.value(Goal::Newest, None), Ok(last), "QUORATE_SEED={seed}");
+        }
     }
 }
