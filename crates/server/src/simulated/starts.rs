@@ -5,7 +5,8 @@ use super::members::{JoinResponse, Mailbox};
 use crate::assemble::assemble;
 use crate::boot::auto_join::findings_on_disk;
 use crate::boot::opening::{Opened, Opening, Progress, Time};
-use crate::data_dir::Dirs;
+use crate::data_dir::log::{self, StoreState, Tail};
+use crate::data_dir::{Dirs, store};
 use crate::membership::callers::Caller;
 use crate::membership::decisions::{KnownCluster, Reply};
 use crate::membership::initial_members::InitialMembers;
@@ -249,5 +250,25 @@ impl Disk {
             &mut |_| {},
         )
         .map(drop)
+    }
+
+    /// Creates the data directory of an initial member without keys, whose cluster has reached `index` and `revision`.
+    ///
+    /// # Errors
+    /// [`Fatal`].
+    pub fn create_at(&self, config: &Config, index: u64, revision: i64) -> Result<(), Fatal> {
+        let dirs = Member::dirs(config, self, &Arc::default());
+        for dir in [&dirs.snap, &dirs.store] {
+            dirs.fs.create_dir_all(dir).map_err(Fatal::disk(dir))?;
+        }
+        let initial = InitialMembers::of_config(config)?;
+        let cluster = member::Cluster::with_members(initial.members.clone());
+        let applied = lineage::Position { term: 1, index };
+        let mut restored = store::restore(config, store::open(&dirs)?)?;
+        restored.machine.into_new_cluster(&cluster, revision, (index, applied.term));
+        restored.flusher.step(Duration::ZERO, u64::MAX)?;
+        restored.flusher.sync()?;
+        let tail = Tail { is_complete: true, ..Tail::default() };
+        log::restart(&dirs, initial.log_metadata(), &StoreState { applied, cluster }, tail)
     }
 }

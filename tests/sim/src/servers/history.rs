@@ -21,9 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub(crate) struct History {
     pub(crate) model: Model,
-    /// A hash of each entry, starting with index 1.
+    /// The index before the first entry of the run.
+    start: u64,
+    /// A hash of each entry after `start`.
     entries: Vec<u64>,
-    /// The state after each entry, starting with that of an empty log.
+    /// The state after each entry, from `start` on.
     states: Vec<State>,
     /// The number of users after the last entry.
     users: usize,
@@ -78,6 +80,7 @@ impl History {
             State { revision: model.revision, compacted: model.compacted, leases: 0, users: 0 };
         Self {
             model,
+            start: 0,
             entries: Vec::new(),
             states: vec![state],
             users: 0,
@@ -90,6 +93,23 @@ impl History {
             acknowledged: 0,
             index_of: BTreeMap::from([(1, 0)]),
         }
+    }
+
+    /// Makes a new history that of an old cluster, which has no keys, and has compacted all revisions.
+    pub(crate) fn start_at(&mut self, index: u64, revision: i64, members: &[member::Member]) {
+        self.start = index;
+        self.model.revision = revision;
+        self.model.compacted = revision;
+        self.states[0] = State { revision, compacted: revision, ..self.states[0] };
+        self.index_of.insert(revision, index);
+        self.update_members(index, |membership| {
+            membership.members.extend(members.iter().map(|member| (member.id, member.clone())));
+        });
+    }
+
+    /// Returns the position of an index in `states`.
+    fn position(&self, index: u64) -> usize {
+        usize::try_from(index.saturating_sub(self.start)).expect("the log fits into memory")
     }
 
     /// Records a request that a member will add to the log.
@@ -105,14 +125,14 @@ impl History {
     /// Records an entry that a member considers committed. Returns its content if it is new.
     pub(crate) fn committed(&mut self, entry: &Entry) -> Result<Option<CommittedEntry>, String> {
         let (index, hash) = (entry.index(), hash_entry(entry));
-        let position = usize::try_from(index).expect("the log fits into memory") - 1;
+        let position = self.position(index) - 1;
         if let Some(known) = self.entries.get(position) {
             let is_equal = *known == hash;
             let error = || format!("others have another entry at {index}");
             return is_equal.then_some(None).ok_or_else(error);
         }
         if position > self.entries.len() {
-            return Err(format!("entry {index} follows {}", self.entries.len()));
+            return Err(format!("entry {index} follows {}", self.last()));
         }
         self.entries.push(hash);
         let committed = self.apply_entry(index, entry)?;
@@ -203,7 +223,7 @@ impl History {
 
     /// Returns the index of the last entry that is known to be committed.
     pub(crate) fn last(&self) -> u64 {
-        self.entries.len() as u64
+        self.start + self.entries.len() as u64
     }
 
     /// Records that an entry was acknowledged to a client.
@@ -213,7 +233,7 @@ impl History {
 
     /// Returns the revision after all entries up to an index.
     pub(crate) fn revision_at(&self, index: u64) -> i64 {
-        let position = usize::try_from(index).expect("the log fits into memory");
+        let position = self.position(index);
         self.states.get(position).map_or(i64::MAX, |state| state.revision)
     }
 
@@ -224,6 +244,10 @@ impl History {
 
     /// Checks that a member that has applied all entries up to `index` has the same state as the model.
     pub(crate) fn compare_state(&self, index: u64, member: &Member) -> Result<(), String> {
+        if index == 0 && self.start > 0 {
+            // A new member of an old cluster waits for its snapshot.
+            return Ok(());
+        }
         member.with_machine(|machine| self.compare_data(index, machine))?;
         let has_expected_members =
             member.with_machine(|machine| self.members_at(index).0.matches(machine.cluster()));
@@ -240,7 +264,7 @@ impl History {
         index: u64,
         machine: &apply::StateMachine,
     ) -> Result<(), String> {
-        let position = usize::try_from(index).expect("the log fits into memory");
+        let position = self.position(index);
         let Some(state) = self.states.get(position) else {
             return Err(format!("applied {index}, but only {} is committed", self.last()));
         };

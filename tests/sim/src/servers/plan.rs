@@ -54,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) older_etcd: Vec<u64>,
     /// The time for which a snapshot needs a whole uplink (`uplinks.rs`).
     pub(crate) transfer: Millis,
+    /// The index and the revision that an old cluster has reached before the run.
+    pub(crate) age: Option<(u64, i64)>,
     pub(crate) members: u64,
     /// The duration of a raft tick.
     pub(crate) tick: Millis,
@@ -100,6 +102,7 @@ impl Plan {
         let members = rng.pick(&[1, 3, 3, 3, 3, 5]);
         Self {
             members,
+            age: None,
             tick: 50,
             tick_delay_max: 0,
             clients: usize::try_from(rng.between(2, 5)).expect("the number is below 5"),

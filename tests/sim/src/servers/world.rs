@@ -132,6 +132,13 @@ impl Simulated for World {
             // The leader then commits further entries while a follower's reads wait for their index.
             (plan.has_read_bursts, plan.distance) = (true, 15);
         }
+        if seed % 16 == 13 {
+            // Both numbers outgrow 32 bits during the run.
+            plan.age = Some((
+                (1 << 32) - rng.between(1, 60),
+                (1 << 32) - rng.between(1, 30).cast_signed(),
+            ));
+        }
         Self::with_plan(plan, rng, traced)
     }
 
@@ -165,7 +172,13 @@ impl World {
         let founders = config.initial_cluster.members(&config.initial_cluster_token);
         let founders = founders.expect("the members have different names and URLs");
         let number = |name: &str| name[1..].parse().expect("the name contains the number");
-        let history = History::new(config.min_lease_ttl(), config.max_learners);
+        let mut history = History::new(config.min_lease_ttl(), config.max_learners);
+        if let Some((index, revision)) = plan.age {
+            history.start_at(index, revision, &founders);
+            for host in hosts.values() {
+                host.disk(&plan).create_at(&host.config, index, revision).expect("the disk works");
+            }
+        }
         let mut world = Self {
             numbers: founders.iter().map(|member| (member.id, number(&member.name))).collect(),
             rng,
