@@ -144,6 +144,12 @@ fn builds(scale: f64) -> Vec<Step> {
         )
         .build(PEERS)
         .run(format!(r#"tests/tester/hours "$STATE" {}"#, part(3600, scale).max(60.0))),
+        // This build is linked dynamically, so the test can shift its clocks.
+        Step::with_fail_points("year", "three prepared clusters stay well and restorable for a year")
+            .run(format!(
+                "QUORATE_SCALE={} ./test -p quorate-process --test process production::year -- --nocapture",
+                if scale < 1.0 { scale } else { super::LONG_SCALE }
+            )),
         Step::with_fail_points("robustness", "etcd's robustness suite passes")
             .require(ROBUSTNESS_SUITE)
             .run(format!(r#"tests/tester/robustness "$STATE" {}"#, part(20, scale))),

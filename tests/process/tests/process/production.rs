@@ -5,10 +5,11 @@ mod hosts;
 mod sequences;
 mod slips;
 mod worst_day;
+mod year;
 
 use client::{Config, Tls};
 use quorate_process::{Program, TIMEOUT, free_address, subject};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -20,6 +21,8 @@ struct Site {
     /// The first three parts of the hosts' addresses.
     network: String,
     members: Vec<Child>,
+    /// Further variables for all programs.
+    variables: Vec<(&'static str, PathBuf)>,
 }
 
 impl Drop for Site {
@@ -38,7 +41,7 @@ impl Site {
         // Concurrent tests need different addresses, because the ports are fixed. No other test has this number.
         let [high, low] = free_address().port().to_be_bytes();
         let network = format!("127.{high}.{low}");
-        Self { folder, network, members: Vec::new() }
+        Self { folder, network, members: Vec::new(), variables: Vec::new() }
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -50,6 +53,7 @@ impl Site {
             .env("PATH", format!("{}:/usr/bin:/bin", self.folder.path().display()))
             .env("NET", &self.network);
         shell.envs(["ETCDCTL_COMMAND_TIMEOUT", "ETCDCTL_DIAL_TIMEOUT"].map(|name| (name, "20s")));
+        shell.envs(self.variables.clone());
         shell
     }
 

@@ -45,6 +45,10 @@ impl Hosts {
         self.site.wait_for(DOCTOR, &format!("is well. {voters} of {voters}"));
     }
 
+    pub fn process_id(&self, host: u8) -> u32 {
+        self.site.members[self.processes[&host]].id()
+    }
+
     pub fn stop(&mut self, host: u8) {
         if let Some(place) = self.processes.remove(&host) {
             let process = &mut self.site.members[place];
