@@ -82,6 +82,11 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             .evidence("their log was deleted")
             .remedy("Do not stop them. First save a snapshot from each, and then see \"A deleted log\" in docs/repairs.md.");
     } else if !cluster.has_quorum() {
+        let doubt = if cluster.members.is_empty() {
+            "If --endpoints lacks a member, add it first, because the others may still serve. "
+        } else {
+            ""
+        };
         checks
             .problem("quorum", "The cluster has no quorum, so it accepts no writes.")
             .evidence(if absent.is_empty() {
@@ -90,7 +95,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
                 absent
             })
             .remedy(format!(
-                "{QUORUM_REMEDY} {}",
+                "{doubt}{QUORUM_REMEDY} {}",
                 cluster.if_prepared(
                     "\"Most hosts are lost\" in docs/production.md.",
                     "\"Recover from a lost quorum\" in docs/backups.md."
@@ -120,7 +125,7 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
             .problem("damage", format!("{} has damaged data.", member.name()))
             .evidence(&damage)
             .remedy(match is_repair_off {
-                _ if member.has_deleted_log() => "Keep it running until you have a snapshot. See \"A deleted log\" in docs/repairs.md.",
+                _ if member.has_deleted_log() => "Keep it running until you have a snapshot with your data, from any member. See \"A deleted log\" in docs/repairs.md.",
                 true => {
                     "Restart it without --repair=off: it then fetches the data from the other \
                      members."
@@ -221,6 +226,7 @@ pub(super) fn stalled(checks: &mut Checks<'_>) {
         cluster.observed().filter(|(member, _)| cluster.has_quorum() && !member.info.is_learner)
     {
         let trouble = match &found.facts {
+            _ if member.has_deleted_log() => continue,
             // This error names the cause, if the member knows it.
             Some(facts) if !facts.write_error.is_empty() => &facts.write_error,
             _ if !found.is_serving => "it has not served a read",
@@ -260,7 +266,7 @@ pub(super) fn connections(checks: &mut Checks<'_>) {
 pub(super) fn client_ports(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;
     let has_working_tls = cluster.observed().any(|(_, found)| found.url.starts_with("https:"));
-    for member in cluster.voters() {
+    for member in cluster.voters().filter(|member| !member.has_deleted_log()) {
         let Some(error) = &member.client_error else { continue };
         if texts::is_about_certificate(error, has_working_tls) {
             checks

@@ -86,6 +86,8 @@ pub(super) fn links(checks: &mut Checks<'_>) {
                 Some(seconds) if seconds > checks.thresholds.round_trip_seconds => {
                     slow.push(([from, to], duration(seconds)))
                 }
+                // A member without its log closes its streams on purpose.
+                None if from.has_deleted_log() || to.has_deleted_log() => {}
                 None if !facts.release.is_empty() => {
                     slow.push(([from, to], "no response".to_owned()))
                 }

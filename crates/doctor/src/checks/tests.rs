@@ -228,6 +228,16 @@ fn a_member_with_a_deleted_log_must_keep_running() {
 }
 
 #[test]
+fn a_deleted_log_is_not_reported_as_a_broken_network_or_a_stall() {
+    let found = findings(|found, facts| {
+        facts.damage = format!("the log {}", api::LOG_DELETED);
+        facts.links.clear();
+        found.is_serving = false;
+    });
+    assert_eq!(found, [("damage", true)]);
+}
+
+#[test]
 fn the_verdict_on_damage_does_not_depend_on_its_description() {
     let damaged =
         cluster(|_, facts| (facts.damage, facts.is_repair_off) = ("any words".into(), true));
