@@ -131,7 +131,8 @@ fn run(seed: u64, days: u64) {
             println!("seed {seed}, day {day}: {usage:?}");
             let first = *first_month.get_or_insert(usage);
             assert!(usage.descriptors <= first.descriptors + 30, "{first:?}");
-            assert!(usage.memory_kilobytes <= first.memory_kilobytes * 2, "{first:?}");
+            // The allocator keeps freed memory for each thread, and a restart draws another number of workers.
+            assert!(usage.memory_kilobytes <= first.memory_kilobytes + 30_000, "{first:?}");
             // Each day adds at least three objects.
             assert!(usage.objects <= 200, "{usage:?}");
         }
