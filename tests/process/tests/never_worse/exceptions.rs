@@ -111,7 +111,8 @@ fn meets_filled_store(suspect: &Suspect<'_>) -> bool {
     scenario.load == Load::LargeValues
         && suspect.may_meet(|member| {
             promise.phase.has(member, &[Kind::HangingStore])
-                && call.member.is_none_or(|reached| reached == member)
+                // A late success can come from the next attempt, at another member.
+                && (call.error.is_none() || call.member.is_none_or(|reached| reached == member))
                 && stops_serving(member)
         })
 }
