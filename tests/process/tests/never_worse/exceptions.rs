@@ -35,16 +35,16 @@ pub const EXCEPTIONS: &[Exception] = &[
     },
     Exception { cause: "only the keepalive finds a frozen member", applies: waits_for_keepalive },
     Exception { cause: "some faults show only with a write", applies: follows_idle_time },
-    Exception {
-        cause: "a hanging store shows only at its memory limit",
-        applies: meets_filled_store,
-    },
     Exception { cause: "a login without a deadline waits", applies: waits_for_login },
     Exception { cause: "a member of etcd sends no client on", applies: meets_other_program },
     Exception { cause: "a member of etcd keeps a renewal waiting", applies: renews_through_etcd },
     Exception { cause: "a leader of etcd needs longer", applies: catches_up_from_etcd },
     Exception { cause: "a follower of etcd stays behind", applies: stays_behind_etcd },
     Exception { cause: "a leader of etcd renews no lease", applies: renews_at_stalled_etcd },
+    Exception {
+        cause: "a hanging store shows only at its memory limit",
+        applies: meets_filled_store,
+    },
 ];
 
 /// The clients of such a member, behind a balancer without backups, until they have connected again.
