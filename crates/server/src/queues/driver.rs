@@ -147,5 +147,7 @@ pub(crate) struct Condition {
     pub is_impaired: bool,
     /// The size of the records that are only in the store's memory.
     pub unwritten_bytes: u64,
+    /// The size of the store's files, which each write changes.
+    pub file_bytes: u64,
     pub receives_snapshot: bool,
 }

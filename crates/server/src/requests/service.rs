@@ -24,7 +24,7 @@ impl Server {
     }
 
     /// Waits until clients should use another member: for three election timeouts, this one has had no leader that hears
-    /// it, or has applied none of the committed entries.
+    /// it, has applied none of the committed entries, or has written nothing while its memory has nearly filled.
     #[doc(hidden)]
     pub async fn cut_off(&self) {
         self.shared.raft.wait_until(|| self.is_cut_off()).await;

@@ -286,7 +286,7 @@ impl Driver {
                 .min(),
             knows_no_majority: self.service.knows_no_majority,
             is_behind: self.service.is_behind(),
-            has_backlog: self.backlog.exists,
+            has_backlog: self.backlog.exists || self.service.is_store_stuck,
             waits_for_progress: self.lead == self.id && self.leadership.waits_for_progress(),
         }
     }

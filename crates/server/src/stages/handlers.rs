@@ -77,10 +77,12 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             driver.drop_waiting_proposals(|id| self.shared.waiters.is_abandoned(id));
         }
         if inputs.iter().any(|input| matches!(input, Input::Tick)) {
+            let usage = self.shared.usage();
             driver.condition = Condition {
                 is_impaired: *self.shared.life.stopping.borrow()
                     || !self.shared.repairs.status().damage.is_empty(),
-                unwritten_bytes: self.shared.usage().overlay_bytes,
+                unwritten_bytes: usage.overlay_bytes,
+                file_bytes: usage.file_bytes,
                 receives_snapshot: Arc::strong_count(&self.shared.snapshots.receiving) > 1,
             };
         }

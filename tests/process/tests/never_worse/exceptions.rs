@@ -2,13 +2,10 @@
 
 use crate::promise::{DEADLINE, Promise};
 use crate::report::{Action, Call, Client, EventKind, Report};
-use crate::scenario::{Balancer, Kind, Load, Scenario};
+use crate::scenario::{Balancer, Kind, Scenario};
 
 /// The period and the timeout of the clients' keepalive, in seconds.
 const KEEPALIVE_TIME: f64 = 10.0 + 2.0;
-
-/// The time without an applied entry after which a member redirects its clients, in seconds.
-const CUT_OFF_TIME: f64 = 3.0;
 
 /// A call that was not served in time.
 pub struct Suspect<'a> {
@@ -41,10 +38,6 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception { cause: "a leader of etcd needs longer", applies: catches_up_from_etcd },
     Exception { cause: "a follower of etcd stays behind", applies: stays_behind_etcd },
     Exception { cause: "a leader of etcd renews no lease", applies: renews_at_stalled_etcd },
-    Exception {
-        cause: "a hanging store shows only at its memory limit",
-        applies: meets_filled_store,
-    },
 ];
 
 /// The clients of such a member, behind a balancer without backups, until they have connected again.
@@ -90,31 +83,6 @@ fn follows_idle_time(suspect: &Suspect<'_>) -> bool {
     !before.is_empty()
         && (suspect.may_meet(is_faulty) || report.leader_at(before.end).is_some_and(is_faulty))
         && !report.calls.iter().any(|put| put.action == Action::Put && before.contains(&put.start))
-}
-
-/// The calls that can reach such a member after it has stopped serving, and before it counts as cut off.
-fn meets_filled_store(suspect: &Suspect<'_>) -> bool {
-    let Suspect { scenario, report, promise, call } = suspect;
-    let stops_serving = |member| {
-        let stalled = report.calls.iter().filter(|other| {
-            matches!(other.action, Action::Put | Action::Read)
-                && other.endpoint().or(other.member) == Some(member)
-                && other.end - other.start > CUT_OFF_TIME
-                && report
-                    .phase_at(other.start)
-                    .is_some_and(|phase| phase.has(member, &[Kind::HangingStore]))
-        });
-        // The clients of the member can pause for two seconds between such calls.
-        let first = stalled.map(|other| other.start).reduce(f64::min);
-        first.is_some_and(|time| (time - 2.5..time + CUT_OFF_TIME + 0.5).contains(&call.start))
-    };
-    scenario.load == Load::LargeValues
-        && suspect.may_meet(|member| {
-            promise.phase.has(member, &[Kind::HangingStore])
-                // A late success can come from the next attempt, at another member.
-                && (call.error.is_none() || call.member.is_none_or(|reached| reached == member))
-                && stops_serving(member)
-        })
 }
 
 /// The new watch streams of users with all endpoints, while a member that has served since its start is cut off.

@@ -1,7 +1,8 @@
 //! Notices that this member cannot serve its clients, although it runs.
 
+use super::backlog::BACKLOG_BYTES_MAX;
 use super::hints::LeaderHint;
-use crate::queues::driver::{Node, RaftState};
+use crate::queues::driver::{Condition, Node, RaftState};
 use raftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +20,11 @@ pub(super) struct Service {
     committed: u64,
     /// The last tick at which the member knew that it had applied all that was committed, or applied anything.
     applied_at: u64,
+    /// The last tick at which the store had written anything, or had nothing to write.
+    stored_at: u64,
+    file_bytes: u64,
+    /// The store hangs, and the member will soon stop applying entries.
+    pub is_store_stuck: bool,
     /// The ticks of the first and the last heartbeat in a row whose leader served.
     leader_served: Option<(u64, u64)>,
     /// The members that have recently had no leader or a closed peer port, each with the tick of the last sign.
@@ -92,6 +98,17 @@ impl Service {
         }
     }
 
+    /// The memory hides a hanging store up to its limit. Clients leave shortly before it, so that the calls that this member
+    /// has accepted are still applied.
+    pub(super) fn watch_store(&mut self, tick: u64, condition: &Condition) {
+        if condition.unwritten_bytes == 0 || condition.file_bytes != self.file_bytes {
+            self.stored_at = tick;
+            self.file_bytes = condition.file_bytes;
+        }
+        let is_nearly_full = condition.unwritten_bytes > BACKLOG_BYTES_MAX.get() * 7 / 8;
+        self.is_store_stuck = is_nearly_full && tick > self.stored_at + self.limit;
+    }
+
     /// Records at the end of a step what the member waits for. `last_index` is `None` without a leader.
     pub(super) fn stepped(&mut self, applied: u64, last_index: Option<u64>, now: Duration) {
         let lacks_entries = last_index.is_some_and(|last| applied < last.max(self.committed));
@@ -99,7 +116,7 @@ impl Service {
     }
 
     pub(super) fn is_cut_off(&self, tick: u64) -> bool {
-        tick > self.contact_due.min(self.applied_at + self.limit)
+        self.is_store_stuck || tick > self.contact_due.min(self.applied_at + self.limit)
     }
 
     pub(super) fn applies(&self, tick: u64) -> bool {

@@ -18,6 +18,7 @@ impl Driver {
         out.to_peers.extend(self.ack_coalescing.tick(self.backlog.is_full));
         self.check_leadership(out);
         self.service.tick(self.ticks, state, self.applied);
+        self.service.watch_store(self.ticks, &self.condition);
         self.service.count_leaderless(&self.raw, self.ticks);
         self.appends.flush_commit();
         self.drop_expired(out);

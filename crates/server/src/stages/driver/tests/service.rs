@@ -110,3 +110,24 @@ fn only_refusals_and_elections_show_that_no_majority_serves() {
     // This member applies nothing, but it forms a majority with its leader.
     assert!(!knows_after(&|| vec![Input::PeerExited(2), heartbeat_with_hint(true, 9)]));
 }
+
+#[test]
+fn a_member_whose_store_hangs_is_cut_off_before_it_stops_applying() {
+    let limit = backlog::BACKLOG_BYTES_MAX.get();
+    let mut driver = follower_of_third();
+    let mut cut_off_after = |unwritten_bytes, written_per_tick| {
+        (0..100).position(|_| {
+            driver.condition.unwritten_bytes = unwritten_bytes;
+            driver.condition.file_bytes += written_per_tick;
+            settle(&mut driver, heartbeat_with_hint(true, 1));
+            settle(&mut driver, Input::Tick);
+            assert!(!driver.backlog.pauses_applies);
+            driver.raft_state().is_cut_off
+        })
+    };
+    assert_eq!(cut_off_after(limit / 2, 0), None, "the memory is sufficient");
+    assert_eq!(cut_off_after(limit - 1, 0), Some(0));
+    assert_eq!(cut_off_after(limit - 1, 1), None, "a slow store does not hang");
+    assert_eq!(cut_off_after(0, 0), None);
+    assert_eq!(cut_off_after(limit - 1, 0), Some(30), "an idle store does not hang");
+}
