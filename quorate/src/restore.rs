@@ -1,5 +1,5 @@
-//! `quorate restore`: creates a data directory for a new cluster from a snapshot file or a continuous backup. For a
-//! file, the flags, defaults and checks are those of `etcdutl snapshot restore`.
+//! `quorate restore`: creates a data directory for a new cluster from a snapshot file or a continuous backup, or a snapshot
+//! file from a continuous backup. For a file, the flags, defaults and checks are those of `etcdutl snapshot restore`.
 
 mod continuous;
 
@@ -7,7 +7,7 @@ use crate::print_to_stderr;
 use crate::progress::Printer;
 use ctl::backups::{self, Selection, reject_flags};
 use ctl::{Call, Command, Exit, Flag, path};
-use server::offline::{Restore, RestoredMember, clean_up_on_signals, restore};
+use server::offline::{Restore, RestoredMember, clean_up_on_signals, has_raised_revision, restore};
 use std::path::PathBuf;
 
 pub static RESTORE: Command = Command::leaf(
@@ -21,7 +21,8 @@ pub static RESTORE: Command = Command::leaf(
      --initial-cluster. For a cluster from `quorateutl prepare`, use `quorateutl recover` instead.",
 )
 .examples(&["restore backup.db --data-dir /var/lib/quorate # a cluster with one member",
-"restore --from s3://backups/prod --to-time 14:05 --dry-run # prints the value for --point"])
+"restore --from s3://backups/prod --to-time 14:05 --dry-run # prints the value for --point",
+"restore --from s3://backups/prod --to-file backup.db # an ordinary snapshot file"])
 .flags(&FLAGS);
 
 const CONTINUOUS_FLAGS: &[Flag] = &[
@@ -32,6 +33,7 @@ const CONTINUOUS_FLAGS: &[Flag] = &[
     backups::PRIVATE_KEY_FILE,
     Flag::switch("dry-run", "builds the state in TMPDIR, and prints the name of its point"),
     Flag::text("point", "state that a dry run has named"),
+    Flag::text("to-file", "writes the state to this new snapshot file instead of a data directory"),
 ];
 
 static FLAGS: [Flag; utl::RESTORE_FLAGS.len() + CONTINUOUS_FLAGS.len()] =
@@ -45,6 +47,9 @@ fn run(call: &mut Call) -> Result<(), Exit> {
             call.args.len()
         )));
     }
+    if call.is_set("to-file") {
+        return continuous::write_file(call);
+    }
     let (data_dir, wal_dir) = (call.optional_text("data-dir")?, call.optional_text("wal-dir")?);
     if let Some(warning) = utl::skipped_restore_warning(call) {
         print_to_stderr(&format!("{warning}\n"));
@@ -53,8 +58,9 @@ fn run(call: &mut Call) -> Result<(), Exit> {
     let bump_revision = call.number("bump-revision").cast_unsigned();
     let (name, has_wal_dir) = (call.text("name").to_owned(), wal_dir.is_some());
     let data_dir = data_dir.map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
+    let snapshot = call.args.first().map(|word| path(word)).unwrap_or_default();
     let options = Restore {
-        snapshot: &call.args.first().map(|word| path(word)).unwrap_or_default(),
+        snapshot: &snapshot,
         data_dir: data_dir.clone(),
         wal_dir: wal_dir.map(PathBuf::from),
         name,
@@ -78,7 +84,7 @@ fn run(call: &mut Call) -> Result<(), Exit> {
          --data-dir {0} and the same {flags}\n",
         data_dir.display()
     ));
-    if bump_revision == 0 && !call.is_set("from") {
+    if bump_revision == 0 && !call.is_set("from") && !has_raised_revision(&snapshot) {
         print_to_stderr(&format!("Warning: {}\n", utl::NO_BUMP_WARNING));
     }
     Ok(())

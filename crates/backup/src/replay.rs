@@ -230,6 +230,9 @@ impl Replayed {
     }
 
     fn apply(&mut self, plan: &Plan, block: &Block, mut items: Bytes) -> Result<()> {
+        // The log lines of the state machine describe a running member. Here, they would repeat past events, and report
+        // each member that has joined after the base as an error.
+        let _silence = tracing::dispatcher::set_default(&tracing::Dispatch::none());
         let (start, mut moments) = (self.position.index, &block.header.moments[..]);
         for index in block.name.after + 1..=block.name.end.index {
             let data =
@@ -238,17 +241,8 @@ impl Replayed {
                 continue;
             }
             let machine = &mut self.store.machine;
-            if let Err(error) = machine.apply(
-                &Entry { index: Some(index), data: Some(data.clone()), ..Entry::default() },
-                |_| false,
-            ) {
-                // Members that have joined after the base are unknown.
-                if !apply::decode_request(&data)
-                    .is_ok_and(|request| request.cluster_member_attr_set.is_some())
-                {
-                    return Err(Error::other(error));
-                }
-            }
+            let entry = Entry { index: Some(index), data: Some(data), ..Entry::default() };
+            machine.apply(&entry, |_| false).map_err(Error::other)?;
             drop((
                 machine.take_changes(),
                 machine.take_lease_events(),

@@ -6,7 +6,7 @@ use cli::{Call, Exit, path};
 use member::InitialCluster;
 use server::Layout;
 use server::offline::{
-    Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals,
+    Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals, has_raised_revision,
     restore as restore_member,
 };
 
@@ -82,7 +82,7 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         let fields = [("added-peer-name", quoted(name)), ("added-peer-peer-urls", quoted(urls))];
         log(call, "info", "added member", &fields);
     }
-    if bump == 0 {
+    if bump == 0 && !has_raised_revision(&snapshot) {
         log(call, "warn", NO_BUMP_WARNING, &[]);
     }
     let results = [("local-member-id", quoted(member_id)), ("revision", revision.to_string())];

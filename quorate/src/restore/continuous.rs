@@ -5,9 +5,12 @@ use crate::progress::Printer;
 use backup::{Goal, REVISION_MARGIN, Replayed};
 use ctl::backups::{Selection, describe_state, reject_flags};
 use ctl::{Call, Exit, block_on};
-use server::offline::{Progress, Restore, RestoredMember, clean_up_on_signals, restore_replayed};
+use server::offline::{
+    Progress, Restore, RestoredMember, clean_up_on_signals, create_snapshot_file, restore_replayed,
+};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::path::Path;
 use std::time::SystemTime;
 
 /// Everything that must be equal for all members of the restored cluster.
@@ -91,6 +94,35 @@ pub(super) fn dry_run(call: &mut Call, mut selection: Selection) -> Result<(), E
         let point = report(call, &replayed, requested);
         call.io.print(format!("{point}\n"))
     })
+}
+
+/// Writes the state as a snapshot file.
+pub(super) fn write_file(call: &Call) -> Result<(), Exit> {
+    let selection = Selection::from_flags(call, "to-time", "to-revision")?;
+    let selection = selection.ok_or_else(|| Exit::bad_args("--to-file requires --from"))?;
+    let member_flags = Vec::from_iter(utl::RESTORE_FLAGS.iter().map(|flag| flag.name));
+    reject_flags(
+        call,
+        &member_flags,
+        "does not apply to --to-file: pass it to the restore of that file",
+    )?;
+    reject_flags(call, &["dry-run", "point"], "cannot be combined with --to-file")?;
+    let file = call.optional_text("to-file")?.filter(|name| *name != "-");
+    let file =
+        file.ok_or_else(|| Exit::bad_flag_value("--to-file must be the name of a new file"))?;
+    clean_up_on_signals().map_err(|error| Exit::from_error(&error))?;
+    let replay = |dir: &Path| {
+        let replayed = selection.replay(dir, &mut progress()).map_err(|error| error.text)?;
+        report(call, &replayed, None);
+        Ok(replayed)
+    };
+    let mut printer = Printer::default();
+    create_snapshot_file(file.as_ref(), replay, &mut |progress| printer.print(progress))
+        .map_err(|error| Exit::from_error(&error))?;
+    print_to_stderr(&format!(
+        "created the snapshot file {file}. It is unencrypted, and only you can read it: delete it and its copies after the restore\n"
+    ));
+    Ok(())
 }
 
 pub(super) fn restore(

@@ -39,7 +39,8 @@ impl Founding {
             (None, None) => return Ok(None),
             (None, Some(_)) => return Ok(Some(
                 "no member has data, but the target of backup-to has a backup. To restore it, run `quorateutl recover <folder>` \
-                 on the folder of `prepare`. To start empty, give backup-to another target, and restart the members".to_owned())),
+                 on the folder of `prepare`. Without such a folder, create a snapshot file with `quorate restore --from <target> \
+                 --to-file <file>`, stop the members, and restore it. To start empty, give backup-to another target, and restart the members".to_owned())),
             (Some(path), _) if !path.exists() => format!("{} is missing", path.display()),
             (Some(path), Some(revision)) if revision > offline::compact_revision(path).map_err(unusable)? - REVISION_MARGIN => {
                 format!("the backup has later changes than {}", path.display())

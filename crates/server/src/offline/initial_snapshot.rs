@@ -1,12 +1,18 @@
-//! The file for `--initial-snapshot`: a snapshot whose history is compacted at the first revision of the new cluster.
+//! The file for `--initial-snapshot` and of `restore --to-file`: a snapshot without members, whose history is compacted at
+//! the first revision of the new cluster.
 
 use super::ProgressCallback;
 use super::directory::write_database;
 use super::restore::{FIRST_TERM, hash_of};
+use super::unfinished::Unfinished;
 use crate::Fatal;
 use crate::data_dir::install::open_database;
+use crate::data_dir::remove_dir;
 use backend::{Bucket, RevisionKey};
 use bolt::Source as _;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +57,71 @@ pub fn write_initial_snapshot(
         file.sync_all()
     };
     append_hash().map_err(Fatal::disk(path))
+}
+
+/// Creates the snapshot file `path`, which only its owner can read. `replay` builds the store in the directory that it
+/// receives. The file appears only when it is complete, and replaces no other one.
+///
+/// # Errors
+/// Those of `replay` and of the disk.
+pub fn create_snapshot_file(
+    path: &Path,
+    replay: impl FnOnce(&Path) -> Result<backup::Replayed, String>,
+    report_progress: &mut ProgressCallback<'_>,
+) -> Result<(), Fatal> {
+    // The replay can take long, so this check comes first.
+    if path.symlink_metadata().is_ok() {
+        return Err(cannot_create(path, rustix::io::Errno::EXIST.into()));
+    }
+    let partial = path.with_added_extension("partial");
+    DirBuilder::new()
+        .mode(0o700)
+        .create(&partial)
+        .map_err(|error| cannot_create(&partial, error))?;
+    let _unfinished = Unfinished::new(vec![partial.clone()]);
+    let (store, file) = (partial.join("store"), partial.join("db"));
+    let written = replay(&store)
+        .map_err(|reason| Fatal::Config { field: "from", reason })
+        .and_then(|replayed| write_initial_snapshot(replayed, &store, &file, report_progress))
+        // A signal must not end the process between the steps of the installation.
+        .and_then(|()| Unfinished::new(Vec::new()).finish(|| install_privately(&file, path)));
+    let removed = remove_dir(&OsFs, &partial);
+    written.and(removed)
+}
+
+/// Moves a file to an unused name.
+fn install_privately(file: &Path, path: &Path) -> Result<(), Fatal> {
+    fs::set_permissions(file, Permissions::from_mode(0o600))
+        // This reserves the name. Unlike a hard link, it works on all file systems.
+        .and_then(|()| File::create_new(path))
+        .map_err(|error| cannot_create(path, error))?;
+    OsFs.rename(file, path).map_err(Fatal::disk(path))
+}
+
+fn cannot_create(path: &Path, error: io::Error) -> Fatal {
+    let remedy = match error.kind() {
+        io::ErrorKind::AlreadyExists => "move it away, or choose another name",
+        _ => "choose another folder",
+    };
+    let reason = format!("--to-file: {}: {remedy}", go::path_error_text("create", path, &error));
+    Fatal::Config { field: "to-file", reason }
+}
+
+/// Returns true if [`write_initial_snapshot`] has written the file, so that its revision is above all that clients have
+/// seen. The snapshots of a cluster list its members.
+#[must_use]
+pub fn has_raised_revision(path: &Path) -> bool {
+    let mut has_members = false;
+    let visited = open_database(&OsFs, path).is_ok_and(|mut database| {
+        let visited = database.visit(Bucket::Members.name().as_bytes(), &mut |_, _| {
+            has_members = true;
+            Ok(())
+        });
+        visited.is_ok()
+    });
+    visited
+        && !has_members
+        && compact_revision(path).is_ok_and(|revision| revision > backup::REVISION_MARGIN)
 }
 
 /// Returns the revision of a snapshot's last compaction, or 0.

@@ -24,7 +24,7 @@ pub use export::{Export, Exported, export};
 pub use file_kind::not_a_database;
 pub(crate) use initial_snapshot::compact_revision;
 #[doc(hidden)]
-pub use initial_snapshot::write_initial_snapshot;
+pub use initial_snapshot::{create_snapshot_file, has_raised_revision, write_initial_snapshot};
 pub use member::Version;
 #[doc(hidden)]
 pub use restore::restore_replayed;

@@ -5,6 +5,7 @@ mod faults;
 mod operators;
 mod rehearsals;
 mod servers;
+mod snapshot_files;
 
 use crate::http::client::get;
 use quorate_process::{Options, Server, TIMEOUT, subject};
@@ -43,6 +44,11 @@ impl Backup {
 
     /// Returns the standard output, or both outputs after a failure.
     fn run(&self, program: &str, args: &[&str]) -> Result<String, String> {
+        self.outputs(program, args).map(|[output, _]| output)
+    }
+
+    /// Like [`Self::run`], but also returns the standard error output after a success.
+    fn outputs(&self, program: &str, args: &[&str]) -> Result<[String; 2], String> {
         let mut command = Command::new(subject().path);
         command
             .arg0(program)
@@ -55,7 +61,7 @@ impl Backup {
             .expect("the program starts");
         let [output, errors] = [ended.stdout, ended.stderr]
             .map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
-        if ended.status.success() { Ok(output) } else { Err(output + &errors) }
+        if ended.status.success() { Ok([output, errors]) } else { Err(output + &errors) }
     }
 
     /// Creates the files `<name>.key` and `<name>.pub`. Returns the members' flag.
