@@ -51,6 +51,8 @@ impl Transport {
                     self.with_headers(http_error(StatusCode::PRECONDITION_FAILED, why), sender)
                 );
             }
+        } else {
+            self.shared.foreign_peers.record(&self.shared.local, request.headers());
         }
         let path = request.uri().path().to_owned();
         let response = match &*path {

@@ -7,6 +7,7 @@
 
 pub mod codec;
 mod connection;
+mod foreign_peers;
 mod greeting;
 mod handler;
 mod idle_connections;

@@ -8,6 +8,7 @@
 //! member must respond to without knowing that, for example because it has not yet applied the entry that adds this
 //! member. A remote has only a pipeline, until `add_peer` makes it a peer.
 
+use crate::foreign_peers::ForeignPeers;
 use crate::local::Local;
 use crate::peer_state::PeerState;
 use crate::pipeline::{PIPELINE_MESSAGES_MAX, run_pipeline};
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     snapshot_term: watch::Sender<u64>,
     /// Limits how many large messages are received in POST requests at the same time. Each holds one permit.
     pub(crate) large_message_permits: Semaphore,
+    pub(crate) foreign_peers: ForeignPeers,
 }
 
 /// All peers and remotes by their member id, with their tasks.
@@ -97,6 +99,7 @@ impl Transport {
             connections: Mutex::default(),
             snapshot_term: watch::Sender::new(0),
             large_message_permits: Semaphore::new(LARGE_MESSAGES_MAX.get()),
+            foreign_peers: ForeignPeers::default(),
         };
         Transport { shared: Arc::new(shared) }
     }
@@ -243,6 +246,12 @@ impl Transport {
         let connections = self.shared.connections.lock();
         let peers = connections.peers.iter();
         peers.map(|(id, peer)| (*id, peer.state.active_since().is_some())).collect()
+    }
+
+    /// Describes the members of other clusters that keep connecting to this one.
+    #[doc(hidden)]
+    pub fn foreign_peers(&self) -> Vec<String> {
+        self.shared.foreign_peers.describe()
     }
 
     /// Returns the number of active peers.

@@ -1510,6 +1510,15 @@ pub struct FactsResponse {
     /// For a member with a cluster key: `<key>=<hash of the value>` for each setting that its file had at its start.
     #[prost(string, repeated, tag = "55")]
     pub setting_hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Describes the members of other clusters that keep connecting to the peer port.
+    #[prost(string, repeated, tag = "56")]
+    pub foreign_peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other members in `--initial-cluster`, if this member has always been alone.
+    #[prost(string, repeated, tag = "57")]
+    pub ignored_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether `--initial-cluster-state` is `auto`.
+    #[prost(bool, tag = "58")]
+    pub joins_automatically: bool,
 }
 /// The members, as `owner` lists them after a linearizable read.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -660,6 +660,9 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 53, name: "old_copies", json_name: "oldCopies", kind: Kind::String, repeated: true, oneof: None },
         Field { number: 54, name: "backup_rival", json_name: "backupRival", kind: Kind::String, repeated: false, oneof: None },
         Field { number: 55, name: "setting_hashes", json_name: "settingHashes", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 56, name: "foreign_peers", json_name: "foreignPeers", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 57, name: "ignored_members", json_name: "ignoredMembers", kind: Kind::String, repeated: true, oneof: None },
+        Field { number: 58, name: "joins_automatically", json_name: "joinsAutomatically", kind: Kind::Bool, repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.FailedConnection", fields: &[
         Field { number: 1, name: "member", json_name: "member", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -3,6 +3,7 @@
 mod certificates;
 mod members;
 mod migration;
+mod other_clusters;
 mod rejections;
 mod settings;
 mod space;
@@ -15,9 +16,11 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 34] = [
+const CHECKS: [fn(&mut Checks<'_>); 36] = [
     settings::folder,
     settings::shared_backup,
+    other_clusters::foreign_peers,
+    other_clusters::ignored_members,
     members::quorum,
     migration::member_lists,
     members::damage,

@@ -298,6 +298,9 @@ impl Vitals {
                 .map(|(member, error)| FailedConnection { member, error })
                 .collect(),
             rejections: self.rejections(),
+            foreign_peers: server.foreign_peers(),
+            ignored_members: server.ignored_members(),
+            joins_automatically: config.auto_join,
             has_authentication: server.is_auth_enabled(),
             history_share: history_share.unwrap_or_default(),
             ..self.backup_facts()

@@ -2,6 +2,7 @@
 
 use crate::Server;
 use crate::membership::cluster_requests::confirm_quorum;
+use crate::membership::decisions::{Start, shares_url};
 use crate::membership::join::request_members;
 use crate::peer_messages::join_all_small::join_all_small;
 use api::etcdserverpb::AlarmType;
@@ -29,6 +30,27 @@ async fn becomes_true(deadline: Instant, condition: impl Fn() -> bool) -> bool {
 }
 
 impl Server {
+    /// Describes the members of other clusters that keep connecting to this one.
+    #[doc(hidden)]
+    pub fn foreign_peers(&self) -> Vec<String> {
+        self.transport.foreign_peers()
+    }
+
+    /// Returns the other members in `--initial-cluster` as `name=URLs`, if this member has always been alone. It has
+    /// then created its cluster before the flag was set.
+    #[doc(hidden)]
+    pub fn ignored_members(&self) -> Vec<String> {
+        let cluster = self.cluster();
+        let has_had_peers = cluster.members().len() > 1 || cluster.removed().next().is_some();
+        let Some(own) = cluster.member(self.id()).filter(|_| !has_had_peers) else {
+            return Vec::new();
+        };
+        let start = Start { config: self.config() };
+        // The flag can also describe this member as it was at its first start.
+        let others = start.other_members().filter(|(_, urls)| !shares_url(own, urls));
+        others.map(|(name, urls)| format!("{name}={}", urls.join(","))).collect()
+    }
+
     /// Returns the shortest round trip to each peer that exchanges raft messages with this member, and responds within `limit`.
     #[doc(hidden)]
     pub async fn round_trips(&self, limit: Duration) -> Vec<(u64, Duration)> {

@@ -40,6 +40,7 @@ pub(crate) fn spawn(spawner: &mut Spawner<'_>, restored_alarms: Vec<u64>) {
     spawner.run(advance_ticks);
     spawner.run(catch_up_later);
     spawner.run(moved_members::run);
+    spawner.run(warn_of_ignored_members);
     spawner.run(cluster_version::decide);
     spawner.run(cluster_version::end_downgrade);
     if let Some(keep) = spawner.server.config().auto_compaction {
@@ -49,6 +50,23 @@ pub(crate) fn spawn(spawner: &mut Spawner<'_>, restored_alarms: Vec<u64>) {
     spawner.run(own_removal::exit_after_removal);
     spawner.run(space::reclaim);
     spawner.run(|server| space::manage_alarms(server, restored_alarms));
+}
+
+async fn warn_of_ignored_members(server: Server) {
+    // Before that, a new member may have applied only the first of the initial members.
+    if !server.ready().await {
+        return;
+    }
+    let ignored = server.ignored_members();
+    if !ignored.is_empty() {
+        tracing::warn!(
+            ignored_members = ignored.join(" "),
+            data_dir = %server.config().data_dir.display(),
+            hint = "this member has always been alone, and the flag applies only without data: let the others join it, \
+                    or stop it and move its data directory away",
+            "--initial-cluster lists members that this cluster does not have"
+        );
+    }
 }
 
 /// Shortens the time until the first election of a member that has found peers. If there is a leader, its heartbeat

@@ -37,6 +37,7 @@ mod monitoring;
 mod moved;
 mod observed;
 mod older_members;
+mod other_clusters;
 mod overload;
 mod parts;
 mod production;
