@@ -186,6 +186,8 @@ flags! {
         "With 'auto', create no cluster beside a backup";
     StayRemoved: Switch, "stay-removed" = "false",
         "With 'auto', do not rejoin after `member remove`";
+    PromotionDelay: Duration, "promotion-delay" = "0s",
+        "With 'auto', time before a learner promotes itself";
     DiscardedRecovery: Exact, "discarded-recovery" = "",
         "Serve the data that this recovery has replaced";
     InitialClusterToken: Exact, "initial-cluster-token" = "etcd-cluster",

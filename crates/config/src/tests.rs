@@ -12,7 +12,7 @@ use table::Effect;
 /// `--discovery-fallback=proxy`, cause a note.
 const APPLIED: &str = "\
     cluster-key-file tls-extra-names hold-cluster-version initial-snapshot wait-for-restore stay-removed discarded-recovery \
-    name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
+    promotion-delay name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
     max-snapshots max-wals memory-mlock quota-backend-bytes backend-batch-interval \
     backend-batch-limit max-txn-ops max-request-bytes max-concurrent-streams \

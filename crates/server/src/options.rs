@@ -3,6 +3,7 @@
 use net::{MemberKey, TlsOptions};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Further settings of a member.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +27,8 @@ pub struct Options {
     pub waits_for_restore: bool,
     /// Keeps this member from joining again after an operator has removed it.
     pub stays_removed: bool,
+    /// The time for which a learner that would promote itself leaves that to the program that has added it.
+    pub promotion_delay: Duration,
     /// The name of a recovery whose replacement of the data directory is undone, or nothing.
     pub discarded_recovery: String,
     /// The URLs on which the member listens for peers and clients.

@@ -200,7 +200,7 @@ impl Server {
         });
         spawner.run(keep_times);
         if FirstStart::of(&shared.config) == FirstStart::Search {
-            spawner.run(tasks::promotion::promote_itself);
+            spawner.run(tasks::promotion::promote_after_delay);
             spawner.run(tasks::history::delete_superseded_data);
         }
         spawner.supervise("history", async |server| Err(tasks::history::run(server).await));

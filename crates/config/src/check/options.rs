@@ -4,7 +4,7 @@ use crate::error::{ConfigError, value_error};
 use crate::note::Note;
 use crate::raw_settings::RawSettings;
 use crate::table::Flag;
-use crate::values::{convert, number, urls};
+use crate::values::{convert, duration, number, urls};
 use net::{Address, Endpoint};
 use server::Options;
 use std::net::IpAddr;
@@ -35,6 +35,7 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
         .any(|stage| raw.get(Flag::V2Deprecation).eq_ignore_ascii_case(stage));
     options.waits_for_restore = raw.is_on(Flag::WaitForRestore);
     options.stays_removed = raw.is_on(Flag::StayRemoved);
+    options.promotion_delay = duration(raw, Flag::PromotionDelay)?;
     raw.get(Flag::DiscardedRecovery).clone_into(&mut options.discarded_recovery);
     options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {
         "" => None,

@@ -8,6 +8,14 @@ use tokio::time::sleep;
 /// learner before it rejects the promotion.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// Like [`promote_itself`], after `--promotion-delay`. kubeadm fails to add a node whose learner is already a voter.
+pub(crate) async fn promote_after_delay(server: Server) {
+    if server.ready().await {
+        sleep(server.options().promotion_delay).await;
+        promote_itself(server).await;
+    }
+}
+
 /// Requests the promotion of this member, and retries after each failure. Returns when the member is no longer a
 /// learner, or when the server stops. The leader accepts the request once the learner has nearly the whole log.
 pub(crate) async fn promote_itself(server: Server) {

@@ -151,6 +151,23 @@ async fn members_return_without_their_data_and_new_ones_join() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delay_leaves_the_promotion_to_the_tool_that_adds_a_learner() {
+    let mut members = prepare(3, 1);
+    start(&mut members[..1]);
+    let client = client(&members[..1]);
+    let added = client.member_add([members[1].peer_url()], true).await.unwrap().member.unwrap();
+    members[1].add_flag("--promotion-delay=1h");
+    start(&mut members[1..2]);
+    // Without the delay, the member would be a voter after this time.
+    sleep(Duration::from_secs(1)).await;
+    client.member_promote(added.id).await.expect("it is still a learner");
+
+    members[2].add_flag("--promotion-delay=100ms");
+    start(&mut members[2..]);
+    wait_for_voters(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_member_returns_with_its_old_data() {
     let mut members = prepare(3, 3);
     start(&mut members);
