@@ -27,6 +27,11 @@ export class ApiError extends Error {
     return /future revision|has been compacted/.test(this.message);
   }
 
+  /** The member is running, although its error has the code for an unavailable one. */
+  get isFromLearner() {
+    return /not supported for learner/.test(this.message);
+  }
+
   get needsLogin() {
     return this.code === 16 || /user name is empty|invalid auth token/.test(this.message);
   }
@@ -37,7 +42,7 @@ export class ApiError extends Error {
   }
 }
 
-/** The code of gRPC for a member that is unreachable, or has no leader. */
+/** The code of gRPC for a member that is unreachable, has no leader, or is a learner. */
 const UNAVAILABLE = 14;
 
 /** @type {[RegExp, string][]} */
@@ -82,7 +87,7 @@ async function send(path, body, options = {}) {
   }
   if (response.ok) return response;
   const error = await readError(response);
-  if (error.code === UNAVAILABLE) dispatchEvent(new Event("unavailable"));
+  if (error.code === UNAVAILABLE && !error.isFromLearner) dispatchEvent(new Event("unavailable"));
   if (!error.needsLogin || isBackground || path === "auth/authenticate") throw error;
   await logIn(sentToken);
   return send(path, body, options);

@@ -146,8 +146,8 @@ async function readHealth() {
   if (isReadingHealth) return;
   isReadingHealth = true;
   await readCluster({ isBackground: true }).catch((error) => {
-    // Before the login, the state is unknown.
-    if (error.needsLogin) fill(document.getElementById("health"));
+    // Before the login, and at a learner, the state is unknown.
+    if (error.needsLogin || error.isFromLearner) fill(document.getElementById("health"));
     else showHealth({ members: [], alarms: [] });
   });
   isReadingHealth = false;

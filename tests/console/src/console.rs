@@ -129,9 +129,11 @@ impl Console {
         self.client.token.get_or_init(|| reply["token"].as_str().expect("a token").to_owned())
     }
 
-    /// Starts a further member as a learner.
-    pub fn add_learner(&mut self) {
+    /// Starts a further member as a learner. Returns the address of its console.
+    pub fn add_learner(&mut self) -> String {
         let mut learner = prepare_member(self.cluster.members.len());
+        let url = free_url();
+        learner.add_flag(&format!("--listen-console-urls={url}"));
         let request = json!({"peerURLs": [learner.peer_url()], "isLearner": true});
         let added = self.call(0, "cluster/member/add", &request);
         // The learner requests the list of members from any of them, so all must have applied the change.
@@ -142,6 +144,7 @@ impl Console {
         learner.join(&peer_urls(&self.cluster.members));
         learner.restart();
         self.cluster.members.push(learner);
+        url
     }
 
     /// Returns the member for other clients: not that of the console if there are several.

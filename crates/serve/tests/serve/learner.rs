@@ -36,8 +36,8 @@ async fn start(folder: &Path, name: &str, address: &str, others: &str) -> Server
     server
 }
 
-fn error<T>(result: Result<T, tonic::Status>) -> Option<String> {
-    result.err().map(|status| status.message().to_owned())
+fn error<T>(result: Result<T, tonic::Status>) -> Option<(tonic::Code, String)> {
+    result.err().map(|status| (status.code(), status.message().to_owned()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,8 @@ async fn a_learner_serves_serializable_ranges_and_backups() {
     let learner = member::Member { is_learner: true, ..learner };
     voter.add_member(&learner).await.expect("there is no other learner");
     let learner = start(folder.path(), "b", &b, &format!("a=http://{a},")).await;
-    let rejected = Some("etcdserver: rpc not supported for learner".to_owned());
+    let text = "etcdserver: rpc not supported for learner".to_owned();
+    let rejected = Some((tonic::Code::FailedPrecondition, text));
     for channel in [serve_with_own_server(&learner).await, serve_with_tonic(&learner).await] {
         let mut kv = KvClient::new(channel.clone());
         for (serializable, expected) in [(true, None), (false, rejected.clone())] {

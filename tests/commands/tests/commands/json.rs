@@ -180,12 +180,82 @@ nothing {}
 kv {}
 "#;
 
+/// Removes the field `error` if it repeats `message`, because only releases before 3.6 have it.
+fn without_repeated_error(text: &str) -> String {
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(text) else {
+        return text.to_owned();
+    };
+    if fields.get("error") == fields.get("message") {
+        fields.remove("error");
+    }
+    serde_json::Value::Object(fields).to_string()
+}
+
 /// Requests whose responses differ, with the reasons.
 const DIFFERENT: &[(&str, &str)] = &[];
 
 #[test]
 fn responses_equal_etcds() {
     let Some(etcd) = Program::current_etcd() else { return };
+    compare_responses(etcd, |line, responses| {
+        let [quorate, etcd] = responses
+            .clone()
+            .map(|(status, kind, text)| (status, kind, without_repeated_error(&text)));
+        (quorate == etcd) != DIFFERENT.iter().any(|(listed, _)| *listed == line)
+    });
+}
+
+/// Requests whose responses differ from those of etcd 3.4 and 3.5: the newest such release, the start of the request, and
+/// the change. `docs/migrating.md` lists the changes that clients can depend on.
+const CHANGED: &[(&str, &str, &str)] = &[
+    ("3.4", "auth/role/grant {\"key", "the permission is checked before the role"),
+    ("3.4", "auth/role/grant {\"ID", "the permission is checked before the role"),
+    ("3.4", "auth/status", "the path is new"),
+    ("3.4", "maintenance/alarm", "the response has a header"),
+    ("3.4", "maintenance/downgrade", "the path is new"),
+    (
+        "3.5",
+        r#"maintenance/downgrade {"action":"VALIDATE","version":"3.6"}"#,
+        "the target is valid",
+    ),
+    ("3.5", "maintenance/hashkv", "the path is new"),
+    ("3.5", "maintenance/status", "another version, and further fields"),
+    (
+        "3.5",
+        r#"kv/range {"key":"AA==","range_end":"AA==","sort_order":"SIDEWAYS"}"#,
+        "an unknown name is ignored",
+    ),
+    ("3.5", r#"kv/range {"key":"Zm9v","key":"Zm9v"}"#, "a repeated field is rejected"),
+    ("3.5", r#"kv/txn {"compare":[{"version":"1","lease":"2"}]}"#, "a oneof has only one field"),
+    ("3.5", "kv ", "the error for an unknown path is JSON"),
+    ("3.5", "nothing", "the error for an unknown path is JSON"),
+    ("3.5", "GET", "the status is 501 instead of 405"),
+];
+
+#[test]
+fn responses_differ_from_older_releases_only_as_listed() {
+    for (release, version) in [("3.4", "3.4.23"), ("3.5", "3.5.1")] {
+        let Some(etcd) = Program::etcd(version) else { continue };
+        compare_responses(etcd, |line, [quorate, etcd]| {
+            // The status for a failed precondition in etcd 3.4.
+            let status = if etcd.0 == 412 { 400 } else { etcd.0 };
+            // The texts of the errors for invalid JSON are those of another library.
+            let are_invalid = [etcd, quorate].iter().all(|(_, _, text)| {
+                text.starts_with(r#"{"code":3,"error":"#) && !text.contains("etcdserver: ")
+            });
+            let is_equal =
+                status == quorate.0 && etcd.1 == quorate.1 && (etcd.2 == quorate.2 || are_invalid);
+            is_equal
+                || CHANGED
+                    .iter()
+                    .any(|(newest, start, _)| release <= *newest && line.starts_with(start))
+        });
+    }
+}
+
+/// Sends all requests to the server under test and to `etcd`. `is_accepted` receives each request with their responses.
+fn compare_responses(etcd: Program, is_accepted: impl Fn(&str, &[Response; 2]) -> bool) {
+    let name = etcd.name.clone();
     let options = || Options::without_sync().flag("--bcrypt-cost=4");
     let mut servers = [subject(), etcd].map(|program| Server::prepare(&program, options()));
     let url = servers[0].peer_url();
@@ -195,10 +265,9 @@ fn responses_equal_etcds() {
     }
     let mut differences = Vec::new();
     let mut compare = |line: &str, responses: [Response; 2]| {
-        let is_listed = DIFFERENT.iter().any(|(listed, _)| *listed == line);
-        if (responses[0] == responses[1]) == is_listed {
+        if !is_accepted(line, &responses) {
             let [quorate, etcd] = responses;
-            differences.push(format!("{line}\nquorate: {quorate:?}\netcd:    {etcd:?}"));
+            differences.push(format!("{line}\nquorate: {quorate:?}\n{name}: {etcd:?}"));
         }
     };
     let paths: std::collections::BTreeSet<&str> =
@@ -207,11 +276,9 @@ fn responses_equal_etcds() {
         for body in INVALID_BODIES {
             // Streams wait for a valid request, and a lock waits for the previous one.
             if !["lease/keepalive", "lock/lock"].contains(&path) {
+                let line = format!("{path} {body}");
                 let path = format!("/v3/{path}");
-                compare(
-                    &format!("{path} {body}"),
-                    servers.each_ref().map(|server| post(server, &path, body, "")),
-                );
+                compare(&line, servers.each_ref().map(|server| post(server, &path, body, "")));
             }
         }
     }
@@ -309,7 +376,53 @@ fn without_header(line: &str) -> String {
             *header = "some".into();
         }
     }
-    value.to_string()
+    without_repeated_error(&value.to_string())
+}
+
+#[test]
+fn errors_have_the_fields_and_codes_that_clients_of_all_releases_read() {
+    if !process::require_quorate() {
+        return;
+    }
+    let voter = Server::start(&subject(), Options::without_sync());
+    let existing_cluster = format!("{}={}", voter.name(), voter.peer_url());
+    let options = Options { name: "learner".into(), existing_cluster, ..Options::without_sync() };
+    let mut learner = Server::prepare(&subject(), options);
+    let add = format!(r#"{{"peerURLs":["{}"],"isLearner":true}}"#, learner.peer_url());
+    assert_eq!(post(&voter, "/v3/cluster/member/add", &add, "").0, 200);
+    learner.restart();
+    let unary = |code, text| format!(r#"{{"code":{code},"message":"{text}","error":"{text}"}}"#);
+    let rejected = "etcdserver: rpc not supported for learner";
+    let stream = format!("{{\"error\":{{\"code\":14,\"message\":\"{rejected}\"}}}}\n");
+    for (server, path, status, expected) in [
+        (&voter, "auth/authenticate", 400, unary(9, "etcdserver: authentication is not enabled")),
+        (&learner, "cluster/member/list", 503, unary(14, rejected)),
+        (&learner, "lease/keepalive", 503, stream.clone()),
+        (&learner, "watch", 503, stream),
+    ] {
+        let url = format!("http://{}/v3/{path}", server.client_address());
+        let mut response = agent().post(url).send("{}").expect("the server responds");
+        let text = response.body_mut().read_to_string().expect("the text is UTF-8");
+        assert_eq!((response.status().as_u16(), text), (status, expected), "{path}");
+    }
+    // An old Patroni leaves a learner only after an error of the connection.
+    let read = r#"{"key":"YQ==","serializable":true}"#;
+    for (server, release, path, expected) in [
+        (&learner, "3.0.2", "lease/keepalive", None),
+        (&learner, "4.1.0", "kv/put", None),
+        (&learner, "4.1.0", "kv/range", Some(200)),
+        (&learner, "4.1.1", "lease/keepalive", Some(503)),
+        (&voter, "3.0.2", "kv/put", Some(200)),
+    ] {
+        let request = agent().post(format!("http://{}/v3/{path}", server.client_address()));
+        let request =
+            request.header("User-Agent", format!("Patroni/{release} Python/3.11.2 Linux"));
+        let status = request.send(read).and_then(|mut response| {
+            response.body_mut().read_to_string()?;
+            Ok(response.status().as_u16())
+        });
+        assert_eq!(status.ok(), expected, "{release} {path}");
+    }
 }
 
 #[test]

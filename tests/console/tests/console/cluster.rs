@@ -107,6 +107,21 @@ fn an_alarm_is_disarmed() {
 }
 
 #[test]
+fn the_console_of_a_learner_names_it() {
+    let mut console = Console::start_cluster();
+    let url = console.add_learner();
+    let browser = Browser::start();
+    for view in ["cluster", "leases"] {
+        browser.open(&format!("{url}/#{view}"));
+        browser.see("This member is a learner");
+    }
+    // A new session reads the states of the members at once. The badge then loses this text.
+    browser.wait("document.getElementById('health').textContent = 'earlier'");
+    browser.wait("dispatchEvent(new Event('session'))");
+    browser.wait("document.getElementById('health').textContent === ''");
+}
+
+#[test]
 fn a_learner_is_promoted() {
     let (mut console, browser) = Story::start();
     console.add_learner();

@@ -18,15 +18,18 @@ mod web_socket;
 
 use super::path::unescape;
 use super::remote::Remote;
-use crate::body::{Body, Response, whole};
+use crate::body::{Body, Response, in_parts, whole};
 use crate::call::caller::{Caller, Metadata as _};
 use crate::grpc::handler::CallReplies;
 use crate::grpc_service::GrpcService;
 use crate::responses::{error, respond_with};
 use api::schema::Method;
 use deadline::Deadline;
+use futures_util::stream;
 use grpc::{Code, Status};
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, header};
+use member::Version;
+use response::error_response;
 
 /// The prefix of all paths.
 const PATH: &str = "/v3/";
@@ -45,11 +48,10 @@ pub(super) fn path(path: &str) -> Option<String> {
 }
 
 pub(super) fn json_response(result: Result<String, Status>) -> Response {
-    let (code, text) = result.map_or_else(
-        |status| (status.code, response::status_json(&status)),
-        |json| (Code::Ok, json),
-    );
-    crate::responses::respond(response::http_status(code), "application/json", text)
+    match result {
+        Ok(text) => json(StatusCode::OK, whole(text)),
+        Err(status) => error_response(&status),
+    }
 }
 
 /// Responds to a request for `path`.
@@ -71,7 +73,28 @@ pub(super) async fn handle(
     if is_web_socket {
         return web_socket::accept_upgrade(grpc.clone(), caller, path.to_owned(), request);
     }
-    call_method(grpc, &caller, path, request).await
+    let needs_disconnect =
+        grpc.resources.server().is_learner() && is_old_patroni(request.headers());
+    let response = call_method(grpc, &caller, path, request).await;
+    if needs_disconnect && response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        // The error of a body closes the connection.
+        return response
+            .map(|_| in_parts(stream::iter([Err("a learner disconnects an old Patroni")])));
+    }
+    response
+}
+
+/// Returns true for a request of Patroni up to 4.1.0.
+///
+/// Compat: Patroni sends its requests to any listed member, also to a learner. These releases cannot read the errors of
+/// streams, and early ones try another member only after an error of the connection. At a learner, they would not renew
+/// their lease, and PostgreSQL would lose its primary.
+fn is_old_patroni(headers: &HeaderMap) -> bool {
+    let version = || {
+        let agent = headers.get(header::USER_AGENT)?.to_str().ok()?;
+        Version::parse(agent.strip_prefix("Patroni/")?.split(' ').next()?).ok()
+    };
+    version().is_some_and(|version| version <= Version { major: 4, minor: 1, patch: 0 })
 }
 
 /// Converts a request to a gRPC call, and the replies of the call to an HTTP response.
@@ -135,18 +158,6 @@ async fn call_method(
     }
 }
 
-/// Returns the response to a rejected request.
-fn error_response(status: &Status) -> Response {
-    let mut response =
-        json(response::http_status(status.code), whole(response::status_json(status)));
-    if status.code == Code::Unauthenticated
-        && let Ok(text) = HeaderValue::from_str(&status.message)
-    {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, text);
-    }
-    response
-}
-
 fn json(status: StatusCode, body: Body) -> Response {
     respond_with(status, "application/json", body)
 }
@@ -161,6 +172,7 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
     use crate::testing::Member;
+    use http::HeaderValue;
     use http_body_util::BodyExt as _;
     use server::{Config, Server};
     use std::sync::Arc;

@@ -16,6 +16,7 @@ pub(super) fn description() -> String {
         json!({"type": "object", "properties": {
             "code": {"type": "integer", "description": "as in gRPC"},
             "message": {"type": "string"},
+            "error": {"type": "string", "description": "equal to message; absent in the errors of streams"},
             "details": {"type": "array", "items": {"type": "object"}},
         }}),
     );

@@ -1,7 +1,7 @@
 //! Converts the responses of calls to JSON.
 
 use super::deadline::Deadline;
-use super::{error_response, json, message_types};
+use super::{json, message_types};
 use crate::blocking::block_in_place;
 use crate::body::{Body, Response, in_parts, whole};
 use crate::call::budget::{SMALL_RESPONSE_BYTES, keep_share_until_sent};
@@ -11,7 +11,7 @@ use api::schema::Method;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use grpc::{Code, Status};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use std::convert::Infallible;
 use std::future::ready;
 
@@ -22,8 +22,17 @@ const METADATA_CONTENT_TYPE: (HeaderName, HeaderValue) = (
     HeaderValue::from_static("application/grpc"),
 );
 
+/// Returns the code that JSON clients receive for a status.
+///
+/// Compat: a learner of etcd 3.4 and 3.5 rejects calls as unavailable, and Patroni needs this code to try another member.
+/// gRPC clients receive the code of etcd 3.7, by which its Go client recognizes a learner.
+fn json_code(status: &Status) -> Code {
+    let is_from_learner = status.message == api::Error::NotSupportedForLearner.text();
+    if is_from_learner { Code::Unavailable } else { status.code }
+}
+
 /// Returns the HTTP status for a gRPC code.
-pub(super) fn http_status(code: Code) -> StatusCode {
+fn http_status(code: Code) -> StatusCode {
     let status = match code {
         Code::Ok => 200,
         Code::Cancelled => 499,
@@ -41,10 +50,21 @@ pub(super) fn http_status(code: Code) -> StatusCode {
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// Formats a status as a JSON object.
-pub(super) fn status_json(status: &Status) -> String {
+/// Returns the response to a rejected request.
+///
+/// Compat: clients of etcd 3.4 and 3.5 read the text from the field `error`. This field is last, because scripts for later
+/// releases search for the other two fields as one text.
+pub(super) fn error_response(status: &Status) -> Response {
+    let code = json_code(status);
     let text = serde_json::Value::from(&*status.message);
-    format!("{{\"code\":{},\"message\":{text}}}", i32::from(status.code))
+    let body = format!("{{\"code\":{},\"message\":{text},\"error\":{text}}}", i32::from(code));
+    let mut response = json(http_status(code), whole(body));
+    if code == Code::Unauthenticated
+        && let Ok(text) = HeaderValue::from_str(&status.message)
+    {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, text);
+    }
+    response
 }
 
 /// Appends `reply` as JSON to `out`. `reply` must have the response type of `method`.
@@ -118,7 +138,7 @@ fn message_response(body: Body) -> Response {
 
 /// Returns the response of a stream that failed before its first message.
 pub(super) fn failed_stream(status: &Status) -> Response {
-    json(http_status(status.code), whole(error_line(status)))
+    json(http_status(json_code(status)), whole(error_line(status)))
 }
 
 /// Returns the next message as a line, or the error that ends the stream; `None` at a regular end.
@@ -140,7 +160,9 @@ async fn next_line(
 }
 
 fn error_line(status: &Status) -> Bytes {
-    format!("{{\"error\":{}}}\n", status_json(status)).into()
+    let code = i32::from(json_code(status));
+    let text = serde_json::Value::from(&*status.message);
+    format!("{{\"error\":{{\"code\":{code},\"message\":{text}}}}}\n").into()
 }
 
 #[cfg(test)]
