@@ -15,5 +15,5 @@ pub fn run() -> Option<ExitCode> {
     let file_name = Path::new(&argv0).file_name()?.to_str()?;
     let program =
         PROGRAMS.iter().find(|program| [program.name, program.etcd_name].contains(&file_name))?;
-    Some(program.main())
+    Some(program.main_with(Some(utl::run_for_ctl)))
 }

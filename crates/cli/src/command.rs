@@ -47,6 +47,8 @@ pub struct Command {
     /// Whether etcd's corresponding program lacks the command. Such a command is not available if this program runs
     /// under an etcd name, such as `etcdctl`.
     pub is_only_in_quorate: bool,
+    /// Whether etcd's program has the command only up to 3.5.
+    pub is_removed_from_etcd: bool,
     /// For the root: the headings of the program's main help page, and the names of the commands
     /// below each heading.
     pub topics: &'static [(&'static str, &'static [&'static str])],
@@ -71,6 +73,7 @@ impl Command {
             choices: &[],
             run: None,
             is_only_in_quorate: false,
+            is_removed_from_etcd: false,
             topics: &[],
         }
     }
@@ -139,6 +142,13 @@ impl Command {
     #[must_use]
     pub const fn only_in_quorate(mut self) -> Command {
         self.is_only_in_quorate = true;
+        self
+    }
+
+    /// Marks a command that etcd's program has only up to 3.5.
+    #[must_use]
+    pub const fn removed_from_etcd(mut self) -> Command {
+        self.is_removed_from_etcd = true;
         self
     }
 
@@ -219,6 +229,8 @@ pub struct Call {
     pub values_only: bool,
     /// Whether the user is prompted for a missing password. False during shell completion.
     pub(crate) can_prompt: bool,
+    /// The function for commands that need the server's code, if the executable contains that code.
+    pub offline: Option<Run>,
 }
 
 impl Call {
@@ -242,6 +254,7 @@ impl Call {
             format: Format::Simple,
             values_only: false,
             can_prompt: true,
+            offline: None,
         }
     }
 

@@ -57,6 +57,9 @@ impl Call {
         if let Some(variable) = self.non_utf8_variables.first() {
             return Err(Exit::bad_args(format!("the variable {variable} is not valid UTF-8")));
         }
+        if self.variable("ETCDCTL_API") == "2" {
+            self.io.print_error("Note: ETCDCTL_API=2 has no effect: this command uses the v3 API");
+        }
         let shared = self.shared_flags();
         // Compat: under the name `etcdctl`, no variable is overridden. As in etcdctl, it is then an error to set both a
         // flag and its own variable, and other variables apply even if they replace a flag on the command line.

@@ -28,6 +28,8 @@ pub struct Flag {
     pub is_required: bool,
     /// Whether the flag is unknown under the name of etcd's program.
     pub is_only_in_quorate: bool,
+    /// Whether etcd's program has the flag only up to 3.5.
+    pub is_removed_from_etcd: bool,
 }
 
 impl Flag {
@@ -49,6 +51,7 @@ impl Flag {
             choices: &[],
             is_required: false,
             is_only_in_quorate: false,
+            is_removed_from_etcd: false,
         }
     }
 
@@ -112,6 +115,13 @@ impl Flag {
     #[must_use]
     pub const fn only_in_quorate(mut self) -> Flag {
         self.is_only_in_quorate = true;
+        self
+    }
+
+    /// Marks a flag that etcd's program has only up to 3.5.
+    #[must_use]
+    pub const fn removed_from_etcd(mut self) -> Flag {
+        self.is_removed_from_etcd = true;
         self
     }
 
@@ -267,6 +277,11 @@ impl Flags {
             (flag.name, FlagValue { flag, value, is_set: false })
         };
         Flags(flags.map(flag_value).collect())
+    }
+
+    /// Adds a flag with its default.
+    pub fn add(&mut self, flag: &'static Flag) {
+        self.0.extend(Flags::new(std::iter::once(flag)).0);
     }
 
     /// Returns the value of a flag.

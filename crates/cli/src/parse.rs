@@ -152,12 +152,17 @@ pub fn subcommands<'a>(
 }
 
 /// Returns the subcommand with exactly this name, or else the only subcommand whose name starts with `name`.
+///
+/// Compat: commands that etcd has removed make no abbreviation ambiguous, so `snapshot s` means `snapshot save`.
 fn find_subcommand(program: &str, group: &Command, name: &str) -> Option<&'static Command> {
     let exact = subcommands(program, group).find(|command| command.name == name);
-    let mut matches = subcommands(program, group).filter(|command| command.name.starts_with(name));
-    let (first, second) = (matches.next(), matches.next());
-    let only = first.filter(|_| second.is_none());
-    exact.or(only)
+    let (removed, current): (Vec<_>, Vec<_>) = subcommands(program, group)
+        .filter(|command| command.name.starts_with(name))
+        .partition(|command| command.is_removed_from_etcd);
+    match (&current[..], &removed[..]) {
+        ([only], _) | ([], [only]) => exact.or(Some(only)),
+        _ => exact,
+    }
 }
 
 fn unknown_command(program: &str, path: &[&'static Command], word: &[u8]) -> String {

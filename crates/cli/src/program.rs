@@ -1,6 +1,6 @@
 //! Runs a command line with a table of commands, and reports its errors.
 
-use crate::command::{self, Call, Command};
+use crate::command::{self, Call, Command, Run};
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::parse::{self, Parsed};
@@ -38,6 +38,12 @@ impl Program {
     /// Runs the program with the arguments, variables and standard streams of this process.
     #[must_use]
     pub fn main(self) -> ExitCode {
+        self.main_with(None)
+    }
+
+    /// Does the same as [`Program::main`], and passes a function for [`Call::offline`] to the command.
+    #[must_use]
+    pub fn main_with(self, offline: Option<Run>) -> ExitCode {
         use std::os::unix::ffi::OsStringExt;
         let mut words = std::env::args_os();
         let name = words.next().unwrap_or_default();
@@ -59,7 +65,7 @@ impl Program {
                 })
                 .collect(),
         };
-        ExitCode::from(self.run_with(command_line, non_utf8_variables, Io::of_process()))
+        ExitCode::from(self.run_with(command_line, non_utf8_variables, offline, Io::of_process()))
     }
 
     /// Prints the possible completions of a command line for a shell, and returns the exit code. If the last word is a
@@ -87,7 +93,7 @@ impl Program {
     /// Runs a command line, and returns the exit code.
     #[must_use]
     pub fn run(self, command_line: CommandLine, io: Io) -> u8 {
-        self.run_with(command_line, Vec::new(), io)
+        self.run_with(command_line, Vec::new(), None, io)
     }
 
     /// Does the same as [`Program::run`]. `non_utf8_variables` has the names of the `ETCDCTL_` environment variables
@@ -96,6 +102,7 @@ impl Program {
         self,
         command_line: CommandLine,
         non_utf8_variables: Vec<String>,
+        offline: Option<Run>,
         mut io: Io,
     ) -> u8 {
         // The name that appears in messages. It also determines whether the program behaves like etcd's.
@@ -111,6 +118,7 @@ impl Program {
                 let run = parsed.path.last().and_then(|command| command.run);
                 let mut call = Call::new(shown_name, parsed, command_line.env, io);
                 call.non_utf8_variables = non_utf8_variables;
+                call.offline = offline;
                 let result = run.map_or(Ok(()), |run| run(&mut call));
                 io = call.io;
                 result

@@ -19,6 +19,7 @@ mod users;
 mod utility;
 
 pub use cli::completion::COMPLETION;
+pub use cluster::RESTORE_FLAGS;
 pub use utility::GLOBAL;
 
 use crate::command::Command;

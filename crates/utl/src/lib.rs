@@ -28,11 +28,27 @@ mod status;
 mod table;
 mod verify;
 
+pub use ctl::table::RESTORE_FLAGS;
 pub use restore::{NO_BUMP_WARNING, skipped_restore_warning};
-pub use table::RESTORE_FLAGS;
 
-use cli::Program;
+use cli::{Call, Exit, Program};
 
 /// The names and the command table of `quorateutl`.
 pub const QUORATEUTL: Program =
     Program { name: "quorateutl", etcd_name: "etcdutl", root: &table::ROOT };
+
+/// Runs a command of `quoratectl` that works on files: `snapshot status`, `snapshot restore` or `defrag --data-dir`.
+///
+/// Compat: as in etcdctl 3.5, these commands read no environment variables, and ignore the flags for connections.
+///
+/// # Errors
+/// The error of the command.
+pub fn run_for_ctl(call: &mut Call) -> Result<(), Exit> {
+    call.flags.add(&table::TIMEOUT);
+    match call.path.last().map_or("", |command| command.name) {
+        "status" => status::old_status(call),
+        "restore" => restore::restore(call),
+        "defrag" => defrag::defrag(call),
+        name => unreachable!("{name} is not an offline command"),
+    }
+}

@@ -20,6 +20,8 @@ pub(crate) struct Status {
     pub(crate) revision: i64,
     /// Number of live keys at the last revision.
     pub(crate) keys: usize,
+    /// Number of items in all buckets, including old revisions of keys.
+    items: u64,
     /// The used bytes of a database file. For a store of Quorate, the size of a database file with the same content.
     pub(crate) bytes: u64,
     /// The etcd release that can read the database (`storageVersion`). Empty before etcd 3.6, which introduced it.
@@ -28,7 +30,20 @@ pub(crate) struct Status {
     pub(crate) index: u64,
 }
 
+/// A summary in the form of etcdctl 3.4 and 3.5. Compat: it has no version, and counts all items as keys.
+struct OldStatus(Status);
+
 pub(crate) fn status(call: &mut Call) -> Result<(), Exit> {
+    let status = read_argument(call)?;
+    call.show(&status)
+}
+
+pub(crate) fn old_status(call: &mut Call) -> Result<(), Exit> {
+    let status = read_argument(call)?;
+    call.show(&OldStatus(status))
+}
+
+fn read_argument(call: &mut Call) -> Result<Status, Exit> {
     let [file] = &call.args[..] else {
         return Err(Exit::bad_args("snapshot status requires exactly one argument"));
     };
@@ -36,8 +51,7 @@ pub(crate) fn status(call: &mut Call) -> Result<(), Exit> {
     check_exists(&file)?;
     // Stores the format of `--write-out` in `call`. An unknown format is rejected before the long read.
     call.read_format()?;
-    let status = read(&mut Database::open(call, &file)?);
-    call.show(&status.map_err(|error| with_remedy(&file, error))?)
+    read(&mut Database::open(call, &file)?).map_err(|error| with_remedy(&file, error))
 }
 
 /// Reads a database completely. An error describes only the problem. The caller can use `with_remedy` to add the
@@ -57,6 +71,7 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
         let (is_key_bucket, is_meta_bucket) = (name == b"key", name == b"meta");
         let visited = database.visit(&name, &mut |key, value| {
             status.hash = crc32c_append(crc32c_append(status.hash, key), value);
+            status.items += 1;
             if is_meta_bucket && key == b"storageVersion" {
                 status.version = String::from_utf8_lossy(value).into_owned();
             }
@@ -130,5 +145,42 @@ impl Printable for Status {
         ];
         let head = &["hash", "revision", "total keys", "total size", "version"];
         Some(Rows { head, rows: vec![row] })
+    }
+}
+
+impl Printable for OldStatus {
+    fn simple(&self, out: &mut TextOutput) {
+        self.rows().unwrap_or_default().simple(out);
+    }
+
+    fn fields(&self, out: &mut TextOutput) -> bool {
+        out.line(format_args!("\"Hash\" : {}", self.0.hash));
+        out.line(format_args!("\"Revision\" : {}", self.0.revision));
+        out.line(format_args!("\"Keys\" : {}", self.0.items));
+        out.line(format_args!("\"Size\" : {}", self.0.bytes));
+        true
+    }
+
+    fn json(&self, json: &mut Json) {
+        json.object(|object| {
+            object.field("hash", &self.0.hash);
+            object.field("revision", &self.0.revision);
+            object.field("totalKey", &self.0.items);
+            object.field("totalSize", &self.0.bytes);
+        });
+    }
+
+    fn rows(&self) -> Option<Rows> {
+        let row = vec![
+            format!("{:x}", self.0.hash),
+            self.0.revision.to_string(),
+            self.0.items.to_string(),
+            size(i64::try_from(self.0.bytes).unwrap_or(i64::MAX)),
+        ];
+        Some(Rows { head: &["hash", "revision", "total keys", "total size"], rows: vec![row] })
+    }
+
+    fn has_ascii_borders(&self) -> bool {
+        true
     }
 }

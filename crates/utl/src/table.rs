@@ -8,23 +8,26 @@ use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, salvage, statu
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
 use cli::completion::COMPLETION;
 use cli::{Call, Command, Exit, Flag, Kind};
+use ctl::table::RESTORE_FLAGS;
 
 /// The flags that all commands accept. `shared` passes a flag on to subcommands, and lets an environment variable
 /// set it.
 const GLOBAL: &[Flag] = &[
-    Flag::new(
-        "timeout",
-        Kind::Duration,
-        "10s",
-        "how long to wait for a database that a server uses; 0 for no limit",
-    )
-    .shared(),
+    TIMEOUT,
     Flag::text("write-out", "output format: fields, json, protobuf, simple or table")
         .default("simple")
         .short('w')
         .choices(&["fields", "json", "protobuf", "simple", "table"])
         .shared(),
 ];
+
+pub(crate) const TIMEOUT: Flag = Flag::new(
+    "timeout",
+    Kind::Duration,
+    "10s",
+    "how long to wait for a database that a server uses; 0 for no limit",
+)
+.shared();
 
 /// The root of the command tree.
 pub(crate) static ROOT: Command = {
@@ -90,30 +93,6 @@ static HASHKV: Command = Command::leaf(
 .details("`etcdctl endpoint hashkv` prints the same hash for a running member with the same data.")
 .flags(&[Flag::number("rev", "last revision to include; 0 for the current one")])
 .takes_one_argument();
-
-/// The flags of `snapshot restore` and `quorate restore`.
-pub const RESTORE_FLAGS: &[Flag] = &[
-    Flag::text("data-dir", "directory to create; the default is <name>.etcd"),
-    Flag::text("wal-dir", "directory for the log; the default is in the data directory"),
-    Flag::text("initial-cluster", "name and peer URL of each member of the new cluster")
-        .default("default=http://localhost:2380"),
-    Flag::text("initial-cluster-token", "distinguishes clusters with the same URLs")
-        .default("etcd-cluster"),
-    Flag::text("initial-advertise-peer-urls", "peer URLs of this member")
-        .default("http://localhost:2380"),
-    Flag::text("name", "name of this member").default("default"),
-    Flag::switch("skip-hash-check", "accepts a file without a hash, such as a copied database"),
-    Flag::switch(
-        "skip-if-exists",
-        "succeeds without a change if the directory has a member's data",
-    ),
-    Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "has no effect"),
-    Flag::new("bump-revision", Kind::Uint, "0", "number to add to the revision"),
-    Flag::switch(
-        "mark-compacted",
-        "makes watchers read all keys again; required with --bump-revision",
-    ),
-];
 
 static SNAPSHOT: Command = Command::group(
     "snapshot",

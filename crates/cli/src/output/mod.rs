@@ -63,7 +63,11 @@ impl Format {
                 Some(json.line())
             }
             Format::Protobuf => response.protobuf(),
-            Format::Table => response.rows().map(|rows| rows.draw().into_bytes()),
+            Format::Table => {
+                let borders =
+                    if response.has_ascii_borders() { &table::ASCII } else { &table::BOX };
+                response.rows().map(|rows| rows.draw(borders).into_bytes())
+            }
         };
         let name = Format::ALL.iter().find(|(format, _)| *format == self).map_or("", |(_, n)| n);
         output.ok_or_else(|| Exit::bad_flag_value(format!("{name} not supported as output format")))
@@ -98,6 +102,11 @@ pub trait Printable {
     /// Returns the headings and rows, or `None` if the response does not support the format `table`.
     fn rows(&self) -> Option<Rows> {
         None
+    }
+
+    /// Returns true if the table has the borders of etcdctl 3.5.
+    fn has_ascii_borders(&self) -> bool {
+        false
     }
 }
 

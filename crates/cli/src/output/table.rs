@@ -11,15 +11,26 @@ pub struct Rows {
     pub rows: Vec<Vec<String>>,
 }
 
-/// The box-drawing characters of the three horizontal lines: above the headings, below the headings, and below the last
-/// row. Each line has a character for its left end, one between two columns, and one for its right end.
-const LINES: [[char; 3]; 3] = [
-    ['\u{250c}', '\u{252c}', '\u{2510}'],
-    ['\u{251c}', '\u{253c}', '\u{2524}'],
-    ['\u{2514}', '\u{2534}', '\u{2518}'],
-];
-const DASH: &str = "\u{2500}";
-const BAR: char = '\u{2502}';
+/// The characters of a table's borders.
+pub(super) struct Borders {
+    /// The three horizontal lines: above the headings, below the headings, and below the last row. Each line has a
+    /// character for its left end, one between two columns, and one for its right end.
+    lines: [[char; 3]; 3],
+    dash: &'static str,
+    bar: &'static str,
+}
+
+pub(super) const BOX: Borders = Borders {
+    lines: [
+        ['\u{250c}', '\u{252c}', '\u{2510}'],
+        ['\u{251c}', '\u{253c}', '\u{2524}'],
+        ['\u{2514}', '\u{2534}', '\u{2518}'],
+    ],
+    dash: "\u{2500}",
+    bar: "\u{2502}",
+};
+
+pub(super) const ASCII: Borders = Borders { lines: [['+'; 3]; 3], dash: "-", bar: "|" };
 
 impl Rows {
     /// Writes the format `--write-out=simple`, for scripts: comma-separated lines without headings.
@@ -30,7 +41,8 @@ impl Rows {
     }
 
     /// Returns a table with borders.
-    pub(super) fn draw(&self) -> String {
+    pub(super) fn draw(&self, borders: &Borders) -> String {
+        let Borders { lines, dash, bar } = *borders;
         let head: Vec<String> =
             self.head.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
         let width = |at: usize| {
@@ -39,15 +51,14 @@ impl Rows {
         };
         let widths: Vec<usize> = (0..head.len()).map(width).collect();
         let line = |[left, between, right]: [char; 3]| {
-            let dashes: Vec<String> = widths.iter().map(|width| DASH.repeat(width + 2)).collect();
+            let dashes: Vec<String> = widths.iter().map(|width| dash.repeat(width + 2)).collect();
             format!("{left}{}{right}\n", dashes.join(&between.to_string()))
         };
         let row = |row: &[String], align: &dyn Fn(&str, usize) -> String| {
             let cells = row.iter().zip(&widths).map(|(cell, width)| align(cell, *width));
-            let bar = BAR.to_string();
-            format!("{bar}{}{bar}\n", cells.collect::<Vec<_>>().join(&bar))
+            format!("{bar}{}{bar}\n", cells.collect::<Vec<_>>().join(bar))
         };
-        let [top, separator, bottom] = LINES.map(line);
+        let [top, separator, bottom] = lines.map(line);
         let head = row(&head, &|cell, width| format!(" {cell:^width$} "));
         let rows =
             self.rows.iter().map(|cells| row(cells, &|cell, width| format!(" {cell:>width$} ")));
@@ -64,17 +75,8 @@ mod tests {
     #[test]
     fn a_table_has_borders_and_centered_uppercase_headings() {
         let rows = vec![vec!["7f".to_owned(), "started".to_owned()]];
-        let drawn = Rows { head: &["ID", "is_it"], rows }.draw();
-        let plain: String = drawn
-            .chars()
-            .map(|letter| match letter {
-                '\u{2500}' => '-',
-                BAR => '|',
-                letter if letter.is_ascii() => letter,
-                _ => '+',
-            })
-            .collect();
+        let drawn = Rows { head: &["ID", "is_it"], rows }.draw(&ASCII);
         let want = "+----+---------+\n| ID |  IS IT  |\n+----+---------+\n| 7f | started |\n+----+---------+\n";
-        assert_eq!(plain, want);
+        assert_eq!(drawn, want);
     }
 }

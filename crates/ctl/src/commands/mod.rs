@@ -54,6 +54,16 @@ pub(crate) fn version(call: &mut Call) -> Result<(), Exit> {
     call.io.print(format!("{version}\nAPI version: {API_VERSION}\n"))
 }
 
+/// Runs a command that works on the files of a server. Its code is in `quorateutl`, and the separate program
+/// `quoratectl` lacks it.
+pub(crate) fn offline(call: &mut Call) -> Result<(), Exit> {
+    let run = call.offline.ok_or_else(|| {
+        let command = crate::command::full_name("quorateutl", &call.path);
+        Exit::error(format!("this program was built without the server's code: use `{command}`"))
+    })?;
+    run(call)
+}
+
 /// Prints the help page of the command that the arguments name. For an unknown command, prints the usage to standard
 /// error, and still succeeds.
 pub(crate) fn help(call: &mut Call) -> Result<(), Exit> {
@@ -128,6 +138,27 @@ mod tests {
         assert!(powershell.starts_with("# Completes quoratectl in PowerShell.\n"));
         let completions = test_server.succeed(&["__complete", "member", "re"], "");
         assert!(completions.starts_with("remove\t"), "{completions}");
+    }
+
+    #[test]
+    fn the_separate_program_names_the_tool_for_files() {
+        let test_server = TestServer::start();
+        for (words, command) in [
+            (["snapshot", "status", "a.db"], "`quorateutl snapshot status`"),
+            (["snapshot", "restore", "a.db"], "`quorateutl snapshot restore`"),
+            (["defrag", "--data-dir", "a"], "`quorateutl defrag`"),
+        ] {
+            let result = test_server.run(&words, "");
+            assert!(result.code == 1 && result.errors.contains(command), "{result:?}");
+        }
+    }
+
+    #[test]
+    fn a_script_for_the_v2_api_gets_a_note() {
+        let mut test_server = TestServer::start();
+        test_server.env.push(("ETCDCTL_API".to_owned(), "2".to_owned()));
+        let result = test_server.run(&["put", "a", "1"], "");
+        assert!(result.code == 0 && result.errors.contains("uses the v3 API"), "{result:?}");
     }
 
     #[test]

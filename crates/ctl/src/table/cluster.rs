@@ -6,8 +6,8 @@
 
 use super::requests::CONSISTENCY;
 use crate::command::Command;
-use crate::commands::{block_on, cluster, endpoint, scale_down, snapshot};
-use crate::flag::Flag;
+use crate::commands::{block_on, cluster, endpoint, offline, scale_down, snapshot};
+use crate::flag::{Flag, Kind};
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 
 pub(super) const CLUSTER: Flag =
@@ -28,7 +28,10 @@ pub(super) static ALARM: Command = Command::group(
 );
 
 pub(super) static DEFRAG: Command = Command::leaf(
-    |call| block_on(endpoint::defrag(call)),
+    |call| match call.text("data-dir") {
+        "" => block_on(endpoint::defrag(call)),
+        _ => offline(call),
+    },
     "defrag",
     "",
     "Releases the unused disk space of members",
@@ -37,7 +40,14 @@ pub(super) static DEFRAG: Command = Command::leaf(
     "A member of etcd does not respond to clients in the meantime. Quorate releases unused space\n\
      automatically.",
 )
-.flags(&[CLUSTER]);
+.flags(&[
+    CLUSTER,
+    Flag::text(
+        "data-dir",
+        "data directory of a stopped server to defragment, instead of the endpoints",
+    )
+    .removed_from_etcd(),
+]);
 
 pub(super) static ENDPOINT: Command = {
     let mut group = Command::group(
@@ -142,9 +152,33 @@ pub(super) static MEMBER: Command = Command::group(
     ],
 );
 
+/// The flags of `snapshot restore` and `quorate restore`.
+pub const RESTORE_FLAGS: &[Flag] = &[
+    Flag::text("data-dir", "directory to create; the default is <name>.etcd"),
+    Flag::text("wal-dir", "directory for the log; the default is in the data directory"),
+    Flag::text("initial-cluster", "name and peer URL of each member of the new cluster")
+        .default("default=http://localhost:2380"),
+    Flag::text("initial-cluster-token", "distinguishes clusters with the same URLs")
+        .default("etcd-cluster"),
+    Flag::text("initial-advertise-peer-urls", "peer URLs of this member")
+        .default("http://localhost:2380"),
+    Flag::text("name", "name of this member").default("default"),
+    Flag::switch("skip-hash-check", "accepts a file without a hash, such as a copied database"),
+    Flag::switch(
+        "skip-if-exists",
+        "succeeds without a change if the directory has a member's data",
+    ),
+    Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "has no effect"),
+    Flag::new("bump-revision", Kind::Uint, "0", "number to add to the revision"),
+    Flag::switch(
+        "mark-compacted",
+        "makes watchers read all keys again; required with --bump-revision",
+    ),
+];
+
 pub(super) static SNAPSHOT: Command = Command::group(
     "snapshot",
-    "Saves backups",
+    "Saves, checks and restores backups",
     &[
         &Command::leaf(
             |call| block_on(snapshot::save(call)),
@@ -153,10 +187,26 @@ pub(super) static SNAPSHOT: Command = Command::group(
             "Saves a backup of a member's data to a file",
         )
         .details(
-            "An incomplete file has the suffix .part. `quorate restore` and `etcdutl snapshot restore` create\n\
+            "An incomplete file has the suffix .part. `quorate restore` and `snapshot restore` create\n\
              a new cluster from the file. There is no time limit unless you set --command-timeout.",
         )
         .examples(&["snapshot save backup.db --endpoints 10.0.0.1:2379 # the data of this member"]),
+        &Command::leaf(offline, "status", "<file>", "Prints hash, revision, number of items and size of a backup")
+            .details(
+                "The command reads the whole file, and reports damage. As in etcdctl 3.5, the total includes old\n\
+                 revisions and internal items. `quorateutl snapshot status` counts only the current keys.",
+            )
+            .removed_from_etcd(),
+        &Command::leaf(
+            offline,
+            "restore",
+            "<file>",
+            "Creates the data directory of a new cluster's member from a backup",
+        )
+        .details("The command equals `quorateutl snapshot restore`, and contacts no member.")
+        .examples(&["snapshot restore backup.db --data-dir /var/lib/quorate # one member"])
+        .flags(RESTORE_FLAGS)
+        .removed_from_etcd(),
         &Command::leaf(
             |call| block_on(snapshot::rotate::run(call)),
             "rotate",

@@ -51,6 +51,19 @@ fn flags_are_accepted_before_and_after_the_command() {
 }
 
 #[test]
+fn removed_commands_make_no_abbreviation_ambiguous() {
+    for (program, line, want) in [
+        ("etcdctl", "snapshot s a", "etcdctl snapshot save"),
+        ("etcdctl", "snapshot st a", "etcdctl snapshot status"),
+        ("etcdctl", "snapshot r a", "etcdctl snapshot restore"),
+        ("quoratectl", "snapshot r a", "quoratectl snapshot rotate"),
+    ] {
+        let Parsed::Run(found) = parse(program, &ROOT, &words(line)) else { panic!("{line}") };
+        assert_eq!(full_name(program, &found.path), want);
+    }
+}
+
+#[test]
 fn the_value_of_a_flag_can_contain_equals_signs() {
     let Parsed::Run(found) = parsed("get a --user=a=b --password=abc=") else {
         panic!("the command line is rejected")

@@ -1,8 +1,9 @@
 //! Compares `quorateutl` with the real etcdutl on files of etcd: output, exit codes and errors must be equal.
-//! `quorateutl` is the server's program under another name, as in an installation.
+//! `quorateutl` is the server's program under another name, as in an installation. The commands for files that etcdctl
+//! has up to 3.5 are compared with those releases.
 
 use process::{Options, Program, Server, subject};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,8 +18,10 @@ struct CommandResult {
 /// Runs a command line. In it, `DB` is a snapshot file, and `DIR` is the data directory of a stopped etcd.
 fn run(program: &Path, folder: &Path, line: &str) -> CommandResult {
     let words = line.split(' ').filter(|word| !word.is_empty());
+    let (variables, words): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with("ETCDCTL_"));
     let mut command = Command::new(program);
     command.current_dir(folder).args(words);
+    command.envs(variables.iter().filter_map(|variable| variable.split_once('=')));
     let result = command.output().expect("the program starts");
     let errors = String::from_utf8_lossy(&result.stderr).into_owned();
     let error = errors.lines().find(|line| line.starts_with("Error: ")).unwrap_or_default();
@@ -135,6 +138,92 @@ fn output_equals_etcdutl() {
     assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
 }
 
+const OLD_ETCDCTL_LINES: &str = "
+snapshot status DB
+snapshot status DB -w json
+snapshot status DB -w fields
+snapshot status DB --write-out table
+snapshot status DB -w protobuf
+snapshot status DB -w x
+snapshot status DIR/member/snap/db
+snapshot status
+snapshot status nothing
+--write-out=table snapshot status DB
+--endpoints 127.0.0.1:1 --cacert nothing snapshot --user ann status DB --cert nothing --hex -w json
+ETCDCTL_API=3 ETCDCTL_WRITE_OUT=json ETCDCTL_CACERT=nothing snapshot status DB --cacert other
+snapshot restore
+snapshot restore DB
+snapshot restore DB --data-dir new
+snapshot restore DB --data-dir new --wal-dir log
+snapshot restore DB --data-dir new --name a --initial-cluster a=http://127.0.0.1:1,b=http://127.0.0.1:2 --initial-cluster-token t --initial-advertise-peer-urls http://127.0.0.1:1
+snapshot restore DB --data-dir new --name a
+snapshot restore DB --data-dir DIR
+snapshot restore CHANGED --data-dir new
+snapshot restore nothing --data-dir new
+snapshot restore DIR/member/snap/db --data-dir new
+snapshot restore DIR/member/snap/db --data-dir new --skip-hash-check
+ETCDCTL_API=3 ETCDCTL_DATA_DIR=new --endpoints 127.0.0.1:1 --cacert nothing snapshot restore DB -w json
+";
+
+/// Returns the exit code and the output of a command line, and the directories that a successful restore has created.
+fn run_and_clean(
+    program: &Path,
+    folder: &Path,
+    line: &str,
+) -> (Option<i32>, String, Vec<&'static str>) {
+    let result = run(program, folder, line);
+    let created = ["default.etcd/member/wal", "new/member/snap", "new/member/wal", "log"];
+    let created =
+        created.into_iter().filter(|dir| result.code == Some(0) && folder.join(dir).exists());
+    let created = created.collect();
+    for dir in ["default.etcd", "new", "log"].map(|dir| folder.join(dir)) {
+        if dir.exists() {
+            std::fs::remove_dir_all(dir).expect("the directory can be removed");
+        }
+    }
+    (result.code, result.output, created)
+}
+
+#[test]
+fn commands_for_files_equal_those_of_old_etcdctl() {
+    for version in ["3.4.23", "3.5.1"] {
+        let Some(etcd) = Program::etcd(version) else { continue };
+        let reference = etcd.path.with_file_name("etcdctl");
+        let (mut server, folder) = create_files(&etcd);
+        let programs = ["etcdctl", "quoratectl"].map(|name| folder.join(name));
+        for link in &programs {
+            symlink(&subject().path, link).expect("the link can be created");
+        }
+        for line in OLD_ETCDCTL_LINES.lines().filter(|line| !line.is_empty()) {
+            let expected = run_and_clean(&reference, &folder, line);
+            for program in &programs {
+                assert_eq!(run_and_clean(program, &folder, line), expected, "{version}: {line}");
+            }
+        }
+        let [etcdctl, _] = &programs;
+        assert_eq!(run(etcdctl, &folder, "snapshot status GARBAGE").code, Some(1));
+
+        // `defrag` replaces the database, and needs no member.
+        let inode =
+            || folder.join("DIR/member/snap/db").metadata().expect("the database exists").ino();
+        let before = inode();
+        let result = run(etcdctl, &folder, "defrag --data-dir DIR --endpoints 127.0.0.1:1");
+        assert!(result.code == Some(0) && inode() != before, "{version}: {result:?}");
+
+        // A host that has not moved yet starts its etcd on the restored directory.
+        let (name, url) = (server.name(), server.peer_url());
+        let member = format!(
+            "--name {name} --initial-cluster {name}={url} --initial-advertise-peer-urls {url}"
+        );
+        let result = run(etcdctl, &folder, &format!("snapshot restore DB --data-dir new {member}"));
+        assert_eq!(result.code, Some(0), "{version}: {result:?}");
+        server.set_data_dir(&folder.join("new"));
+        server.restart();
+        let line = format!("get key5 --endpoints {}", server.client_address());
+        assert_eq!(run(&reference, &folder, &line).output, "key5\nvalue19\n", "{version}");
+    }
+}
+
 /// Runs the commands on files of Quorate: a backup, the data directory of a running and of a stopped server, and a
 /// restored directory.
 #[test]
@@ -174,6 +263,9 @@ fn commands_read_files_of_quorate() {
     ] {
         let result = run(&utl, &folder, &line);
         assert!(result.code == Some(0) && result.output.contains(expected), "{line}: {result:?}");
+    }
+    for line in [format!("defrag --data-dir {dir}"), "snapshot status backup".to_owned()] {
+        assert_eq!(run(&ctl, &folder, &line).code, Some(0), "{line}");
     }
     let restored = run(&utl, &folder, "snapshot restore backup --data-dir new");
     assert_eq!(restored.code, Some(0), "{restored:?}");

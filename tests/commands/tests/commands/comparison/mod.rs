@@ -9,13 +9,14 @@
 
 mod cases;
 mod normalize;
+mod old_releases;
 mod program;
 
 use cases::{Case, DIFFERENT, LINES};
 use ctl::table::{GLOBAL, ROOT};
 use ctl::{Command, Flag, Kind};
 use process::{Options, Program, Server};
-use program::{CommandResult, TestedProgram};
+use program::{CommandResult, TestedProgram, UnusedAddress};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -28,17 +29,44 @@ fn real_etcdctl() -> Option<(PathBuf, Program)> {
     Some((etcdctl, etcd))
 }
 
+/// Starts a server for each of two command lines.
+fn start_servers(
+    etcd: &Program,
+    paths: [&Path; 2],
+    unused_address: &UnusedAddress,
+) -> ([Server; 2], [TestedProgram; 2]) {
+    let options = || Options::without_sync().flag("--bcrypt-cost=4");
+    let mut servers = [(), ()].map(|()| Server::prepare(etcd, options()));
+    // With equal peer URLs, both clusters and members have the same ids.
+    let url = servers[0].peer_url();
+    for server in &mut servers {
+        server.set_advertised_peer_url(url.clone());
+        server.restart();
+    }
+    let ids = servers.each_ref().map(program::ids);
+    assert_eq!(ids[0], ids[1], "the clusters and members of both servers must have equal ids");
+    let programs = [0, 1].map(|side| {
+        let mut program = TestedProgram::new(paths[side], &servers[side], unused_address);
+        program.set_stable_ids(&ids[0]);
+        program
+    });
+    (servers, programs)
+}
+
 fn lines() -> Vec<&'static str> {
     LINES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
 }
 
-/// Returns all commands that run a function, each with its name and flags.
+/// Returns all commands of the current etcdctl that run a function, each with its name and flags.
 fn all_commands(path: &str, command: &'static Command) -> Vec<(String, Vec<&'static Flag>)> {
     let mut found = Vec::new();
     if command.is_runnable() {
-        found.push((path.to_owned(), command.flags.iter().collect()));
+        let flags = command.flags.iter().filter(|flag| !flag.is_removed_from_etcd);
+        found.push((path.to_owned(), flags.collect()));
     }
-    for subcommand in command.commands.iter().filter(|command| !command.is_only_in_quorate) {
+    let is_current =
+        |command: &Command| !command.is_only_in_quorate && !command.is_removed_from_etcd;
+    for subcommand in command.commands.iter().filter(|command| is_current(command)) {
         let shared = command.flags.iter().filter(|flag| flag.is_shared && !path.is_empty());
         let path = format!("{path} {}", subcommand.name).trim().to_owned();
         for (path, mut flags) in all_commands(&path, subcommand) {
@@ -110,24 +138,10 @@ fn output_equals_etcdctl() {
     let Some((etcdctl, etcd)) = real_etcdctl() else {
         return;
     };
-    let options = || Options::without_sync().flag("--bcrypt-cost=4");
-    let mut servers = [(), ()].map(|()| Server::prepare(&etcd, options()));
-    // With equal peer URLs, both clusters and members have the same ids.
-    let url = servers[0].peer_url();
-    for server in &mut servers {
-        server.set_advertised_peer_url(url.clone());
-        server.restart();
-    }
     let quorate = Path::new(env!("CARGO_BIN_EXE_quorate-commands"));
-    let unused_address = program::UnusedAddress::new();
-    let [mut quorate, mut reference] = [(quorate, &servers[0]), (&etcdctl, &servers[1])]
-        .map(|(path, server)| TestedProgram::new(path, server, &unused_address));
-
-    let ids = servers.each_ref().map(program::ids);
-    assert_eq!(ids[0], ids[1], "the clusters and members of both servers must have equal ids");
-    for program in [&mut quorate, &mut reference] {
-        program.set_stable_ids(&ids[0]);
-    }
+    let unused_address = UnusedAddress::new();
+    let (_servers, [mut quorate, mut reference]) =
+        start_servers(&etcd, [quorate, &etcdctl], &unused_address);
 
     let mut comparison = Comparison::default();
     for case in lines().iter().flat_map(|line| Case::parse_all(line)) {

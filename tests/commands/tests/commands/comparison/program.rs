@@ -48,9 +48,9 @@ pub struct TestedProgram {
 #[derive(Debug, PartialEq, Eq)]
 pub struct CommandResult {
     /// The exit code or the signal.
-    status: String,
-    output: String,
-    errors: String,
+    pub status: String,
+    pub output: String,
+    pub errors: String,
 }
 
 impl TestedProgram {
