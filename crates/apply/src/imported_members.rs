@@ -21,6 +21,9 @@ use raftpb::{ConfChange, Entry, EntryType, Snapshot};
 /// Key of the storage version in the bucket `meta`. Only databases of etcd 3.6 and later have this key.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
+/// The oldest release of etcd to which a cluster can return.
+const OLDEST_HELD_VERSION: Version = Version { major: 3, minor: 4, patch: 0 };
+
 /// Replaces the members of an imported database by those of `snapshot` and of the `entries` after it. The snapshot is
 /// empty if the log starts with its first entry. Then seals and syncs the store.
 ///
@@ -71,6 +74,11 @@ pub fn decide_members(
                 member.client_urls.clone(),
             )?;
         }
+    } else if cluster.version().is_none()
+        && let Some(version) = stored.version().filter(|version| *version >= OLDEST_HELD_VERSION)
+    {
+        // After a restore, only the database has the version. `--hold-cluster-version` could otherwise not hold it.
+        cluster.set_version(store, version)?;
     }
     // A database of etcd 3.4 has no term, and would count as just restored.
     let last_applied = entries.iter().find(|entry| entry.index() == index);

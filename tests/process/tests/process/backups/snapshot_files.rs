@@ -1,6 +1,7 @@
 //! `quorate restore --to-file`, and the procedures that restore its file.
 
 use super::{Backup, wait_until_saved};
+use crate::http::client::get;
 use crate::rejoin::client;
 use quorate_process::{Cluster, Options, Program, Server, subject};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -119,4 +120,33 @@ async fn each_release_of_etcd_restores_the_file() {
             assert_eq!(restored_value(&server).await, "v", "{version}, {}", program.name);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_version_survives_the_restore() {
+    let Some(etcd) = Program::etcd("3.5.1") else { return };
+    let has_old_version = |server: &Server| {
+        block_in_place(|| get(server.client_address(), "/version"))
+            .contains(r#""etcdcluster":"3.5.0""#)
+    };
+    let mut server = block_in_place(|| Server::start(&etcd, Options::without_sync()));
+    block_in_place(|| testkit::until("etcd has set its version", || has_old_version(&server)));
+    block_in_place(|| server.stop());
+    let backup = Backup::in_folder();
+    server.set_program(&subject());
+    backup.options().flags.iter().for_each(|flag| server.add_flag(flag));
+    server.add_flag("--hold-cluster-version");
+    block_in_place(|| server.restart());
+    save(slice::from_ref(&server), "v").await;
+    server.kill();
+    server.delete_data();
+
+    to_file(&backup, &["backup.db"]).unwrap();
+    let identity = identity(&server);
+    let mut args = vec!["restore", "backup.db"];
+    args.extend(identity.iter().map(String::as_str));
+    backup.run("quorate", &args).unwrap();
+    block_in_place(|| server.restart());
+    assert_eq!(restored_value(&server).await, "v");
+    assert!(has_old_version(&server), "{}", server.log());
 }
