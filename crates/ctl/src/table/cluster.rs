@@ -156,7 +156,7 @@ pub(super) static MEMBER: Command = Command::group(
 pub const RESTORE_FLAGS: &[Flag] = &[
     Flag::text("data-dir", "directory to create; the default is <name>.etcd"),
     Flag::text("wal-dir", "directory for the log; the default is in the data directory"),
-    Flag::text("initial-cluster", "name and peer URL of each member of the new cluster")
+    Flag::text("initial-cluster", "name and peer URL of each member")
         .default("default=http://localhost:2380"),
     Flag::text("initial-cluster-token", "distinguishes clusters with the same URLs")
         .default("etcd-cluster"),
