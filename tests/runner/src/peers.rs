@@ -7,7 +7,7 @@
 //! etcdutl, if apt offers this version. Programs that are already installed and work are not changed.
 //! `target/peers/etcd-client` contains a test program that uses the Rust crate `etcd-client` (`client.rs`), and
 //! `target/peers/kubernetes` the tools that check the Helm chart (`kubernetes.rs`). `target/peers/libraries` contains
-//! libraries for the tests that the manual shows (`libraries.rs`).
+//! libraries for the tests that the manual shows (`libraries.rs`), and `target/peers/patroni` a recent Patroni.
 
 mod client;
 mod kubernetes;
@@ -87,6 +87,7 @@ const GROUPS: &[(&str, Install)] = &[
     ("control-plane", kubernetes::install_control_plane),
     ("s3", install_s3),
     ("libraries", libraries::run),
+    ("patroni", libraries::install_patroni),
     ("envtest", kubernetes::install_envtest),
     ("client", client::run),
 ];

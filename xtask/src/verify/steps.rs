@@ -125,6 +125,14 @@ fn simulators() -> Vec<Step> {
     }))
 }
 
+/// Returns the command that moves the members of a Patroni from a version of etcd.
+fn move_patroni(version: &str, flags: &str) -> String {
+    let etcd = format!("target/peers/etcd-{version}/etcd");
+    format!(
+        r#"/usr/bin/python3 tests/interop/patroni.py --move-from {etcd} {flags} "$QUORATE_BIN""#
+    )
+}
+
 /// Returns the steps that need other builds of the sources than the release.
 fn builds(scale: f64) -> Vec<Step> {
     vec![
@@ -319,14 +327,18 @@ fn deployments(scale: f64) -> Vec<Step> {
         .repeat(alone("kubernetes", "long helm::the_commands_of_the_manual", "")),
         Step::with_server(
             "patroni",
-            "Patroni keeps its primary through rolling restarts of the members",
+            "Patroni keeps its primary through rolling restarts, and through a move from etcd",
         )
         .build("scripts/prepare patroni")
+        .build(PEERS)
         .run(r#"/usr/bin/python3 tests/interop/patroni_prepared.py "$QUORATE_BIN""#)
         .run(format!(
             r#"/usr/bin/python3 tests/interop/patroni.py --restarts "$QUORATE_BIN" {}"#,
             part(10, scale)
-        )),
+        ))
+        .run(move_patroni("3.4.23", ""))
+        .run(move_patroni("3.5.1", "--patroni target/peers/patroni"))
+        .run(move_patroni("3.4.23", "--patroni target/peers/patroni --users")),
         Step::long("real-node", "in real pods, upgrades, scaling, a lost volume and a restore lose no write")
             .reading_files()
             .require(REAL_NODE)

@@ -1,5 +1,5 @@
 //! Installs the libraries and programs for tests that other projects write: clients for Java and Python, which the
-//! manual shows in `docs/testing-programs.md`. Also installs the checker of the console's accessibility.
+//! manual shows in `docs/testing-programs.md`. Also installs the checker of the console's accessibility, and Patroni.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -16,13 +16,19 @@ const AXE_VERSION: &str = "4.14.1";
 pub(super) fn run() -> Result<()> {
     let home = crate::root().join("target/peers/libraries");
     fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
-    install_python(&home)?;
+    install_python(&home.join("python"), &PYTHON, &[])?;
     if Command::new("mvn").arg("--version").output().is_ok_and(|output| output.status.success()) {
         install_java(&home)?;
     }
     install_axe(&home.join("axe"))?;
     println!("the libraries of the manual are in {}", home.display());
     Ok(())
+}
+
+/// Installs a recent Patroni. It uses the libraries of Debian's older one, which `scripts/prepare patroni` installs.
+pub(super) fn install_patroni() -> Result<()> {
+    let folder = crate::root().join("target/peers/patroni");
+    install_python(&folder, &["patroni==4.1.5"], &["--no-deps"])
 }
 
 /// Installs the accessibility checker from the npm registry, if this machine has npm.
@@ -42,16 +48,15 @@ fn install_axe(home: &Path) -> Result<()> {
     Ok(())
 }
 
-fn install_python(home: &Path) -> Result<()> {
-    let folder = home.join("python");
-    let installed = home.join("python.txt");
-    let packages = PYTHON.join("\n");
+fn install_python(folder: &Path, names: &[&str], flags: &[&str]) -> Result<()> {
+    let installed = folder.with_extension("txt");
+    let packages = names.join("\n");
     if fs::read_to_string(&installed).is_ok_and(|text| text == packages) {
         return Ok(());
     }
     let mut pip = Command::new("python3");
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--upgrade"]);
-    pip.arg("--target").arg(&folder).args(PYTHON);
+    pip.args(flags).arg("--target").arg(folder).args(names);
     ensure!(pip.status().context("running python3")?.success(), "pip could not install {packages}");
     fs::write(installed, packages).context("recording the installed packages")
 }
