@@ -99,22 +99,6 @@ impl Store {
         self.members[number].process = None;
     }
 
-    /// Selects the program of a stopped member. For a release of etcd, Quorate exports the data.
-    pub fn set_program(&mut self, number: usize, program: &Program) {
-        let member = &mut self.members[number];
-        if let Some(release) = program.release().filter(|_| member.program.is_quorate()) {
-            let exported = member.data_dir.with_added_extension("exported");
-            let mut export = Command::new(&member.program.path);
-            output(
-                export
-                    .args(["export", "--to-version", release])
-                    .args([&member.data_dir, &exported]),
-            );
-            member.data_dir = exported;
-        }
-        member.program = program.clone();
-    }
-
     /// Returns a command for `etcdctl` or `etcdutl` of a member's program.
     fn tool(&self, number: usize, name: &str) -> Command {
         let program = &self.members[number].program;

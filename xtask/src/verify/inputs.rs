@@ -81,7 +81,7 @@ impl Inputs {
 }
 
 /// Variables that matter only to the steps that require them. Setting one for a skipped step keeps the other passes.
-const STEP_VARIABLES: [&str; 2] = ["QUORATE_REAL_NODE", "QUORATE_ROBUSTNESS_SUITE"];
+const STEP_VARIABLES: [&str; 1] = ["QUORATE_ROBUSTNESS_SUITE"];
 
 /// Hashes a variable, and the size and time of the program that it names, if any.
 fn hash_variable(name: &str, value: &std::ffi::OsStr, hasher: &mut DefaultHasher) {

@@ -38,12 +38,13 @@ pub enum Batch {
     Core,
     Endurance,
     Deployments,
+    Hosts,
 }
 
 impl Batch {
     /// All batches, in the order in which they run for a release.
-    pub const ALL: [Self; 5] =
-        [Self::Searches, Self::Builds, Self::Core, Self::Endurance, Self::Deployments];
+    pub const ALL: [Self; 6] =
+        [Self::Searches, Self::Builds, Self::Core, Self::Endurance, Self::Deployments, Self::Hosts];
 
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()

@@ -13,10 +13,6 @@ const RAM_DISK: Requirement = Requirement {
     test: r#"[ "$(df --output=avail --block-size=1GB /dev/shm | tail -n 1)" -ge 10 ]"#,
     description: "10 GB of free space in /dev/shm",
 };
-const REAL_NODE: Requirement = Requirement {
-    test: r#"[ -n "$QUORATE_REAL_NODE" ]"#,
-    description: "QUORATE_REAL_NODE (tests/README.md)",
-};
 const ROBUSTNESS_SUITE: Requirement = Requirement {
     test: r#"[ -n "$QUORATE_ROBUSTNESS_SUITE" ]"#,
     description: "QUORATE_ROBUSTNESS_SUITE (tests/tester/README.md)",
@@ -45,6 +41,7 @@ pub const PREVIOUS_RELEASE: Requirement = Requirement {
 };
 
 const PEERS: &str = "cargo xtask peers";
+const HOST_TOOLS: &str = "scripts/prepare hosts";
 const BENCHMARK: &str = r#"cargo build --release -p quorate-benchmark; install target/release/quorate-benchmark "$BIN""#;
 
 /// The start of a command that runs tests with the step's program, except for those that need the debug build.
@@ -61,6 +58,7 @@ pub fn all(scale: f64) -> Result<Vec<Step>> {
         (Some(Batch::Core), core(scale)),
         (Some(Batch::Endurance), endurance()),
         (Some(Batch::Deployments), deployments(scale)),
+        (Some(Batch::Hosts), hosts()),
         (None, repetitions()),
     ];
     let steps = batches
@@ -307,10 +305,9 @@ fn deployments(scale: f64) -> Vec<Step> {
     vec![
         Step::with_server(
             "kubernetes",
-            "the oldest tested Kubernetes runs; Quorate replaces etcd below the newest, and back",
+            "the oldest tested Kubernetes runs, and a control plane survives a full store",
         )
         .run("QUORATE_KUBERNETES=1.29.4 ./test -p quorate-kubernetes control_plane::")
-        .run(alone("kubernetes", "long replacement::", ""))
         .run(alone("kubernetes", "long full_store::", "")),
         Step::with_server("kubernetes-backup", "a control plane continues from the continuous backup")
             .run(alone("kubernetes", "long continuous_backup::", "")),
@@ -341,11 +338,13 @@ fn deployments(scale: f64) -> Vec<Step> {
         .run(move_patroni("3.4.23", "--patroni target/peers/patroni --users")),
         Step::long("real-node", "in real pods, upgrades, scaling, a lost volume and a restore lose no write")
             .reading_files()
-            .require(REAL_NODE)
+            .require(ROOT)
+            .build(HOST_TOOLS)
             .run(on_node("on-real-node", "quorate-real-node")),
         Step::new("bitnami", "the chart takes over etcd with Bitnami's layout, returns it, and loses no write")
             .reading_files()
-            .require(REAL_NODE)
+            .require(ROOT)
+            .build(HOST_TOOLS)
             .build(PEERS)
             .run(on_node("from-bitnami", "quorate-bitnami")),
         Step::new("arm64", "under emulation, the archive for arm64 serves a put and opens released data")
@@ -362,6 +361,33 @@ fn deployments(scale: f64) -> Vec<Step> {
                 cd "$FILES"; sha256sum --check --strict "$clone/target/package/release/SHA256SUMS""#,
             )
             .repeat(format!("{TEST} -p quorate-process")),
+    ]
+}
+
+/// Returns the steps that follow the manual on real hosts.
+fn hosts() -> Vec<Step> {
+    let on_hosts = |scenario: &str, shows: &'static str| {
+        Step::new(scenario, shows)
+            .reading_files()
+            .reading_manual()
+            .require(ROOT)
+            .build(HOST_TOOLS)
+            .build(PEERS)
+            .run(format!(r#"tests/hosts/run {scenario} "$FILES""#))
+    };
+    vec![
+        on_hosts("migrating", "under systemd, etcd 3.4 moves, survives lost hosts, and returns"),
+        on_hosts(
+            "production",
+            "a prepared cluster survives its procedures, also if only ssh is open",
+        ),
+        on_hosts("package-upgrade", "a prepared cluster of the previous release upgrades with apt")
+            .require(PREVIOUS_RELEASE),
+        on_hosts(
+            "kubeadm",
+            "under kubeadm, etcd 3.6 moves, survives an upgrade and lost nodes, and returns",
+        ),
+        on_hosts("kubeadm-joins", "nodes of a control plane are reset and join ten times"),
     ]
 }
 

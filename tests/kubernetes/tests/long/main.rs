@@ -5,4 +5,3 @@ mod continuous_backup;
 mod cut_off_member;
 mod full_store;
 mod helm;
-mod replacement;
