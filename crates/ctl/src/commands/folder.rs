@@ -1,17 +1,56 @@
 //! `compare`: compares the folder of `quorateutl prepare` with its hosts, and guards each copy and restart.
 
+mod records;
+mod restart;
+mod ssh;
+
 use crate::backups::reject_flags;
 use crate::key_text::message_text;
 use crate::{Call, Exit, path};
 use client::{Config, Tls};
 use doctor::folder::{ADMIN, Comparison, Difference, Folder, Host, Journal, Kind, State, VARIABLE};
 use doctor::{Access, Cluster};
+use records::Records;
+use restart::Restart;
+use ssh::{Activity, Ssh};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// A member reads a new key within this time.
 const RELOAD_TIME: Duration = Duration::from_millis(1500);
+
+/// The place of the command in a printed line.
+#[derive(Clone, Copy, PartialEq)]
+enum Step {
+    /// Before the copy to a member that is probably stopped.
+    Start,
+    /// Before the copy to a member that probably serves.
+    Change,
+    /// After the restart.
+    Done,
+}
+
+impl Step {
+    fn of(call: &Call) -> Result<Option<Self>, Exit> {
+        let parse = |text| match text {
+            "start" => Ok(Self::Start),
+            "change" => Ok(Self::Change),
+            "done" => Ok(Self::Done),
+            _ => Err(Exit::bad_args("--step must be start, change or done")),
+        };
+        call.optional_text("step")?.map(parse).transpose()
+    }
+
+    /// Returns true if `systemctl restart` must wait until the member is ready. Without a quorum, it would wait forever.
+    fn waits_for(self, member: Activity) -> bool {
+        match member {
+            Activity::Serving(_) | Activity::Unexamined => true,
+            Activity::Unready | Activity::Waiting | Activity::Stopped => false,
+            Activity::Unknown => self == Self::Change,
+        }
+    }
+}
 
 /// Returns the folder's own certificate, and then those of the flags and variables.
 fn accesses(call: &Call, folder: &Path, of_flags: Config) -> Result<Vec<Config>, Exit> {
@@ -38,11 +77,12 @@ pub(crate) async fn compare(call: &mut Call) -> Result<(), Exit> {
             ));
         }
     };
+    let step = Step::of(call)?;
     let folder = Folder::read(&dir, member.is_some()).map_err(Exit::error)?;
     let of_flags = call.prepare_config()?;
     let accesses = accesses(call, &dir, of_flags)?;
     let Some(member) = member else {
-        reject_flags(call, &["restart", "only-waiting", "force"], "requires a member")?;
+        reject_flags(call, &["restart", "only-waiting", "step", "force"], "requires a member")?;
         return report(call, &folder, &accesses).await;
     };
     let pair = |host: &Host| format!("{}={}", host.name, host.address);
@@ -50,8 +90,16 @@ pub(crate) async fn compare(call: &mut Call) -> Result<(), Exit> {
         let members = Vec::from_iter(folder.hosts.iter().map(pair)).join(" ");
         Exit::error(format!("the folder has no member {member:?}, but {members}: run `quorateutl prepare` for the present lines"))
     })?;
-    if !call.switch("force") {
-        guard(call, &folder, host, &accesses).await?;
+    let records = Records::new(&dir);
+    if step == Some(Step::Done) {
+        return records.finish(&host.name);
+    }
+    let activity = match call.switch("force") {
+        true => Activity::Unknown,
+        false => guard(call, &dir, &folder, host, &accesses).await?,
+    };
+    if let Some(step) = step {
+        records.begin(&host.name, step.waits_for(activity))?;
     }
     let journal = &folder.journal;
     if let Some(recovery) =
@@ -89,12 +137,14 @@ async fn report(call: &mut Call, folder: &Folder, accesses: &[Config]) -> Result
     }
 }
 
+/// Fails if the copy or the restart would do harm. Returns the state of the member, if it was examined for a restart.
 async fn guard(
     call: &mut Call,
+    dir: &Path,
     folder: &Folder,
     host: &Host,
     accesses: &[Config],
-) -> Result<(), Exit> {
+) -> Result<Activity, Exit> {
     let name = &host.name;
     let refuse = |reasons: String| {
         Exit::error(format!(
@@ -111,66 +161,69 @@ async fn guard(
         sleep(RELOAD_TIME).await;
         comparison = Comparison::new(folder, accesses).await;
     }
-    match (obstacles(&comparison), comparison.state(&host.url)) {
-        (reasons, _) if !reasons.is_empty() => Err(refuse(reasons)),
-        _ if comparison.is_unknown(&host.url) => {
-            let reason =
-                format!("{} cannot be reached from here, so nothing was compared.", host.url);
-            // With this flag, `prepare` prints restarts that do not wait, so all members could stop at once.
-            if call.switch("only-waiting") {
-                return Err(refuse(reason + " If the member serves, it needs no restart.\n"));
-            }
-            call.io.print_error(&format!("Warning: {reason}"));
-            Ok(())
+    let reasons = obstacles(&comparison);
+    if !reasons.is_empty() {
+        return Err(refuse(reasons));
+    }
+    let is_only_for_waiting = call.switch("only-waiting");
+    let has_joined = |call: &mut Call| {
+        call.io.print(format!("{name} has joined its cluster, and needs no restart.\n"))?;
+        Err(Exit::silent(1))
+    };
+    if is_only_for_waiting && !comparison.has_not_started(&host.url) {
+        return has_joined(call);
+    }
+    let unreachable = comparison
+        .is_unknown(&host.url)
+        .then(|| format!("{} cannot be reached from here, so nothing was compared.", host.url));
+    if let Some(reason) = &unreachable {
+        call.io.print_error(&format!("Warning: {reason}"));
+    }
+    if !is_only_for_waiting && !call.switch("restart") {
+        return Ok(Activity::Unknown);
+    }
+
+    let is_in_line = call.is_set("step");
+    let others = Vec::from_iter(folder.hosts.iter().filter(|other| other.name != *name));
+    let records = Records::new(dir);
+    let earlier =
+        others.iter().filter_map(|other| Some((other.name.as_str(), records.get(&other.name)?)));
+    let witness = comparison.witness(&host.url);
+    let mut restart = Restart {
+        host,
+        earlier: if is_in_line { earlier.collect() } else { Vec::new() },
+        others,
+        access: witness.map(|running| Access::new(running.access.clone())).transpose()?,
+        ssh: Ssh::new(is_in_line),
+        is_waiting: matches!(comparison.state(&host.url), State::Waiting),
+        started: Instant::now(),
+    };
+    let survey = restart.survey(call).await?;
+    match survey.own {
+        Activity::Serving(_) | Activity::Unready if is_only_for_waiting => has_joined(call),
+        // These restarts do not wait, so all members could stop at once.
+        Activity::Unknown if is_only_for_waiting && unreachable.is_some() => {
+            Err(refuse("If the member serves, it needs no restart.\n".to_owned()))
         }
-        _ if comparison.has_not_started(&host.url) => Ok(()),
-        _ if call.switch("only-waiting") => {
-            call.io.print(format!("{name} has joined its cluster, and needs no restart.\n"))?;
-            Err(Exit::silent(1))
+        Activity::Serving(_) | Activity::Unready
+            if witness.is_none() && awaits_recovery(dir, folder, host) =>
+        {
+            Err(refuse(format!(
+                "{name} runs, and no line has copied this folder's last recovery yet. To replace the data, stop all members first.\n"
+            )))
         }
-        (_, State::Running(running)) if call.switch("restart") => {
-            let is_small = folder.hosts.len().max(running.members.len()) < 3;
-            let access = Access::new(running.access.clone())?;
-            wait_for_the_others(call, &access, name, is_small)
-                .await?
-                .map_or(Ok(()), |reason| Err(refuse(reason + "\n")))
+        _ => {
+            restart.wait_for_the_others(call, survey).await?.map_err(|reason| refuse(reason + "\n"))
         }
-        _ => Ok(()),
     }
 }
 
-/// Returns the reason why the cluster still needs a member after `--wait`.
-async fn wait_for_the_others(
-    call: &mut Call,
-    access: &Access,
-    name: &str,
-    is_small: bool,
-) -> Result<Option<String>, Exit> {
-    let started = Instant::now();
-    let mut has_reported = false;
-    loop {
-        let cluster = doctor::examine(access, <_>::default()).await?;
-        let (Ok((false, reason)) | Err(reason)) = cluster.can_stop(name) else { return Ok(None) };
-        if is_small && !cluster.has_deleted_log() {
-            call.io.print_error(
-                "Warning: with fewer than three members, a restart interrupts the service.",
-            );
-            return Ok(None);
-        }
-        if started.elapsed() >= call.duration("wait") {
-            // After this time, it is no election. A cluster without a leader has no service to lose.
-            let mut found =
-                cluster.members.iter().flat_map(|member| &member.observation).peekable();
-            let is_down = found.peek().is_some()
-                && found.all(|found| found.status.leader == 0)
-                && !cluster.has_deleted_log();
-            return Ok((!is_down).then(|| message_text(&reason)));
-        }
-        if !std::mem::replace(&mut has_reported, true) {
-            call.io.print_error(&format!("Waiting until the other members can do without {name}."));
-        }
-        sleep(Duration::from_millis(300)).await;
-    }
+/// Returns true if the copy is the first one of a recovery. A rebuilt folder lacks the journal, so a snapshot must remain too.
+fn awaits_recovery(dir: &Path, folder: &Folder, host: &Host) -> bool {
+    folder.recovery.as_ref().is_some_and(|recovery| {
+        !folder.journal.has(Journal::COPIED, recovery)
+            && dir.join(&host.name).join(format!("{recovery}.db")).exists()
+    })
 }
 
 /// Examines the cluster, and compares it with the folder of `admin/env`, unless the endpoints lead to other hosts.
@@ -212,47 +265,4 @@ pub(super) async fn with_comparison(
         });
     }
     Ok(cluster)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::call;
-    use api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
-    use fake_server::{FakeServer, Outcome};
-
-    /// Returns whether `m1` may restart, if the three members report these leaders.
-    async fn may_restart(leaders: [u64; 3]) -> bool {
-        let servers = [(); 3].map(|()| FakeServer::default());
-        let mut members = Vec::new();
-        for (id, server) in (1..).zip(&servers) {
-            let client_urls = vec![format!("http://{}", server.listen().await)];
-            members.push(Member { id, name: format!("m{id}"), client_urls, ..Member::default() });
-        }
-        for ((member_id, server), leader) in (1..).zip(&servers).zip(leaders) {
-            let header = Some(ResponseHeader { member_id, ..ResponseHeader::default() });
-            let status = StatusResponse { header, leader, ..StatusResponse::default() };
-            let list = MemberListResponse { header, members: members.clone() };
-            // More responses than an examination needs.
-            for _ in 0..20 {
-                server.queue_outcome("Status", Outcome::message(&status));
-                server.queue_outcome("MemberList", Outcome::message(&list));
-                if leader == 0 {
-                    server.queue_outcome(
-                        "Range",
-                        Outcome::FailWith(api::Code::Internal, "no leader"),
-                    );
-                }
-            }
-        }
-        let access = Access::new(Config::new(members[0].client_urls.clone())).unwrap();
-        let (mut call, _) = call("compare folder m1 --restart --wait=0s");
-        wait_for_the_others(&mut call, &access, "m1", false).await.unwrap().is_none()
-    }
-
-    #[tokio::test]
-    async fn a_needed_member_may_restart_only_if_no_member_has_a_leader() {
-        assert!(!may_restart([1, 1, 0]).await);
-        assert!(may_restart([0, 0, 0]).await);
-    }
 }

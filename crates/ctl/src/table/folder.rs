@@ -12,7 +12,8 @@ pub(super) static COMPARE: Command = Command::leaf(
 )
 .details(
     "It takes the hosts and the certificate from the folder. The exit code is 1 if a copy of the\n\
-     files would harm a running member. A host that does not respond stops nothing.",
+     files would harm a running member. A host that does not respond stops no copy. The lines of\n\
+     `prepare` have --step, with which it also asks such hosts through ssh, and records the restart.",
 )
 .examples(&[
     "compare cluster # lists all differences",
@@ -22,6 +23,7 @@ pub(super) static COMPARE: Command = Command::leaf(
     Flag::switch("restart", "also fails if the quorum needs this member"),
     Flag::new("wait", Kind::Duration, "15s", "time for the other members to become ready"),
     Flag::switch("only-waiting", "also fails if this member has joined its cluster"),
+    Flag::text("step", "place in a line of `prepare`: start or change before the copy, done at the end"),
     Flag::switch("force", "permits the copy without a comparison"),
 ])
 .only_in_quorate();

@@ -104,6 +104,15 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Returns the member that best knows the cluster of a host: its own, or else one with a leader.
+    #[must_use]
+    pub fn witness(&self, url: &str) -> Option<&Running> {
+        let best = self
+            .running()
+            .max_by_key(|(host, running)| (host.url == url, !running.members.is_empty()));
+        best.map(|(_, running)| running)
+    }
+
     fn host(&self, url: &str) -> Option<&Host> {
         self.folder.hosts.iter().find(|host| host.url == url)
     }

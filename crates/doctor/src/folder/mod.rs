@@ -15,6 +15,7 @@ pub use settings::{Entry, Settings, is_word, read_text};
 
 use journal::Hashes;
 use net::ClusterKey;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The folder with the files of the administrator, and with the originals of the secrets.
@@ -24,6 +25,9 @@ pub const CONFIG_FILE: &str = "quorate.yml";
 pub const KEY_FILE: &str = "cluster.pem";
 pub const PUBLIC_KEY_SETTING: &str = "backup-public-key-file";
 pub const TOKEN_SETTING: &str = "initial-cluster-token";
+
+/// The folder in [`ADMIN`] in which the printed lines record their restarts.
+pub const RESTARTS: &str = "restarts";
 
 /// The variable in `admin/env` that has the path of the folder.
 pub const VARIABLE: &str = "QUORATE_FOLDER";
@@ -42,10 +46,15 @@ pub struct Folder {
 }
 
 /// The files for one host.
+#[derive(Default)]
 pub struct Host {
     pub name: String,
     pub address: String,
     pub url: String,
+    /// The URLs without TLS at which the member may serve metrics. It can still run with earlier settings.
+    pub metrics_urls: Vec<String>,
+    /// The URLs at which the member may accept peers.
+    pub peer_urls: Vec<String>,
     settings: Hashes,
     generations: Vec<String>,
     newest_generation: Option<String>,
@@ -56,6 +65,12 @@ pub struct Host {
 pub fn client_url(config: &Settings) -> String {
     let urls = config.text("advertise-client-urls").unwrap_or_default();
     urls.split(',').next().unwrap_or_default().trim().to_owned()
+}
+
+/// Returns the URLs in some settings, without repetitions.
+fn urls(lists: [Option<String>; 2]) -> Vec<String> {
+    let all = lists.iter().flatten().flat_map(|list| list.split(','));
+    BTreeSet::from_iter(all.map(|url| url.trim().to_owned())).into_iter().collect()
 }
 
 impl Folder {
@@ -79,10 +94,22 @@ impl Folder {
             let dir = path.join(name);
             let config = settings(&dir.join(CONFIG_FILE))?;
             let key = key(&path.join(if is_for_copy { name } else { ADMIN }))?;
+            let address = address.trim_matches(['[', ']']).to_ascii_lowercase();
+            let usual_metrics_url = match address.contains(':') {
+                true => format!("http://[{address}]:2381"),
+                false => format!("http://{address}:2381"),
+            };
+            let mut metrics_urls =
+                urls([config.text("listen-metrics-urls"), Some(usual_metrics_url)]);
+            metrics_urls.retain(|url| url.starts_with("http:"));
             hosts.push(Host {
                 name: name.to_owned(),
-                address: address.trim_matches(['[', ']']).to_ascii_lowercase(),
+                address,
                 url: client_url(&config),
+                metrics_urls,
+                peer_urls: urls(
+                    ["listen-peer-urls", "initial-advertise-peer-urls"].map(|key| config.text(key)),
+                ),
                 settings: hashes(&config, |file| read_text(&dir.join(file.file_name()?)).ok()?),
                 generations: key.generations(),
                 newest_generation: key.newest,

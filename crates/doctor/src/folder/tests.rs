@@ -27,6 +27,7 @@ fn folder(history: &[(&str, &str)]) -> Folder {
         settings: settings(text),
         generations: generations(key),
         newest_generation: generations(key).into_iter().max(),
+        ..Host::default()
     };
     Folder { hosts: vec![host], recovery: None, journal, is_prepared: true }
 }
@@ -110,6 +111,7 @@ fn a_host_with_an_unknown_key_stops_a_new_key_for_the_others() {
         settings: settings(""),
         generations: generations("ab"),
         newest_generation: Some("b".into()),
+        ..Host::default()
     });
     for (key, is_stopped) in [("a", true), ("ab", false)] {
         let states =

@@ -4,7 +4,7 @@ use super::folder::Folder;
 use super::host::{Host, PASSWORD_FILE};
 use super::plan::{Action, HostChange, Plan, UNREPORTED};
 use cli::{Call, Exit};
-use doctor::folder::{ADMIN, CLUSTER_FILE, CONFIG_FILE, KEY_FILE};
+use doctor::folder::{ADMIN, CLUSTER_FILE, CONFIG_FILE, KEY_FILE, RESTARTS};
 use go::shell_word;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,6 +14,8 @@ fn word(path: &Path) -> String {
 }
 
 /// Returns one chain, so that a refusal stops the copy and the restart.
+///
+/// Only `compare` finds out whether the restart can wait for the member, so it writes the flags of `systemctl`.
 fn commands(folder: &Folder, Host { name, address }: &Host, action: Action) -> String {
     let dir = folder.path.join(name);
     let optional =
@@ -28,15 +30,27 @@ fn commands(folder: &Folder, Host { name, address }: &Host, action: Action) -> S
         word(&dir),
         shell_word(&shell_word(&folder.file.dir("config-dir")))
     );
-    let compare = format!("  quoratectl compare {} {name}={address}", word(&folder.path));
-    let restart = format!("ssh {address} sudo systemctl restart");
-    match action {
-        Action::None | Action::Copy => format!("{compare} && {copy}\n"),
-        Action::Restart => format!("{compare} --restart && {copy} && {restart} quorate\n"),
-        Action::Start => format!("{compare} --restart && {copy} && {restart} --no-block quorate\n"),
-        Action::EndWait => {
-            format!("{compare} --only-waiting && {copy} && {restart} --no-block quorate\n")
+    let compare = format!("quoratectl compare {} {name}={address}", word(&folder.path));
+    let conditions = match action {
+        Action::None | Action::Copy => return format!("  {compare} && {copy}\n"),
+        Action::Restart => "--restart --step change",
+        Action::Start => "--restart --step start",
+        Action::EndWait => "--only-waiting --step start",
+    };
+    let flags = word(&folder.path.join(ADMIN).join(RESTARTS).join(format!("{name}.flags")));
+    // Otherwise, ssh would read the following lines from the terminal.
+    let restart = format!("ssh {address} sudo systemctl restart $(cat {flags}) quorate </dev/null");
+    format!("  {compare} {conditions} && {copy} && {restart} && {compare} --step done\n")
+}
+
+/// Deletes the records of earlier lines, so that their failure does not hold back the new ones.
+fn forget_restarts(folder: &Folder) -> Result<(), Exit> {
+    let path = folder.admin.join(RESTARTS);
+    match std::fs::remove_dir_all(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(Exit::error(go::path_error_text("remove", &path, &error)))
         }
+        _ => Ok(()),
     }
 }
 
@@ -46,6 +60,7 @@ pub(super) fn print(
     plan: &Plan,
     is_rebuilt: bool,
 ) -> Result<(), Exit> {
+    forget_restarts(folder)?;
     let mut warnings = BTreeSet::from_iter(plan.warnings.clone());
     if plan.hosts.len() < 3 || plan.hosts.len().is_multiple_of(2) {
         warnings.insert(

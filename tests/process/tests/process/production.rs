@@ -2,6 +2,7 @@
 
 mod access;
 mod hosts;
+mod pasted;
 mod sequences;
 mod slips;
 mod worst_day;
@@ -38,10 +39,14 @@ impl Site {
             std::os::unix::fs::symlink(subject().path, folder.path().join(name))
                 .expect("the link can be created");
         }
+        // `quoratectl compare` must not start the real ssh. Here, all hosts share the network of this machine.
+        let ssh = format!("printf '%s\\n' '#!/bin/sh' '{PROBE_SSH}' >ssh; chmod +x ssh");
         // Concurrent tests need different addresses, because the ports are fixed. No other test has this number.
         let [high, low] = free_address().port().to_be_bytes();
         let network = format!("127.{high}.{low}");
-        Self { folder, network, members: Vec::new(), variables: Vec::new() }
+        let site = Self { folder, network, members: Vec::new(), variables: Vec::new() };
+        site.run(&ssh);
+        site
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -110,6 +115,9 @@ impl Site {
 }
 
 const QUORATE: &str = "quorate --config-file quorate.yml";
+
+/// The program `ssh` of a site. It fails if the file `no-ssh` exists.
+const PROBE_SSH: &str = r#"[ ! -e no-ssh ] && shift && exec "$@""#;
 
 /// The other tests make the machine slow.
 const DOCTOR: &str =

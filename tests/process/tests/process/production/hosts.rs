@@ -24,6 +24,10 @@ pub fn list(hosts: &[u8]) -> String {
 }
 
 impl Hosts {
+    pub fn new(site: Site, seed: u64) -> Self {
+        Self { site, processes: BTreeMap::new(), seed }
+    }
+
     /// Starts a cluster with an encrypted backup.
     pub fn first_day(hosts: &[u8]) -> Self {
         let all = Self::start(testkit::first_seed(), &list(hosts), |_| true);
@@ -32,7 +36,7 @@ impl Hosts {
     }
 
     pub fn start(seed: u64, members: &str, exists: impl Fn(u8) -> bool) -> Self {
-        let mut all = Self { site: Site::new(), processes: BTreeMap::new(), seed };
+        let mut all = Self::new(Site::new(), seed);
         let printed = all.site.run(&format!(
             "quorate backup keygen backup.key >backup.pub
              {PREPARE} {members} --config-dir . --data-dir data --backup-to $PWD/mount/backup --backup-public-key-file backup.pub"
@@ -47,6 +51,11 @@ impl Hosts {
 
     pub fn process_id(&self, host: u8) -> u32 {
         self.site.members[self.processes[&host]].id()
+    }
+
+    pub fn has_exited(&mut self, host: u8) -> bool {
+        let process = &mut self.site.members[self.processes[&host]];
+        process.try_wait().expect("the process is ours").is_some()
     }
 
     pub fn stop(&mut self, host: u8) {
