@@ -21,7 +21,10 @@ pub fn from_json(schema: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usiz
     let mut out = Vec::new();
     // Compat: the positions in errors are counted from the start of the value.
     let mut reader = Reader { text: &text[start..end], position: 0 };
-    reader.read_message(schema, &mut out, DEPTH_MAX)?;
+    // Compat: etcd 3.4 and 3.5 accept `null` for an empty message.
+    if reader.text != b"null" {
+        reader.read_message(schema, &mut out, DEPTH_MAX)?;
+    }
     Ok((out, end))
 }
 
@@ -276,6 +279,7 @@ impl<'a> Reader<'a> {
             Kind::String | Kind::Bytes => {
                 let (type_name, bytes) = match field.kind {
                     Kind::String => ("string", unquoted),
+                    _ if token.raw == b"[" => ("bytes", self.read_byte_list()),
                     _ => ("bytes", unquoted.and_then(|text| decode_base64(&text))),
                 };
                 let Some(bytes) = bytes else { return self.invalid_value(token, type_name, field) };
@@ -290,6 +294,18 @@ impl<'a> Reader<'a> {
         let bytes = number.to_le_bytes();
         push_varint(out, u64::from_le_bytes(std::array::from_fn(|index| bytes[index])));
         Ok(())
+    }
+
+    /// Reads the rest of a list after its `[`. Returns `None` if an element is not a number from 0 to 255.
+    ///
+    /// Compat: etcd 3.4 and 3.5 accept such a list instead of base64.
+    fn read_byte_list(&mut self) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while self.peek() != b']' {
+            bytes.push(u8::try_from(parse_integer(self.next().raw)?).ok()?);
+        }
+        self.next();
+        Some(bytes)
     }
 
     fn invalid_value<T>(&self, token: Token<'_>, kind: &str, field: &Field) -> Result<T, String> {

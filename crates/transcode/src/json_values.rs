@@ -39,10 +39,13 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
     }
 }
 
-/// Decodes base64. Compat: like Go, accepts the standard and the URL-safe alphabet, and skips line breaks. If the
-/// length of the text, including line breaks, is a multiple of 4, an incomplete last group must be padded with `=`.
-/// With any other length, the text must not contain `=`.
+/// Decodes base64. Compat: like Go, accepts the standard and the URL-safe alphabet, with or without padding. Line breaks
+/// are skipped in any position, as in etcd 3.4 and 3.5; many encoders end their output with one.
 pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
+    if text.iter().any(|byte| b"\r\n".contains(byte)) {
+        let text: Vec<u8> = text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect();
+        return decode_base64(&text);
+    }
     let is_url_safe = text.iter().any(|byte| b"-_".contains(byte));
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,
@@ -52,10 +55,6 @@ pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
         .with_decode_padding_mode(padding)
         .with_decode_allow_trailing_bits(true);
     let engine = GeneralPurpose::new(if is_url_safe { &URL_SAFE } else { &STANDARD }, config);
-    if text.iter().any(|byte| b"\r\n".contains(byte)) {
-        let text: Vec<u8> = text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect();
-        return engine.decode(text).ok();
-    }
     engine.decode(text).ok()
 }
 

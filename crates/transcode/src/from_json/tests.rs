@@ -35,7 +35,7 @@ fn common_spellings_are_accepted() {
         |text: &str| range(&format!("{{\"key\":\"{text}\"}}")).map(|request| request.key.to_vec());
     assert_eq!(key("_-_-"), Ok(vec![0xff, 0xef, 0xfe]), "URL-safe base64 is accepted");
     assert_eq!(key("YWFh\\nYWFh"), Ok(b"aaaaaa".to_vec()), "base64 can contain a line break");
-    assert!(key("YQ==\\n").is_err(), "a line break after padding is rejected, as in Go");
+    assert!(key("YQ=").is_err(), "incomplete padding is rejected");
     assert_eq!(key("\\u0059Q=="), Ok(b"a".to_vec()));
 }
 
@@ -50,6 +50,21 @@ fn a_duplicate_field_is_rejected_also_if_another_field_is_between() {
 fn base64_lines_can_end_with_cr_lf() {
     let request = range(r#"{"key":"YWFh\r\nYmJi\r\n"}"#).unwrap();
     assert_eq!(&request.key[..], b"aaabbb");
+}
+
+#[test]
+fn spellings_of_older_releases_are_accepted() {
+    let want = pb::RangeRequest { key: b"a\xff"[..].into(), limit: 5, ..Default::default() };
+    for key in [r#""Yf8=\n""#, r#""Yf\r\n8=""#, "[97,255]", "[ 97 , 255 ]"] {
+        assert_eq!(range(&format!(r#"{{"key":{key},"limit":5}}"#)), Ok(want.clone()), "{key}");
+    }
+    for text in ["null", " null\n", r#"{"key":[]}"#] {
+        assert_eq!(range(text), Ok(pb::RangeRequest::default()), "{text}");
+    }
+    for key in ["[256]", "[-1]", "[1.5]", r#"["97"]"#, "[[97]]", "[{}]", "[null]"] {
+        let want = "proto: (line 1:8): invalid value for bytes field key: [";
+        assert_eq!(range(&format!(r#"{{"key":{key}}}"#)), Err(want.to_owned()), "{key}");
+    }
 }
 
 #[test]

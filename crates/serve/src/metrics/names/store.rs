@@ -111,26 +111,33 @@ pub(super) fn operations(page: &mut Page, metrics: &Metrics) {
     // do not enter the log.
     let both = |applied: &Counter, read: &Counter| applied.get() + read.get();
     let (applied, read) = (&metrics.applied, &metrics.read);
+    // Compat: the second names are those of etcd 3.4, and for ranges also of 3.5.
     let counters = [
         (
-            "etcd_mvcc_range_total",
+            ["etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total"],
             "Total number of ranges seen by this member.",
             both(&applied.ranges, &read.ranges),
         ),
-        ("etcd_mvcc_put_total", "Total number of puts seen by this member.", applied.puts.get()),
         (
-            "etcd_mvcc_delete_total",
+            ["etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total"],
+            "Total number of puts seen by this member.",
+            applied.puts.get(),
+        ),
+        (
+            ["etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total"],
             "Total number of deletes seen by this member.",
             applied.deletes.get(),
         ),
         (
-            "etcd_mvcc_txn_total",
+            ["etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total"],
             "Total number of txns seen by this member.",
             both(&applied.txns, &read.txns),
         ),
     ];
-    for (name, help, number) in counters {
-        page.counter(name, help, number);
+    for (names, help, number) in counters {
+        for name in names {
+            page.counter(name, help, number);
+        }
     }
 }
 
@@ -143,6 +150,12 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
     let gauges = [
         (
             "etcd_mvcc_db_total_size_in_bytes",
+            "Total size of the underlying database physically allocated in bytes.",
+            float(status.size_bytes),
+        ),
+        // Compat: the name in dashboards for etcd 3.4.
+        (
+            "etcd_debugging_mvcc_db_total_size_in_bytes",
             "Total size of the underlying database physically allocated in bytes.",
             float(status.size_bytes),
         ),

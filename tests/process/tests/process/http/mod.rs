@@ -12,7 +12,7 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{AlarmRequest, AlarmType, MemberAddRequest};
 use api::version::VERSION;
 use client::{HttpResponse, get, mask, send, send_request};
-use page::Page;
+use page::{Family, Page};
 use quorate_process::{Options, Program, Server, free_address, subject};
 use requests::{put, requests};
 use std::collections::BTreeSet;
@@ -315,6 +315,23 @@ const MISSING_FAMILIES: [&str; 4] = [
     "go_memstats_mallocs_total",
 ];
 
+/// Metrics of etcd 3.4 and 3.5 that Quorate does not have either: those of the v2 store, and more of Go's allocator.
+const MISSING_OLD_FAMILIES: [&str; 4] = [
+    "etcd_debugging_store_reads_total",
+    "etcd_debugging_store_writes_total",
+    "go_memstats_gc_cpu_fraction",
+    "go_memstats_lookups_total",
+];
+
+/// Names that only older releases of etcd have. Each equals the metric without `debugging_`.
+const OLD_NAMES: [&str; 5] = [
+    "etcd_debugging_mvcc_db_total_size_in_bytes",
+    "etcd_debugging_mvcc_delete_total",
+    "etcd_debugging_mvcc_put_total",
+    "etcd_debugging_mvcc_range_total",
+    "etcd_debugging_mvcc_txn_total",
+];
+
 /// Metrics whose values must be equal after the same requests.
 const EQUAL_FAMILIES: [&str; 62] = [
     "etcd_cluster_version",
@@ -419,7 +436,9 @@ fn compare_metrics(pair: &Pair, kind: &str) {
     }
     let unknown: Vec<_> =
         tested.families.keys().filter(|name| !families.contains_key(*name)).collect();
-    let is_own = unknown.iter().all(|name| name.starts_with("quorate_"));
+    let is_own = unknown
+        .iter()
+        .all(|name| name.starts_with("quorate_") || OLD_NAMES.contains(&name.as_str()));
     assert!(is_own, "not in etcd: {unknown:?}");
     let compared = tested.values(&EQUAL_FAMILIES).len();
     figures::note(
@@ -427,6 +446,36 @@ fn compare_metrics(pair: &Pair, kind: &str) {
         format!("{} families and {compared} samples equal those of etcd {VERSION}", families.len()),
     );
     assert!(compared > 1000, "only {compared} samples were compared");
+}
+
+#[test]
+fn metrics_of_older_releases_keep_their_names_types_labels_and_buckets() {
+    let options = || Options::without_sync().flag("--metrics=extensive");
+    let tested = Server::start(&subject(), options());
+    runtime().block_on(requests(&tested));
+    get(tested.client_address(), "/health");
+    let page = scrape(&tested);
+    for name in OLD_NAMES {
+        let present = page.samples[&name.replace("debugging_", "")];
+        assert_eq!(page.samples.get(name), Some(&present), "{name}");
+    }
+    for etcd in ["3.4.23", "3.5.1"].into_iter().filter_map(Program::etcd) {
+        let reference = Server::start(&etcd, options());
+        runtime().block_on(async {
+            let mut kv = KvClient::new(reference.channel());
+            kv.put(put("k", "v")).await.expect("the put succeeds");
+        });
+        let mut families = scrape(&reference).families;
+        for name in MISSING_FAMILIES.into_iter().chain(MISSING_OLD_FAMILIES) {
+            families.remove(name);
+        }
+        assert!(families.len() > 100, "{}: only {} families", etcd.name, families.len());
+        let without_help = |family: &Family| Family { help: String::new(), ..family.clone() };
+        for (name, family) in &families {
+            let found = page.families.get(name).map(without_help);
+            assert_eq!(found, Some(without_help(family)), "{}: {name}", etcd.name);
+        }
+    }
 }
 
 /// An etcd leader and a Quorate learner in one cluster have the same metrics about their connection.
