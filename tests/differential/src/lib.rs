@@ -5,12 +5,13 @@
 //! [`shrink`](shrink::shrink) reduces a program that shows a difference, and [`text`] prints it in a form that can be
 //! run again. [`PERMITTED`](permitted::PERMITTED) lists the permitted differences with their reasons; every other
 //! difference is an error. [`Load`] sends programs to a single server. [`permissions`] is a table of requests and
-//! callers instead of random programs.
+//! callers instead of random programs. [`older`] has the known changes from etcd 3.4 and 3.5.
 //!
 //! There is no model of correct behaviour, so a mistake that both servers make is not found.
 
 pub mod generator;
 mod load;
+pub mod older;
 mod pair;
 pub mod permissions;
 pub mod permitted;

@@ -34,6 +34,13 @@ impl CallResult {
         self.end.starts_with(LOST)
     }
 
+    /// Returns the end of the call. For a watch, returns the reason why its first watcher was rejected, if any.
+    pub(crate) fn outcome(&self) -> &str {
+        let first = self.responses.first().and_then(|text| text.split_once("cancel_reason: \""));
+        let reason = first.and_then(|(_, rest)| rest.split('"').next());
+        reason.filter(|reason| !reason.is_empty()).unwrap_or(&self.end)
+    }
+
     /// Returns true if the call succeeded.
     pub(crate) fn is_ok(&self) -> bool {
         self.end == OK || self.end == OPEN

@@ -198,6 +198,12 @@ fn watches() -> impl Iterator<Item = Vec<WatchRequest>> {
             ..WatchCreateRequest::default()
         };
         let invalid = WatchCreateRequest { start_revision: -1, ..WatchCreateRequest::default() };
-        vec![create(options), create(invalid)]
+        // Older releases accept a negative revision, and then this request ends the call.
+        let empty = WatchCreateRequest {
+            key: "b".into(),
+            range_end: "a".into(),
+            ..WatchCreateRequest::default()
+        };
+        vec![create(options), create(invalid), create(empty)]
     })
 }

@@ -14,6 +14,7 @@ mod row;
 mod secure;
 mod server;
 
+use crate::older::Changes;
 use bytes::Bytes;
 use call::CallResult;
 use process::Rng;
@@ -116,7 +117,15 @@ pub async fn call_as_text(channel: &Channel, path: &str, request: Bytes, token: 
 }
 
 /// Compares two new servers.
-pub async fn compare(reference: Channel, subject: Channel, selection: &Selection) -> Matrix {
+///
+/// `changes` are those from the reference, if it is an older release. Such a release executes requests that the subject
+/// rejects, so their revisions differ, and only the outcomes of calls are compared.
+pub async fn compare(
+    reference: Channel,
+    subject: Channel,
+    selection: &Selection,
+    changes: Option<&Changes>,
+) -> Matrix {
     let (mut reference, mut subject) =
         tokio::join!(TestServer::prepare(reference), TestServer::prepare(subject));
     let mut matrix = Matrix::default();
@@ -129,12 +138,19 @@ pub async fn compare(reference: Channel, subject: Channel, selection: &Selection
             );
             let switches_authentication = SWITCHES.contains(&row.path);
             let mut requests: Vec<&RequestMessages> = row.requests.iter().collect();
+            requests.retain(|request| {
+                !changes.is_some_and(|changes| {
+                    changes.omits(&format!("{} {}", row.method(), request.text))
+                })
+            });
             while requests.len() > selection.requests_max {
                 requests.swap_remove(rng.below(requests.len()));
             }
             for request in requests {
                 for caller in CALLERS.iter().filter(|caller| selection.includes(caller)) {
-                    matrix.compare(&mut reference, &mut subject, &row, request, caller).await;
+                    matrix
+                        .compare(&mut reference, &mut subject, &row, request, caller, changes)
+                        .await;
                     if switches_authentication {
                         tokio::join!(
                             reference.set_authentication(enabled),
@@ -147,7 +163,7 @@ pub async fn compare(reference: Channel, subject: Channel, selection: &Selection
                             subject.renew_signed_tokens()
                         );
                     }
-                    if matrix.differences.len() >= DIFFERENCES_MAX {
+                    if changes.is_none() && matrix.differences.len() >= DIFFERENCES_MAX {
                         return matrix;
                     }
                 }
@@ -171,12 +187,25 @@ impl Matrix {
         row: &Row,
         request: &RequestMessages,
         caller: &Caller,
+        changes: Option<&Changes>,
     ) {
         let (expected, actual) =
             tokio::join!(reference.call(row, request, caller), subject.call(row, request, caller));
         self.responses += 1;
         self.errors += u64::from(!expected.is_ok());
-        if (expected != actual || expected.is_lost()) && !is_permitted(row, caller) {
+        if let Some(changes) = changes {
+            let [old, new] = [&expected, &actual].map(CallResult::outcome);
+            let state = if reference.is_enabled { "enabled" } else { "disabled" };
+            let text = format!(
+                "{}: {old} -> {new}; {state}; {}; {}",
+                row.method(),
+                caller.name,
+                request.text
+            );
+            if (old != new || expected.is_lost()) && !changes.accepts(&text) {
+                self.differences.push(text);
+            }
+        } else if (expected != actual || expected.is_lost()) && !is_permitted(row, caller) {
             self.differences.push(difference(row, request, caller, &expected, &actual));
         }
         if !row.undo_always && !expected.is_ok() && !actual.is_ok() {
@@ -184,7 +213,7 @@ impl Matrix {
         }
         for undo in &row.undo {
             let (expected, actual) = tokio::join!(reference.undo(undo), subject.undo(undo));
-            if expected != actual || expected.is_lost() {
+            if (expected != actual && changes.is_none()) || expected.is_lost() {
                 let text = difference(row, request, caller, &expected, &actual);
                 self.differences.push(format!("undone with {}: {text}", undo.0));
             }

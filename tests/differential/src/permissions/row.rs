@@ -83,6 +83,11 @@ impl Row {
         }
     }
 
+    /// Returns the name of the method, without its service.
+    pub(crate) fn method(&self) -> &'static str {
+        self.path.rsplit('/').next().unwrap_or(self.path)
+    }
+
     /// Adds requests that undo a successful call.
     pub(crate) fn undone_by(mut self, undo: impl IntoIterator<Item = Undo>) -> Self {
         self.undo.extend(undo);

@@ -83,12 +83,14 @@ pub(crate) const CALLERS: [Caller; 15] = [
 pub(crate) struct TestServer {
     channel: Channel,
     tokens: BTreeMap<&'static str, String>,
+    /// The last argument of [`TestServer::set_authentication`].
+    pub is_enabled: bool,
 }
 
 impl TestServer {
     /// Creates keys, users and roles on a new server.
     pub(crate) async fn prepare(channel: Channel) -> Self {
-        let mut server = Self { channel, tokens: BTreeMap::new() };
+        let mut server = Self { channel, tokens: BTreeMap::new(), is_enabled: false };
         let learner =
             pb::MemberAddRequest { peer_urls: vec![LEARNER_URL.to_owned()], is_learner: true };
         let mut cluster = ClusterClient::new(server.channel.clone());
@@ -141,15 +143,20 @@ impl TestServer {
     /// Undoes the changes of a call, as root.
     pub(crate) async fn undo(&mut self, (path, message): &Undo) -> CallResult {
         self.renew_signed_token("root").await;
-        let root = self.tokens.get("root").map(|token| ("token", token.clone()));
+        // Older releases reject a token while authentication is disabled.
+        let token = self.tokens.get("root").filter(|_| self.is_enabled);
+        let root = token.map(|token| ("token", token.clone()));
         let messages = [message.clone()];
         call(&self.channel, path, &messages, &root, &|_| String::new(), |_| false).await
     }
 
     /// Enables or disables authentication, unless it is in this state already. After enabling, all users log in.
     pub(crate) async fn set_authentication(&mut self, enabled: bool) {
-        let status = self.auth().auth_status(pb::AuthStatusRequest {}).await;
-        if status.expect("the status needs no permission").into_inner().enabled == enabled {
+        self.is_enabled = enabled;
+        // etcd 3.4 has no `AuthStatus`.
+        let login = self.auth().authenticate(pb::AuthenticateRequest::default()).await;
+        let error = login.expect_err("no user has the empty name");
+        if (error.message() != api::Error::AuthNotEnabled.text()) == enabled {
             return;
         }
         if !enabled {

@@ -6,6 +6,7 @@
 use api::version::VERSION;
 use process::{Options, Program, Server, subject};
 use quorate_differential::generator::{generate, with_users};
+use quorate_differential::older::Changes;
 use quorate_differential::shrink::shrink;
 use quorate_differential::{Difference, Pair, Step, Tally, text};
 use std::fmt::Write;
@@ -197,6 +198,31 @@ fn random_programs_have_equal_responses() {
         "differential",
         format!("{subject_name} and {reference_name}, {seconds} s: {tally}"),
     );
+}
+
+/// The programs have no users, because `rights` compares the permissions of these releases.
+#[test]
+fn random_programs_differ_from_older_releases_only_as_listed() {
+    let first = number("QUORATE_DIFF_SEED", 1);
+    let seeds = first..first + testkit::scale::size::<u64>(2, 20, 400);
+    for changes in Changes::of_all_releases() {
+        let servers = Servers::start(&changes.etcd, &subject());
+        runtime().block_on(async {
+            let mut pair = servers.pair().await;
+            let mut tally = Tally::default();
+            for step in seeds.clone().flat_map(|seed| generate(seed, PROGRAM_STEPS)) {
+                let request = format!("{step:?}");
+                if !changes.omits(&request)
+                    && let Err(Difference { kind, fields, .. }) =
+                        pair.run(&[step], &mut tally).await
+                {
+                    let fields = Vec::from_iter(fields.split_whitespace()).join(" ");
+                    let text = format!("{kind}: {fields}; {request}");
+                    assert!(changes.accepts(&text), "{}: {text:.4000}", changes.etcd.name);
+                }
+            }
+        });
+    }
 }
 
 /// Compares two releases of etcd that differ, to show that the test finds differences.
