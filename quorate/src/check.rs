@@ -8,7 +8,7 @@ use serve::config::{
 };
 use serve::log::Output;
 use server::Options;
-use server::preflight::{self, Report, Status};
+use server::preflight::{self, Origin, Report, Status};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -23,7 +23,8 @@ Usage:
 
 Run it as the user of the member, with the same flags and ETCD_* variables. etcd
 can run at the same time: the check writes nothing, and takes no lock and no port.
-It exits with 1 if there is an obstacle.
+It exits with 1 if there is an obstacle. Warnings name the changes that the
+clients of this etcd can notice.
 ";
 
 /// Checks the member that has these flags, and prints the report.
@@ -95,9 +96,10 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
     }
     tokio::runtime::Runtime::new()?.block_on(async {
         let dialer = certificates(&mut settings, &mut options, report);
-        report.0.extend(
-            preflight::check(&settings.config, &options, &outputs, dialer.as_ref()).await.0,
-        );
+        let (results, origin) =
+            preflight::check(&settings.config, &options, &outputs, dialer.as_ref()).await;
+        report.0.extend(results.0);
+        changes(&origin, raw, &options, report);
     });
     let mut unchecked =
         "the ports, the names in --cert-file, the certificates of clients, and damage among the values".to_owned();
@@ -108,6 +110,67 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
     }
     report.add(Status::Unchecked, "other", unchecked);
     Ok(())
+}
+
+/// For each series, the minor and patch number from which etcd is known to require a login for the same calls as Quorate.
+const STRICT_RELEASES: [(u64, u64); 2] = [(5, 30), (6, 12)];
+
+/// Reports the changes from an older etcd that apply to this member. None of them is an obstacle.
+fn changes(origin: &Origin, raw: &RawSettings, options: &Options, report: &mut Report) {
+    let is_before = |minor| origin.releases.iter().any(|release| release.minor < minor);
+    let checks_less = origin.releases.iter().any(|release| {
+        let is_reached =
+            |&(minor, patch): &(u64, u64)| release.minor == minor && release.patch >= patch;
+        release.minor < 7 && !STRICT_RELEASES.iter().any(is_reached)
+    });
+    let has_gateway = raw.is_on(Flag::EnableGrpcGateway);
+    let changes = [
+        (
+            checks_less && origin.has_users == Some(true),
+            "authentication is enabled, and Quorate has etcd's recent security fixes: the list of members, the status, alarms \
+             and leases need a login, and a compaction needs the role root. Patroni up to 4.1.0 lists the members without a \
+             login, and then cannot start: first upgrade it to at least 4.1.1, or to 4.0.8 or 3.3.9 in those series",
+        ),
+        (
+            is_before(6) && options.enables_v2,
+            "enable-v2 is set, but Quorate serves no path below /v2, not even /v2/members and /v2/stats: move their clients \
+             to the v3 API",
+        ),
+        (
+            is_before(7),
+            "a range with keys_only returns no leases, as in etcd 3.7: clients that need them must read the values too",
+        ),
+        (
+            is_before(6) && has_gateway,
+            "in JSON, the errors of watches and renewals have `code` instead of `grpc_code` and `http_code`, and a request \
+             with a repeated field is rejected: test the clients that use JSON",
+        ),
+        (
+            is_before(5),
+            "unlike in etcd 3.4, /health has the further field `reason`, and in JSON a failed precondition has the status 400 \
+             instead of 412: correct the scripts that compare these responses",
+        ),
+        (
+            is_before(5) && !raw.has(Flag::Logger),
+            "the lines of the log have another format than in etcd 3.4: correct the programs that parse them",
+        ),
+        (
+            is_before(5) && raw.file().is_some() && !raw.has(Flag::EnableGrpcGateway),
+            "with a configuration file, etcd 3.4 serves no JSON API by default, but Quorate does: to keep it off, add \
+             `enable-grpc-gateway: false`",
+        ),
+    ];
+    for (_, text) in changes.into_iter().filter(|(applies, _)| *applies) {
+        report.add(Status::Warning, "clients", text);
+    }
+    if checks_less && origin.has_users.is_none() {
+        let text = "whether the cluster has users, whose clients, such as Patroni, may need an upgrade: check a member with data";
+        report.add(Status::Unchecked, "clients", text);
+    }
+    if is_before(7) {
+        let text = "smaller changes: see \"Changes from etcd 3.4 and 3.5\" in docs/migrating.md";
+        report.add(Status::Unchecked, "clients", text);
+    }
 }
 
 fn has_expired(certificate: &Path) -> bool {

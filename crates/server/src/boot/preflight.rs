@@ -8,14 +8,15 @@ use crate::data_dir::{Dirs, store};
 use crate::membership::decisions::Start;
 use crate::membership::intent::{FirstStart, Intent};
 use crate::membership::join::{JoinedCluster, request_members, request_version};
-use crate::peer_messages::is_decided;
 use crate::peer_messages::join_all_small::join_all_small;
+use crate::peer_messages::{self, Versions, is_decided};
 use crate::users::RootPassword;
 use crate::{Config, Fatal, Options, v2_keys};
 use api::etcdserverpb::AlarmType;
 use apply::StateMachine;
 use member::{Cluster, Member, Version};
 use net::Dialer;
+use peer::PeerUrl;
 use prost::Message as _;
 use raftpb::wal::Metadata;
 use rustix::fs::Access;
@@ -27,6 +28,7 @@ use vfs::{OsFs, OverlayFs};
 
 const OLDEST_VERSION: Version = Version { major: 3, minor: 4, patch: 0 };
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+const VERSIONS_BYTES_MAX: usize = 4096;
 
 /// A running etcd can overwrite pages and delete files while they are read.
 const READ_ATTEMPTS: usize = 5;
@@ -60,6 +62,16 @@ impl Report {
     }
 }
 
+/// The facts about a cluster that decide which changes its clients notice.
+#[derive(Debug, Default)]
+pub struct Origin {
+    /// The releases of the members; empty if the check has found no cluster. The cluster's version, with the patch number 0,
+    /// takes the place of each release that is unknown.
+    pub releases: Vec<Version>,
+    /// Whether authentication is enabled; `None` if that is unknown.
+    pub has_users: Option<bool>,
+}
+
 /// Checks the files of a member, and with a `dialer` also its peers. `outputs` are further paths that it writes. Blocks while
 /// it reads.
 pub async fn check(
@@ -67,16 +79,17 @@ pub async fn check(
     options: &Options,
     outputs: &[PathBuf],
     dialer: Option<&Dialer>,
-) -> Report {
+) -> (Report, Origin) {
     // Reading can rename a damaged snapshot.
     let snap_fs = Arc::new(OverlayFs::new(Arc::new(OsFs)));
     let dirs = Dirs { snap_fs, ..Dirs::new(config, &Arc::default()) };
-    let mut checks = Checks { config, options, dirs, report: Report::default() };
+    let mut checks =
+        Checks { config, options, dirs, report: Report::default(), origin: Origin::default() };
     let password = config.root_password_file.as_deref().map(RootPassword::read).transpose();
     checks.report.require("settings", password);
     if !checks.permissions(outputs) {
         checks.report.add(Status::Unchecked, "data", "all further checks need these permissions");
-        return checks.report;
+        return (checks.report, checks.origin);
     }
     let earlier = checks.report.0.len();
     let mut role = checks.directory();
@@ -93,7 +106,7 @@ pub async fn check(
         (Some(Role::Joining), Some(dialer)) => checks.join(dialer).await,
         _ => checks.report.add(Status::Unchecked, "members", "no other member was contacted"),
     }
-    checks.report
+    (checks.report, checks.origin)
 }
 
 /// The way in which the member would start.
@@ -108,6 +121,7 @@ struct Checks<'a> {
     options: &'a Options,
     dirs: Dirs,
     report: Report,
+    origin: Origin,
 }
 
 impl Checks<'_> {
@@ -190,6 +204,9 @@ impl Checks<'_> {
             }
         }
         self.content(database, &machine)?;
+        let mut unsaved = survey.log.entries.iter().filter(|entry| entry.index() > database.index);
+        self.origin.has_users =
+            Some(machine.auth().is_enabled() || unsaved.any(enables_authentication));
         self.v2_keys(&survey.v2_store);
         let cluster = machine.cluster().clone();
         let record = lineage::Record { id: metadata.node_id(), ..lineage::Record::default() };
@@ -288,7 +305,9 @@ impl Checks<'_> {
     }
 
     fn version(&mut self, version: Option<Version>) {
-        let Some(version) = version.filter(is_decided) else {
+        let version = version.filter(is_decided);
+        self.origin.releases = vec![version.unwrap_or(OLDEST_VERSION)];
+        let Some(version) = version else {
             return self.report.add(Status::Unchecked, "version", "the cluster has none yet");
         };
         let newest = member::SERVER_VERSION.major_minor();
@@ -331,6 +350,7 @@ impl Checks<'_> {
             (member, first_reply(dialer, Vec::from_iter(&member.peer_urls)).await)
         });
         let mut other_voters = 0;
+        let mut responding_urls = Vec::new();
         for (member, reply) in join_all_small(replies).await {
             let name = names([member]);
             let is_own = member.id == metadata.node_id();
@@ -341,7 +361,8 @@ impl Checks<'_> {
                         "the peer URL of {name} leads to another cluster: correct it with `etcdctl member update`"
                     ),
                 ),
-                Ok((_, _, members)) => {
+                Ok((url, _, members)) => {
+                    responding_urls.push(url);
                     other_voters += usize::from(!is_own && !member.is_learner);
                     let list = describe(&members);
                     if list == own_list {
@@ -364,6 +385,12 @@ impl Checks<'_> {
             };
             self.report.add(status, "members", text);
         }
+        let releases = responding_urls.into_iter().map(|url| request_release(dialer, url));
+        let releases = Vec::from_iter(join_all_small(releases).await.into_iter().flatten());
+        if releases.len() == cluster.members().len() {
+            self.origin.releases.clear();
+        }
+        self.origin.releases.extend(releases);
         if other_voters <= cluster.voters().count() / 2 {
             let text = "the cluster has no quorum while this member restarts: to avoid that, start or add others first";
             self.report.add(Status::Warning, "members", text);
@@ -411,6 +438,22 @@ async fn first_reply<'a>(
         }
     }
     Err(if errors.is_empty() { "no URL is known".to_owned() } else { errors.join("; ") })
+}
+
+/// Returns the release of the member at a peer URL.
+async fn request_release(dialer: &Dialer, url: &str) -> Option<Version> {
+    let url = PeerUrl::parse(url).ok()?;
+    let path = peer_messages::Path::Version.to_string();
+    let reply = peer::get(dialer, &url, &path, PEER_TIMEOUT, VERSIONS_BYTES_MAX).await;
+    Versions::read(&reply.ok()?.body)?.server()
+}
+
+/// Returns true if an entry requests authentication, even if the request will fail.
+fn enables_authentication(entry: &raftpb::Entry) -> bool {
+    let data = entry.data.as_ref().filter(|_| entry.r#type() == raftpb::EntryType::EntryNormal);
+    data.is_some_and(|data| {
+        apply::decode_request(data).is_ok_and(|request| request.auth_enable.is_some())
+    })
 }
 
 /// etcd closes the connection after the handshake if a certificate lacks the caller's address.

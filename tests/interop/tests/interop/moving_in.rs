@@ -123,6 +123,88 @@ fn the_check_names_each_obstacle_while_etcd_runs() {
     assert!(!has_passed && text.contains("--wal-dir"), "{text}");
 }
 
+fn enable_authentication(member: &Server) {
+    for (path, body) in [
+        ("user/add", r#"{"name":"root","password":"secret"}"#),
+        ("role/add", r#"{"name":"root"}"#),
+        ("user/grant", r#"{"user":"root","role":"root"}"#),
+        ("enable", "{}"),
+    ] {
+        ureq::post(format!("http://{}/v3/auth/{path}", member.client_address()))
+            .send(body)
+            .unwrap();
+    }
+}
+
+/// Returns a word from each warning about clients. The check must pass.
+fn changes(member: &Server, flags: &[&str]) -> Vec<&'static str> {
+    changes_in(check(member, flags))
+}
+
+fn changes_in((has_passed, text): (bool, String)) -> Vec<&'static str> {
+    assert!(has_passed && text.ends_with("This member can move to Quorate.\n"), "{text}");
+    let warnings = text.lines().filter(|line| line.starts_with("warning      clients"));
+    let words = [
+        "Patroni",
+        "/v2/members",
+        "keys_only",
+        "grpc_code",
+        "/health",
+        "the log",
+        "enable-grpc-gateway",
+    ];
+    warnings.map(|line| words.into_iter().find(|word| line.contains(word)).unwrap()).collect()
+}
+
+/// Starts an etcd, and waits until its database has the cluster's version.
+fn start_for_check(version: &str) -> Option<Server> {
+    let member =
+        Server::start(&Program::etcd(version)?, Options::without_sync().flag("--bcrypt-cost=4"));
+    until("the version is saved", || check(&member, &[]).1.contains("the cluster has version"));
+    Some(member)
+}
+
+#[test]
+fn the_check_warns_of_the_changes_for_the_release_the_users_and_the_flags() {
+    for (version, without_users, names_patroni) in [
+        ("3.4.23", &["keys_only", "grpc_code", "/health"][..], true),
+        ("3.5.1", &["keys_only", "grpc_code"], true),
+        ("3.6.17", &["keys_only"], false),
+    ] {
+        let Some(mut member) = start_for_check(version) else { continue };
+        assert_eq!(changes(&member, &[]), without_users, "{version}");
+        enable_authentication(&member);
+        assert_eq!(changes(&member, &[]).contains(&"Patroni"), names_patroni, "{version}");
+        // The files do not show the patch release.
+        member.stop();
+        assert!(changes(&member, &[]).contains(&"Patroni"), "{version}");
+    }
+    let Some(member) = start_for_check("3.4.23") else { return };
+    let flags = ["--logger=zap", "--enable-grpc-gateway=false", "--enable-v2"];
+    assert_eq!(changes(&member, &flags), ["/v2/members", "keys_only", "/health"]);
+    let file = member.folder().join("etcd.yaml");
+    let settings = format!("name: {}\ndata-dir: {}\n", member.name(), member.data_dir().display());
+    std::fs::write(&file, settings).unwrap();
+    let output = run(Command::new(subject().path).args(["check", "--config-file"]).arg(&file));
+    assert_eq!(
+        changes_in(output),
+        ["keys_only", "grpc_code", "/health", "the log", "enable-grpc-gateway"]
+    );
+}
+
+#[test]
+fn the_check_finds_users_that_are_only_in_the_log() {
+    let Some(mut member) = start_for_check("3.5.1") else { return };
+    member.stop();
+    let path = member.data_dir().join("member/snap/db");
+    let earlier = std::fs::read(&path).unwrap();
+    member.restart();
+    enable_authentication(&member);
+    member.stop();
+    std::fs::write(&path, earlier).unwrap();
+    assert!(changes(&member, &[]).contains(&"Patroni"));
+}
+
 /// Marks a voter as a learner in the store of a stopped member, as a snapshot of etcd 3.5.1 did in earlier releases.
 fn mislead(member: &Server, voter: u64) {
     let path = member.data_dir().join("member/store");
