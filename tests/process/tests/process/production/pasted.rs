@@ -42,14 +42,19 @@ fn paste(hosts: &mut Hosts, block: &str, expected: &str) -> String {
         "EXPECTED",
         String::from_iter(expected.split([' ', '!']).filter(|word| word.len() == 1)),
     );
-    let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    shell.stdin.take().unwrap().write_all(format!("{TERMINAL}{block}").as_bytes()).unwrap();
+    let mut shell =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash starts");
+    let script = format!("{TERMINAL}{block}");
+    shell.stdin.take().expect("it is piped").write_all(script.as_bytes()).expect("bash reads it");
     let mut restarts = Vec::new();
     let mut output = String::new();
-    for line in BufReader::new(shell.stdout.take().unwrap()).lines().map(Result::unwrap) {
+    for line in
+        BufReader::new(shell.stdout.take().expect("it is piped")).lines().map(Result::unwrap)
+    {
         output += &format!("{line}\n");
         let Some(words) = line.strip_prefix("systemctl ") else { continue };
-        let host = words.split(' ').next().unwrap().parse().unwrap();
+        let host =
+            words.split(' ').next().and_then(|word| word.parse().ok()).expect("a host comes first");
         hosts.restart(host);
         let restart = if words.contains("--no-block") {
             format!("({host})")
@@ -65,7 +70,7 @@ fn paste(hosts: &mut Hosts, block: &str, expected: &str) -> String {
         hosts.site.run(&format!("echo {} >exit-code", u8::from(restart.ends_with('!'))));
         restarts.push(restart);
     }
-    shell.wait().unwrap();
+    shell.wait().expect("bash has started");
     assert_eq!(restarts.join(" "), expected, "{output}");
     output
 }
