@@ -89,7 +89,7 @@ class ControlPlane:
 
     def install(self, number: int) -> Host:
         node = Host(self.site, f"m{number}", f"10.0.0.{number}")
-        node.variables += self.page.block("Prepare a node", 1, {"=m1": f"={node.name}", "=10.0.0.1": f"={node.address}"})
+        node.variables += self.page.block("Prepare a node", 1)
         node.write("/etc/containerd/config.toml", containers.containerd_settings("/usr/lib/cni"))
         node.write("/etc/cni/net.d/pods.conflist", containers.pod_network("10.244.0.0/24", "10.96.0.0/12"))
         node.write("/etc/kubelet/test.conf", json.dumps(containers.KUBELET))
@@ -107,7 +107,8 @@ class ControlPlane:
         first = self.nodes[0]
         key = first.run("kubeadm init phase upload-certs --upload-certs --config kubeadm.yaml").split()[-1]
         command = first.run("kubeadm token create --print-join-command").splitlines()[-1]
-        output = node.run(f"{command} --control-plane --certificate-key {key} --apiserver-advertise-address $address -v 1")
+        flags = f"--control-plane --certificate-key {key} --apiserver-advertise-address {node.address} -v 1"
+        output = node.run(f"{command} {flags}")
         assert "The learner was promoted as a voting member" in output, output
 
     def check(self, step: str, lost_at: float | None = None) -> None:
@@ -115,7 +116,8 @@ class ControlPlane:
         self.steps += 1
         self.nodes[0].wait_for(f"kubectl create configmap step-{self.steps}")
         for node in self.nodes:
-            node.wait_for(f"[ $(kubectl --server https://$address:6443 get configmaps | grep -c ^step) = {self.steps} ]")
+            listing = f"kubectl --server https://{node.address}:6443 get configmaps"
+            node.wait_for(f"[ $({listing} | grep -c ^step) = {self.steps} ]")
         self.writer.check(step, lost_at)
 
     def check_backup(self, step: str, lost_at: float | None = None) -> None:
@@ -124,17 +126,17 @@ class ControlPlane:
         assert "--timeline" not in output, output
         self.check(step, lost_at)
 
-    def apply(self, section: str, while_stopped: str = "") -> None:
+    def apply(self, steps: str) -> None:
         for node in self.nodes:
             node.wait_for("kubectl get --raw /readyz")
-            node.run(self.page.block(APPLY, 0, {"quorate.yaml": section}))
-            node.run(self.page.block(APPLY, 1) + while_stopped)
-            node.run(self.page.block(APPLY, 2))
+            node.run(self.page.block(APPLY) + steps)
 
     def move(self) -> None:
         for node in self.nodes:
             assert "can move" in node.run(self.page.block("Move a running cluster"))
-        self.apply("quorate.yaml")
+        wrong_folder = "sed s,/var/lib/etcd,/var/lib/other, quorate.yaml >wrong.yaml; configure wrong.yaml"
+        assert "must have dataDir" in self.nodes[0].attempt(self.page.block(APPLY) + wrong_folder)[1]
+        self.apply(self.page.block(APPLY, 1))
         self.check_backup("check, move and backup")
 
     def upgrade(self) -> None:
@@ -164,7 +166,7 @@ class ControlPlane:
         self.check_backup(f"reset and join of {node.name}")
 
     def lose_all_nodes(self) -> None:
-        self.nodes[0].run(self.page.block("Check the backup", 1))
+        self.nodes[0].run(self.page.block("Save the keys of the control plane"))
         self.nodes[0].send("authorities.tar kubeadm.yaml before.yaml", self.operator)
         lost_at = self.writer.lose(self.nodes)
         self.operator.run(self.page.block("All nodes are lost"))
@@ -178,7 +180,7 @@ class ControlPlane:
         self.check_backup("all nodes lost", lost_at)
 
     def go_back(self) -> None:
-        self.apply("before.yaml", self.page.block("Go back"))
+        self.apply(self.page.block("Go back"))
         self.operator.wait_for(f"[ $(quoratectl endpoint status | grep -c ', {ETCD_VERSION},') = 3 ]")
         self.check("back to etcd")
         stored = self.nodes[0].run("kubectl -n kube-system get configmap kubeadm-config -o yaml")
