@@ -40,7 +40,11 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The result of the comparison with a prepared folder, if the caller has one.
     pub folder_differences: Vec<crate::folder::Difference>,
-    /// The endpoints that have not sent it, with the reasons.
+    /// The id that came with the list of members.
+    pub(crate) id: u64,
+    /// The ids of the members whose client URL serves another cluster, each with the response there.
+    pub(crate) strays: BTreeMap<u64, Observation>,
+    /// The endpoints that have not sent the list, with the reasons.
     pub(crate) failures: Vec<String>,
     /// The endpoints whose metrics show no leader, with the ids of the members to which they have no connection.
     pub(crate) without_leader: Vec<(String, Vec<u64>)>,
@@ -99,6 +103,10 @@ impl Observation {
             clock: Some(clock(&facts, sent)),
             facts: Some(facts),
         }
+    }
+
+    pub(crate) fn header(&self) -> pb::ResponseHeader {
+        self.status.header.unwrap_or_default()
     }
 
     /// Returns the facts, if they have everything that the verdict "well" needs.
@@ -258,7 +266,8 @@ impl Access {
         timeout(LIST_TIMEOUT + MEMBER_TIMEOUT, collected).await.ok()?.ok()
     }
 
-    async fn members(&self) -> client::Result<Vec<pb::Member>> {
+    /// Returns the id of a cluster, and its members.
+    async fn members(&self) -> client::Result<(u64, Vec<pb::Member>)> {
         let list = |url: &str, linearizable| {
             let client = self.client(url, LIST_TIMEOUT);
             Box::pin(async move {
@@ -268,7 +277,8 @@ impl Access {
             })
         };
         let lists = self.endpoints.iter().flat_map(|url| [list(url, true), list(url, false)]);
-        Ok(select_ok(lists).await?.0.members)
+        let (list, _) = select_ok(lists).await?;
+        Ok((list.header.unwrap_or_default().cluster_id, list.members))
     }
 
     /// Describes a cluster that has sent no list. A login needs a quorum, but the metrics do not.
@@ -279,25 +289,24 @@ impl Access {
                 .then(|| (url.clone(), page.missing_peers()))
         });
         Cluster {
-            members: Vec::new(),
-            folder_differences: Vec::new(),
             failures: vec![format!("{}: {}", self.endpoints.join(", "), reason(error))],
             without_leader: join_all(pages).await.into_iter().flatten().collect(),
+            ..Cluster::default()
         }
     }
 
     /// Examines the members at their client URLs.
     async fn examine(&self, request: FactsRequest) -> client::Result<Cluster> {
-        let members = match self.members().await {
+        let (mut id, mut members) = match self.members().await {
             // Compat: a gRPC proxy lists itself as the only member, without an id.
-            Ok(members) if members.iter().any(|member| member.id == 0) => {
+            Ok((_, members)) if members.iter().any(|member| member.id == 0) => {
                 return Ok(self
                     .without_members(Error::Invalid(
                         "this is a gRPC proxy, which hides the members".into(),
                     ))
                     .await);
             }
-            Ok(members) => members,
+            Ok(list) => list,
             Err(
                 error @ Error::Refused(
                     EtcdError::AuthFailed
@@ -320,32 +329,57 @@ impl Access {
             .iter()
             .zip(join_all(urls.iter().map(|url| self.observe(url, request))).await)
             .collect();
-        let clusters = BTreeMap::from_iter(self.endpoints.iter().filter_map(|url| {
-            Some((observed[url].as_ref().ok()?.status.header?.cluster_id, &**url))
-        }));
-        if clusters.len() > 1 {
-            let urls = Vec::from_iter(clusters.into_values()).join(" and ");
-            return Err(Error::Invalid(format!(
-                "{urls} belong to different clusters: correct --endpoints"
-            )));
+        let at_endpoints =
+            Vec::from_iter(self.endpoints.iter().filter_map(|url| observed[url].as_ref().ok()));
+        if at_endpoints.iter().any(|found| found.header().cluster_id != id) {
+            let witness = with_all_endpoints(&at_endpoints)?;
+            (id, members) = (witness.header().cluster_id, witness.members.clone());
         }
+        let mut strays = BTreeMap::new();
         let members = members.into_iter().map(|info| {
+            // An emptied member that creates a cluster of its own can get its old id again.
             let own = observed.values().flatten().find(|found| {
-                found.status.header.is_some_and(|header| header.member_id == info.id)
+                found.header().member_id == info.id && found.header().cluster_id == id
             });
             let observation = own.cloned().ok_or_else(|| {
-                match info.client_urls.first().map(|url| (url, &observed[url])) {
-                    None => "it has never started".to_owned(),
-                    Some((url, Ok(_))) => format!("{url} leads to another member"),
-                    Some((url, Err(reason))) if reason.starts_with(url) => reason.clone(),
-                    Some((url, Err(reason))) => format!("{url}: {reason}"),
+                let Some(url) = info.client_urls.first() else {
+                    return "it has never started".to_owned();
+                };
+                match observed.get(url) {
+                    None => format!("{url} is not in --endpoints"),
+                    Some(Ok(found)) if found.header().cluster_id != id => {
+                        strays.insert(info.id, found.clone());
+                        format!("{url} leads to another cluster")
+                    }
+                    Some(Ok(_)) => format!("{url} leads to another member"),
+                    Some(Err(reason)) if reason.starts_with(url) => reason.clone(),
+                    Some(Err(reason)) => format!("{url}: {reason}"),
                 }
             });
-            let client_error = info.client_urls.iter().find_map(|url| observed[url].clone().err());
+            let client_error =
+                info.client_urls.iter().find_map(|url| observed.get(url)?.clone().err());
             Member { info, observation, client_error, relay_error: None }
         });
-        Ok(Cluster { members: members.collect(), ..Cluster::default() })
+        let members = members.collect();
+        Ok(Cluster { members, id, strays, ..Cluster::default() })
     }
+}
+
+/// Among the endpoints of several clusters, returns one whose cluster lists all others as its client URLs. The endpoints are
+/// then right, and some members serve the wrong cluster.
+fn with_all_endpoints<'a>(endpoints: &[&'a Observation]) -> client::Result<&'a Observation> {
+    let covers = |witness: &Observation, other: &Observation| {
+        other.header().cluster_id == witness.header().cluster_id
+            || witness.members.iter().any(|member| member.client_urls.contains(&other.url))
+    };
+    let mut witnesses = endpoints.iter().copied().filter(|found| !found.members.is_empty());
+    witnesses.find(|witness| endpoints.iter().all(|other| covers(witness, other))).ok_or_else(|| {
+        let urls = endpoints.iter().map(|found| (found.header().cluster_id, &*found.url));
+        let urls = Vec::from_iter(BTreeMap::from_iter(urls).into_values()).join(" and ");
+        Error::Invalid(format!(
+            "{urls} belong to different clusters: correct --endpoints. If they should be one cluster, examine each endpoint alone"
+        ))
+    })
 }
 
 /// Fails if the members reject the user.
@@ -388,13 +422,19 @@ impl Cluster {
             });
             *self = Self { members: members.collect(), ..Self::default() };
         }
+        // The member that has collected them can belong to another cluster.
+        let cluster_id = self.id;
+        let is_own = |facts: &FactsResponse| {
+            let header = facts.status.as_ref().and_then(|status| status.header);
+            cluster_id == 0 || header.is_none_or(|header| header.cluster_id == cluster_id)
+        };
         for entry in collected.members {
             let id = entry.member.unwrap_or_default().id;
             let lacking = self
                 .members
                 .iter_mut()
                 .find(|member| member.info.id == id && !member.is_fully_examined());
-            match (lacking, entry.facts) {
+            match (lacking, entry.facts.filter(is_own)) {
                 (Some(member), Some(facts)) => {
                     let url = member
                         .observation

@@ -164,6 +164,7 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
     {
         let name = member.name();
         match &member.observation {
+            Err(_) if cluster.strays.contains_key(&member.info.id) => {}
             Err(reason) if texts::is_cut_off(reason) => {
                 checks
                     .problem("member-down", format!("{name} runs, but is cut off from the cluster."))

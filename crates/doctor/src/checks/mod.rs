@@ -16,9 +16,10 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 36] = [
+const CHECKS: [fn(&mut Checks<'_>); 37] = [
     settings::folder,
     settings::shared_backup,
+    other_clusters::strays,
     other_clusters::foreign_peers,
     other_clusters::ignored_members,
     members::quorum,

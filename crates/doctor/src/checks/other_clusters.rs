@@ -2,6 +2,36 @@
 
 use super::Checks;
 
+const REPLACEMENT: &str = "stop it, move its data directory away, and see \"Replace a member whose disk is lost\" in docs/backups.md";
+
+pub(super) fn strays(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let revision = cluster.observed().map(|(_, found)| found.header().revision).max();
+    for member in &cluster.members {
+        let Some(found) = cluster.strays.get(&member.info.id) else { continue };
+        let (name, header) = (member.name(), found.header());
+        // Peers reach a member whose client URL alone is wrong.
+        let remedy = if cluster.is_running(member) {
+            format!("Correct the --advertise-client-urls of {name}, or the name in them.")
+        } else {
+            format!(
+                "Save a snapshot from {name}, because clients may have written to it. If it has lost its data, {REPLACEMENT}."
+            )
+        };
+        checks
+            .problem("other-cluster", format!("The address of {name} serves another cluster, with other data."))
+            .evidence(format!(
+                "{} has the cluster {:x} at revision {}; the other members have {:x} at revision {}",
+                found.url,
+                header.cluster_id,
+                header.revision,
+                cluster.id,
+                revision.unwrap_or_default()
+            ))
+            .remedy(remedy);
+    }
+}
+
 pub(super) fn foreign_peers(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;
     // A member that has lost its data can create a cluster only of itself.
@@ -10,18 +40,13 @@ pub(super) fn foreign_peers(checks: &mut Checks<'_>) {
         cluster.facts().filter(|(_, _, facts)| !facts.foreign_peers.is_empty())
     {
         let name = member.name();
-        let stop_others = "Stop these members, or remove this address from their cluster.";
         checks
             .add("other-cluster", is_alone, format!("Members of another cluster keep connecting to {name}."))
             .evidence(facts.foreign_peers.join("; "))
-            .remedy(if is_alone {
-                format!(
-                    "If {name} belongs to that cluster, it serves the wrong data: stop it, move its data directory away, and see \
-                     \"Replace a member whose disk is lost\" in docs/backups.md. If that cluster is outdated: {stop_others}"
-                )
-            } else {
-                format!("Their clients can reach this cluster by mistake. {stop_others}")
-            });
+            .remedy(format!(
+                "Compare the keys of both clusters first. If that one has the right data, and {name} belongs to it, \
+                 {REPLACEMENT}. Otherwise stop those members, or remove this address from their cluster."
+            ));
     }
 }
 
@@ -43,7 +68,7 @@ pub(super) fn ignored_members(checks: &mut Checks<'_>) {
                 facts.ignored_members.join(" and ")
             ))
             .remedy(
-                "To keep its data, let the others join with empty data directories: see \"Add a member\" in docs/running.md. \
+                "To keep its data, restart all members with --initial-cluster-state=auto, the others with empty data directories. \
                  For a new cluster, stop all members, move their data directories away, and start them. For a single member, \
                  remove the others from the flag.",
             );

@@ -62,8 +62,8 @@ async fn warn_of_ignored_members(server: Server) {
         tracing::warn!(
             ignored_members = ignored.join(" "),
             data_dir = %server.config().data_dir.display(),
-            hint = "this member has always been alone, and the flag applies only without data: let the others join it, \
-                    or stop it and move its data directory away",
+            hint = "this member has always been alone, and the flag applies only without data: to keep this data, restart \
+                    all members with --initial-cluster-state=auto, the others with empty data directories",
             "--initial-cluster lists members that this cluster does not have"
         );
     }

@@ -7,16 +7,25 @@ use std::process::Command;
 use std::time::Instant;
 use tokio::task::block_in_place;
 
+/// Returns whether the doctor has succeeded, and its output.
+fn doctor(endpoints: &[&Server], flags: &[&str]) -> (bool, String) {
+    let mut doctor = Command::new(subject().path);
+    doctor.arg0("quoratectl").arg("doctor").args(flags);
+    doctor.args(endpoints.iter().map(|member| format!("--endpoints={}", member.client_address())));
+    let ended = block_in_place(|| doctor.output()).expect("the program starts");
+    (ended.status.success(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into())
+}
+
+fn findings(endpoints: &[&Server]) -> Vec<Value> {
+    let (_, output) = doctor(endpoints, &["-w", "json"]);
+    assert!(output.contains("voting members run"), "{output}");
+    let report: Value = serde_json::from_str(&output).expect(&output);
+    report["findings"].as_array().expect("the report has findings").clone()
+}
+
 /// Returns the doctor's finding of a check.
 fn finding(member: &Server, check: &str) -> Option<Value> {
-    let mut doctor = Command::new(subject().path);
-    doctor.arg0("quoratectl").args(["doctor", "-w", "json", "--endpoints"]);
-    doctor.arg(member.client_address().to_string());
-    let output = block_in_place(|| doctor.output()).expect("the program starts").stdout;
-    let report: Value = serde_json::from_slice(&output).expect("the report is JSON");
-    assert!(report.to_string().contains("voting members run"), "{report}");
-    let findings = report["findings"].as_array().expect("the report has findings");
-    findings.iter().find(|finding| finding["check"] == check).cloned()
+    findings(&[member]).into_iter().find(|finding| finding["check"] == check)
 }
 
 /// Each run of the doctor takes a second.
@@ -52,6 +61,23 @@ async fn an_emptied_member_reports_its_former_peers_until_they_stop() {
             finding["severity"] == "problem" && finding.to_string().contains(&peer_url)
         })
     });
+
+    // The emptied member has its old id, but the doctor does not take it for a member of the cluster.
+    let [first, second] = &cluster.members[..] else { unreachable!() };
+    for endpoints in [&[first][..], &[&emptied, first, second]] {
+        let mut problems = findings(endpoints);
+        problems.retain(|finding| {
+            finding["severity"] == "problem"
+                && !finding["check"].as_str().unwrap().ends_with("-disk")
+        });
+        let [problem] = &problems[..] else { panic!("{problems:?}") };
+        assert!(problem.to_string().contains("m2 serves another cluster"), "{problem}");
+        wait_until(first, || doctor(endpoints, &["--before-stop", "m2"]).0);
+        assert!(!doctor(endpoints, &["--before-stop", "m1"]).0);
+    }
+    let unrelated = block_in_place(|| Server::start(&subject(), Options::without_sync()));
+    assert!(doctor(&[first, &unrelated], &[]).1.contains("correct --endpoints"));
+
     drop(cluster);
     wait_until(&emptied, || finding(&emptied, "other-cluster").is_none());
     let lines = emptied.log().matches("request cluster ID mismatch").count();
