@@ -38,7 +38,10 @@ limits::limit! {
     const HEALTHY_TIME: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
     /// Maximum time that a promotion waits for the learner to catch up, as the learner may have started just now. A
     /// member that forwards the request to the leader waits longer than this for the reply.
-    const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2), random_min Duration::from_secs(1);
+    ///
+    /// Compat: kubeadm gives each attempt two seconds, which must include the commit. Its older releases fail a join
+    /// whose promotion has succeeded after that time.
+    const PROMOTION_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_secs(1);
 }
 
 /// Time between two checks of a change that waits until enough voters count as healthy.

@@ -4,7 +4,7 @@ use crate::{AutomaticChange, Error, Server};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pause after a failed attempt. The attempt itself can take longer: the leader waits up to two seconds for a lagging
+/// Pause after a failed attempt. The attempt itself can take longer: the leader waits for a lagging
 /// learner before it rejects the promotion.
 const PAUSE: Duration = Duration::from_millis(500);
 

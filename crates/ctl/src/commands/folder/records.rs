@@ -13,7 +13,7 @@ const FLAGS: &str = "flags";
 const UNFINISHED: &str = "unfinished";
 const STARTED: &str = "started";
 
-/// What an earlier line has done with its member.
+/// The effect of an earlier line on its member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Record {
     /// The line may have stopped a member that served, and has not reached its end.
