@@ -49,6 +49,8 @@ class Production:
         """Like a terminal, this continues after a line that has failed, and has the next lines as its input."""
         lines = [line for line in printed.splitlines() if line.startswith("  quoratectl compare")]
         assert lines, printed
+        # In the lines of 0.2, ssh would read the rest of the block, so they run one by one.
+        lines = [line if "</dev/null" in line else f"{{ {line}; }} </dev/null" for line in lines]
         return self.operator.attempt("bash", "\n".join(lines).encode())[1]
 
     def follow(self, script: str) -> str:
