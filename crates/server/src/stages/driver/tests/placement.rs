@@ -144,14 +144,19 @@ fn the_leadership_leaves_a_member_only_if_its_backlog_lasts_and_the_others_have_
 
 #[test]
 fn a_leader_with_a_slow_store_gives_way_before_writes_wait_even_after_a_transfer() {
-    let mut three = Three::start([0; 3]);
-    three.drivers[0].leadership.hold(three.now);
-    for eighths in 1..=9 {
-        assert_eq!(three.leader(), 1);
-        three.drivers[0].condition.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() / 8 * eighths;
-        three.run(1, |_, _, _| FAST);
+    // A store that writes nothing hangs, and is noticed before its memory is full.
+    for (written_bytes, last_eighths) in [(1, 9), (0, 8)] {
+        let mut three = Three::start([0; 3]);
+        three.drivers[0].leadership.hold(three.now);
+        for eighths in 1..=last_eighths {
+            assert_eq!(three.leader(), 1);
+            let condition = &mut three.drivers[0].condition;
+            condition.unwritten_bytes = backlog::BACKLOG_BYTES_MAX.get() / 8 * eighths;
+            condition.file_bytes += written_bytes;
+            three.run(1, |_, _, _| FAST);
+        }
+        assert_ne!(three.leader(), 1);
     }
-    assert_ne!(three.leader(), 1);
 }
 
 #[test]
