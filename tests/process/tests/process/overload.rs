@@ -4,8 +4,9 @@ mod full_store;
 mod rules;
 
 use crate::rejoin::client;
-use api::etcdserverpb::PutRequest;
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use client::{Client, Get, Put};
 use quorate_process::{Cluster, Options, Server, fill, subject, users, wait_for_status};
 use std::slice::from_ref;
@@ -97,27 +98,33 @@ async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
         users::permit(server, &root, name).await;
         tokens.push(users::log_in(server, name, "secret").await.unwrap());
     }
-    let put = PutRequest { key: "/key".into(), value: vec![0; 20_000].into(), ..<_>::default() };
-    // On a slow disk, the write window holds about 1,600 of these puts. Each user needs more callers, so that some
-    // always wait. Without fair shares, the first user would get 31 %.
+    // Only a user with waiting requests can get its share. These requests are small, so that one connection delivers them
+    // much faster than the members apply them.
+    let puts = (0..60).map(|key| PutRequest { key: format!("/{key}").into(), ..<_>::default() });
+    let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
+    let txn = TxnRequest { success, ..<_>::default() };
+    // The widest write window holds about 500 of them. Each user needs more callers, so that some always wait. Without
+    // fair shares, the first user would get 31 %.
     let greedy =
-        [(&tokens[0], 1, 1800), (&tokens[1], 100, 40)].map(|(token, connections, callers)| {
+        [(&tokens[0], 1, 720), (&tokens[1], 100, 16)].map(|(token, connections, callers)| {
             let mut greedy = Greedy::default();
             for channel in (0..connections).flat_map(|_| vec![server.channel(); callers]) {
-                let (token, put) = (token.clone(), put.clone());
+                let (token, txn) = (token.clone(), txn.clone());
                 greedy.add(move || {
                     let (mut kv, request) =
-                        (KvClient::new(channel.clone()), users::with_token(&token, put.clone()));
-                    async move { kv.put(request).await.is_ok() }
+                        (KvClient::new(channel.clone()), users::with_token(&token, txn.clone()));
+                    async move { kv.txn(request).await.is_ok() }
                 });
             }
             greedy
         });
     let mut counts = Vec::new();
-    // The count starts after the first put of each caller, which also opens the connections.
-    for total in [6000, 14_000] {
-        eventually("the puts", async || greedy.iter().map(Greedy::successes).sum::<u64>() >= total)
-            .await;
+    // The count starts after the first request of each caller, which also opens the connections.
+    for total in [2400, 6400] {
+        eventually("the writes", async || {
+            greedy.iter().map(Greedy::successes).sum::<u64>() >= total
+        })
+        .await;
         counts.push(greedy.each_ref().map(Greedy::successes));
     }
     let [one, hundred] = [0, 1].map(|user| counts[1][user] - counts[0][user]);
