@@ -100,6 +100,8 @@ pub use server::Server;
 pub use shared::waiters::{CancelOnDrop, Cancellation};
 pub use shared::waiters::{Outcome, RequestResult, Waiter};
 pub use users::{Credentials, Identity};
+#[doc(hidden)]
+pub use watches::RevisionReads;
 pub use watches::{
     WatchCommands, WatchEvent, WatchEvents, WatchHandle, WatchItem, WatchOptions, WatchOutbox,
     WatchStage,

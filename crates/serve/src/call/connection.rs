@@ -3,10 +3,10 @@
 use crate::audit::AuditedClient;
 use crate::call::watch_attempts::WatchAttempts;
 use crate::overload::account::{Account, Sender};
-use server::Identity;
+use server::{Identity, RevisionReads};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
@@ -21,6 +21,8 @@ pub struct Connection {
     /// Notified when a call is sent on to another member.
     pub(crate) sent_on: Notify,
     pub(crate) watch_attempts: WatchAttempts,
+    /// Set when the client first requests the progress of a watch stream.
+    pub(crate) revision_reads: OnceLock<RevisionReads>,
     /// Becomes true when the port of the connection is closed, because the member is about to stop.
     draining: Option<watch::Receiver<bool>>,
     origin: Origin,

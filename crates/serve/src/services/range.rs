@@ -187,6 +187,9 @@ impl PendingRange {
         share: Option<MemoryShare>,
     ) -> Result<RangeReply, Status> {
         let result = self.check_auth_unchanged(resources, result).map(|result| {
+            if let Some(revision_reads) = connection.revision_reads.get() {
+                revision_reads.completed(&self.request, result.revision);
+            }
             let header = resources.headers.of_read(result.revision, self.request.serializable);
             EncodedRange { header, result }
         });

@@ -22,6 +22,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use api::mvccpb::{Event, event::EventType};
 use bytes::Bytes;
 use grpc::Status;
+use parking_lot::Mutex;
 use prost::Message as _;
 use server::metrics::{Counter, StreamEvents};
 use server::{
@@ -32,6 +33,9 @@ use std::time::{Duration, Instant};
 
 /// The watch id in responses that belong to no watcher.
 const NO_WATCHER: i64 = -1;
+
+/// Progress requests are frequent if they are less than this time apart.
+const FREQUENT_PROGRESS_REQUESTS: Duration = Duration::from_secs(1);
 
 limits::limit! {
     /// Number of queued bytes at which the outbox of a watch stream rejects further responses. The last accepted
@@ -53,6 +57,8 @@ pub(crate) struct Watch {
     memory: Arc<StreamMemory>,
     rules: Arc<Rules>,
     effects: Arc<Effects>,
+    /// The time of the client's last progress request.
+    progress_requested_at: Mutex<Option<Instant>>,
 }
 
 impl StreamMethod for Watch {
@@ -72,6 +78,7 @@ impl StreamMethod for Watch {
             memory: Arc::clone(&outbox.memory),
             rules: Arc::clone(&call.resources().rules),
             effects: Arc::clone(&call.resources().effects),
+            progress_requested_at: Mutex::default(),
             stream: call.server().open_watch_stream(Box::new(outbox)),
         }
     }
@@ -89,7 +96,7 @@ impl StreamMethod for Watch {
             Some(RequestUnion::CancelRequest(cancel)) => {
                 self.stream.commands().cancel(cancel.watch_id)
             }
-            Some(RequestUnion::ProgressRequest(_)) => self.stream.commands().progress(),
+            Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             // Compat: unknown requests are ignored.
             None => {}
         }
@@ -135,6 +142,23 @@ impl StreamMethod for Watch {
 }
 
 impl Watch {
+    /// Handles a progress request. The client waits for revisions, so the member also sends them without a request from
+    /// now on (`server::watches`, file `hub/progress.rs`).
+    fn request_progress(&self) {
+        let commands = self.stream.commands();
+        let previous = self.progress_requested_at.lock().replace(Instant::now());
+        if previous.is_none() {
+            commands.follow(&self.caller.connection.revision_reads);
+        }
+        commands.progress();
+        // The API server also reads each resource about once a minute, which needs no repetitions. Neither does the
+        // only member of a cluster, because it receives all reads.
+        let is_frequent = previous.is_some_and(|at| at.elapsed() < FREQUENT_PROGRESS_REQUESTS);
+        if is_frequent && !self.server.has_local_reads() {
+            commands.repeat_progress();
+        }
+    }
+
     fn create(&self, options: WatchOptions, identity: Result<Identity, Error>) {
         let checked = self.check(&options, identity);
         self.caller.audit_watch(&options, checked.as_ref().err());
@@ -416,6 +440,9 @@ fn fragments(mut response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
     fragments.last_mut().expect("the list starts with a fragment").fragment = is_continued;
     fragments
 }
+
+#[cfg(test)]
+mod revision_reads;
 
 #[cfg(test)]
 mod slow_client;

@@ -22,14 +22,17 @@ mod catch_up;
 mod disk_waits;
 mod parts;
 mod past;
+mod progress;
 
 use super::item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
 use super::ranges::{WatchedRanges, WatcherKey};
+use super::revision_reads::PrefixWatchers;
 use bytes::Bytes;
 pub(super) use disk_waits::DiskWaits;
 use mvcc::{Changes, Read as _, View};
 use parts::UnfinishedResponse;
 use past::{Cursor, PastEvents};
+pub(super) use progress::REPETITION_INTERVAL;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -47,6 +50,10 @@ pub(crate) enum Command {
     Cancel(i64),
     /// Sends a progress notification that the client has requested.
     Progress,
+    /// Lets the revision reads of the stream's connection cause progress notifications.
+    FollowReads(PrefixWatchers),
+    /// Repeats the progress for a short time.
+    RepeatProgress,
 }
 
 /// The watch stage. `O` receives the responses of a stream.
@@ -65,6 +72,10 @@ pub(crate) struct Hub<O> {
     /// Each watcher whose cursor has a plan owns a clone, which counts them.
     plans: Arc<()>,
     pub(super) disk_waits: DiskWaits,
+    /// The revisions of revision reads that the hub has not reached yet, each with the watcher to notify.
+    revision_reads: BTreeSet<(i64, WatcherKey)>,
+    /// The watchers whose progress is repeated, each with the number of remaining repetitions.
+    repetitions: BTreeMap<WatcherKey, u32>,
     /// The number of watchers of all streams.
     watchers: usize,
     /// The number of watches so far that started more than `FAR_AHEAD_REVISIONS` ahead.
@@ -85,6 +96,8 @@ struct Stream<O> {
     watchers: BTreeMap<i64, Watcher>,
     /// The first id to try for a watcher whose client has chosen none (`watch_id` 0).
     next_id: i64,
+    /// The index for the revision reads of the connection. `None` until the client has requested progress.
+    prefix_watchers: Option<PrefixWatchers>,
 }
 
 /// The synced watchers of changed keys. The watchers of a range share one list of changes, because a list for each
@@ -105,6 +118,8 @@ struct Watcher {
     synced: bool,
     /// Whether the watcher has received events since the last progress notification was due.
     had_events: bool,
+    /// The revision of the last progress notification, or of the last events that were sent without lag.
+    reported: i64,
     /// `None` unless the watcher lags.
     cursor: Option<Box<Cursor>>,
 }
@@ -120,6 +135,8 @@ impl<O: WatchOutbox> Hub<O> {
             past: None,
             plans: Arc::default(),
             disk_waits: DiskWaits::default(),
+            revision_reads: BTreeSet::new(),
+            repetitions: BTreeMap::new(),
             watchers: 0,
             far_ahead_watches: 0,
             revision,
@@ -140,8 +157,15 @@ impl<O: WatchOutbox> Hub<O> {
     }
 
     pub(crate) fn open(&mut self, id: u64, outbox: O) {
-        let (waiting, watchers) = (VecDeque::new(), BTreeMap::new());
-        self.streams.insert(id, Stream { outbox, waiting, unfinished: None, watchers, next_id: 0 });
+        let stream = Stream {
+            outbox,
+            waiting: VecDeque::new(),
+            unfinished: None,
+            watchers: BTreeMap::new(),
+            next_id: 0,
+            prefix_watchers: None,
+        };
+        self.streams.insert(id, stream);
     }
 
     pub(crate) fn close(&mut self, id: u64) {
@@ -149,6 +173,9 @@ impl<O: WatchOutbox> Hub<O> {
         self.watchers -= stream.watchers.len();
         for (watch_id, watcher) in &stream.watchers {
             self.remove_synced((id, *watch_id), &watcher.options);
+            if let Some(prefix_watchers) = &stream.prefix_watchers {
+                prefix_watchers.remove((id, *watch_id), &watcher.options);
+            }
         }
         if stream.watchers.values().any(|watcher| !watcher.synced) {
             self.lagging.retain(|watcher| watcher.0 != id);
@@ -183,6 +210,9 @@ impl<O: WatchOutbox> Hub<O> {
                 // Compat: there is no response if the watcher does not exist.
                 let Some(watcher) = stream.watchers.remove(&watch_id) else { return };
                 self.watchers -= 1;
+                if let Some(prefix_watchers) = &stream.prefix_watchers {
+                    prefix_watchers.remove((id, watch_id), &watcher.options);
+                }
                 stream.unfinished.take_if(|response| response.watch_id == watch_id);
                 let revision = self.revision;
                 stream.send(WatchItem::Canceled { watch_id, revision, compact_revision: 0 });
@@ -193,6 +223,8 @@ impl<O: WatchOutbox> Hub<O> {
                 }
             }
             Command::Progress => self.send_requested_progress(id),
+            Command::FollowReads(prefix_watchers) => self.follow_reads(id, prefix_watchers),
+            Command::RepeatProgress => self.start_repetitions(id),
         }
         if self.streams.get(&id).is_some_and(|stream| !stream.waiting.is_empty()) {
             self.blocked.insert(id);
@@ -232,9 +264,18 @@ impl<O: WatchOutbox> Hub<O> {
         let next = if start == 0 { revision + 1 } else { start };
         let synced = next > revision;
         stream.send(WatchItem::Created { watch_id, revision });
-        let watcher =
-            Watcher { options: options.clone(), next, synced, had_events: false, cursor: None };
+        let watcher = Watcher {
+            options: options.clone(),
+            next,
+            synced,
+            had_events: false,
+            reported: 0,
+            cursor: None,
+        };
         stream.watchers.insert(watch_id, watcher);
+        if let Some(prefix_watchers) = &stream.prefix_watchers {
+            prefix_watchers.add((id, watch_id), &options);
+        }
         self.watchers += 1;
         if synced {
             self.add_synced((id, watch_id), &options);
@@ -360,6 +401,7 @@ impl<O: WatchOutbox> Hub<O> {
                 && stream.outbox.try_send(item(Arc::clone(events))).is_ok()
             {
                 watcher.had_events = true;
+                watcher.reported = revision;
                 watcher.advance_to(revision + 1);
             } else {
                 watcher.synced = false;
@@ -409,39 +451,6 @@ impl<O: WatchOutbox> Hub<O> {
         }
         let Self { streams, blocked, .. } = self;
         blocked.retain(|id| streams.get_mut(id).is_some_and(|stream| !stream.flush()));
-    }
-
-    /// Handles a client's request for progress. Compat: there is one notification for the stream, with watcher id -1,
-    /// and only if all watchers are synced and have reached their start revision.
-    fn send_requested_progress(&mut self, id: u64) {
-        failpoint::hit("beforeProgressIfSync");
-        let revision = self.revision;
-        let Some(stream) = self.streams.get_mut(&id) else { return };
-        let all_have_progress =
-            stream.watchers.values().all(|watcher| watcher.has_progress(revision));
-        if all_have_progress && !stream.watchers.is_empty() && stream.waiting.is_empty() {
-            // Dropped if there is no space, as in etcd.
-            let _ = stream.outbox.try_send(WatchItem::Progress { watch_id: -1, revision });
-        }
-    }
-
-    /// Sends progress notifications to the watchers that requested them with [`WatchOptions::progress_notify`], and
-    /// have received no events since the last call.
-    pub(crate) fn send_periodic_progress(&mut self, id: u64) {
-        let revision = self.revision;
-        let Some(stream) = self.streams.get_mut(&id) else { return };
-        let is_free = stream.waiting.is_empty() && stream.unfinished.is_none();
-        for (watch_id, watcher) in &mut stream.watchers {
-            if !watcher.options.progress_notify {
-                continue;
-            }
-            let had_events = std::mem::take(&mut watcher.had_events);
-            if !had_events && watcher.has_progress(revision) && is_free {
-                let item = WatchItem::Progress { watch_id: *watch_id, revision };
-                // Dropped if there is no space, as in etcd.
-                let _ = stream.outbox.try_send(item);
-            }
-        }
     }
 }
 

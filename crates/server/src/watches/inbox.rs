@@ -2,12 +2,14 @@
 //! of clients ([`Watches`]).
 
 use super::hub::Command;
-use super::{WatchOptions, WatchOutbox};
+use super::ranges::WatcherKey;
+use super::revision_reads::PrefixWatchers;
+use super::{RevisionReads, WatchOptions, WatchOutbox};
 use crate::queues::wakeup::WakingSender;
 use crate::sync::{AtomicUsize, Parker, Receiver, bounded};
 use mvcc::{Changes, View};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
+use std::sync::{Arc, OnceLock};
 use std::task::Wake;
 
 limits::limit! {
@@ -88,6 +90,11 @@ pub(crate) enum Input {
     PeriodicProgress {
         id: u64,
     },
+    /// The client of these watchers has read `revision`, and is about to wait for their progress.
+    RevisionRead {
+        watchers: Vec<WatcherKey>,
+        revision: i64,
+    },
     Close {
         id: u64,
     },
@@ -132,7 +139,7 @@ impl Wake for Watches {
 
 /// The sender with which the apply stage reports changes of keys.
 pub(crate) struct ChangesSender {
-    inputs: WakingSender<Input>,
+    pub(super) inputs: WakingSender<Input>,
     streams: OpenStreams,
 }
 
@@ -221,6 +228,24 @@ impl WatchCommands {
     /// watchers, all of them have received all past events, none starts at a future revision, and the outbox has space.
     pub fn progress(&self) {
         self.send_command(Command::Progress);
+    }
+
+    /// Notifies the stream's watchers of prefixes after each of their revision reads. `reads` belongs to the stream's
+    /// connection, and is initialized by the first stream. Call this once, when the client first requests progress.
+    #[doc(hidden)]
+    pub fn follow(&self, reads: &OnceLock<RevisionReads>) {
+        let reads = reads.get_or_init(|| RevisionReads {
+            watchers: PrefixWatchers::default(),
+            inputs: self.inputs.clone(),
+        });
+        self.send_command(Command::FollowReads(reads.watchers.clone()));
+    }
+
+    /// Sends new revisions to the stream's watcher of a prefix during the next 100 ms, at most one every 5 ms. Has no
+    /// effect if the stream has several watchers with `progress_notify`.
+    #[doc(hidden)]
+    pub fn repeat_progress(&self) {
+        self.send_command(Command::RepeatProgress);
     }
 
     /// Sends progress notifications to the watchers with `progress_notify` that have received no events since the last

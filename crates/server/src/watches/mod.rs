@@ -13,11 +13,13 @@ mod hub;
 pub(crate) mod inbox;
 mod item;
 mod ranges;
+mod revision_reads;
 mod stage;
 mod thread;
 
 pub(crate) use inbox::{ChangesSender, Watches};
 pub use inbox::{WatchCommands, WatchHandle};
 pub use item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
+pub use revision_reads::RevisionReads;
 pub use stage::WatchStage;
 pub(crate) use thread::{HubStage, spawn, stage};

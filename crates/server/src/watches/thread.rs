@@ -5,7 +5,7 @@
 //! needs past events, which the thread reads from the store between inputs. Responses to requests, such as `Created`,
 //! *wait* in the hub while the outbox is full.
 
-use super::hub::{DiskWaits, Hub};
+use super::hub::{DiskWaits, Hub, REPETITION_INTERVAL};
 use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
 use super::{ChangesSender, WatchOutbox, Watches};
 use crate::background::thread;
@@ -75,8 +75,12 @@ impl HubStage {
                 Input::Changed { changes, compacted, view } => {
                     hub.compacted(compacted);
                     changes.iter().for_each(|changes| hub.changed(changes, &view));
+                    hub.send_read_progress();
                 }
-                Input::Replaced { revision, compacted } => hub.replaced(revision, compacted),
+                Input::Replaced { revision, compacted } => {
+                    hub.replaced(revision, compacted);
+                    hub.send_read_progress();
+                }
                 Input::Open { id, outbox } => {
                     if !hub.has_streams() {
                         // While no stream was open, the apply stage sent no changes, so the hub must skip to the latest
@@ -89,6 +93,9 @@ impl HubStage {
                 }
                 Input::Command { id, command } => hub.command(id, command),
                 Input::PeriodicProgress { id } => hub.send_periodic_progress(id),
+                Input::RevisionRead { watchers, revision } => {
+                    watchers.into_iter().for_each(|watcher| hub.revision_read(watcher, revision));
+                }
                 Input::Close { id } => {
                     hub.close(id);
                     streams.remove();
@@ -115,7 +122,14 @@ impl HubStage {
         self.hub.has_lagging()
     }
 
+    /// Runs one repetition of progress notifications. Returns true if repetitions remain.
+    pub(crate) fn repeat_progress(&mut self) -> bool {
+        self.hub.repeat_progress();
+        self.hub.has_repetitions()
+    }
+
     fn run(mut self) {
+        let mut repeat_at = None;
         loop {
             let deadline = match self.retry_at {
                 Some(retry_at) => Some(retry_at),
@@ -123,6 +137,7 @@ impl HubStage {
                 None if self.hub.has_waiting() => Some(Instant::now() + BLOCKED_RETRY),
                 None => None,
             };
+            let deadline = deadline.into_iter().chain(repeat_at).min();
             let first = receive(&self.inputs, &self.parker, deadline);
             self.hub.disk_waits = DiskWaits::start();
             if matches!(first, Err(RecvTimeoutError::Disconnected))
@@ -133,6 +148,9 @@ impl HubStage {
             if self.retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) {
                 self.hub.disk_waits = DiskWaits::start();
                 self.retry_at = self.catch_up().then(|| Instant::now() + BLOCKED_RETRY);
+            }
+            if self.hub.has_repetitions() && repeat_at.is_none_or(|at| at <= Instant::now()) {
+                repeat_at = self.repeat_progress().then(|| Instant::now() + REPETITION_INTERVAL);
             }
             update_metrics(self.hub.counts(), &self.metrics.watches);
         }

@@ -12,7 +12,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
 use server::{Config, WatchEvents};
 
-async fn open(
+pub(super) async fn open(
     member: &Member,
     caller: &Caller,
     requests: BoxStream<'static, Result<WatchRequest, Status>>,

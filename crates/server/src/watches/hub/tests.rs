@@ -4,6 +4,7 @@
 mod cold;
 mod model;
 mod parts;
+mod progress;
 mod watchers;
 
 use super::past::{WATCH_CATCH_UP_BYTES, WATCH_CATCH_UP_CHANGES};

@@ -77,12 +77,13 @@ fn deletion() -> (Watching, Reading) {
 fn nothing_is_sent_between_the_parts_of_a_response() {
     let _limit = WATCH_PART_BYTES.set(200);
     let (mut watching, client) = deletion();
-    let notified = WatchOptions { progress_notify: true, ..options(2, "x") };
+    let notified = WatchOptions { progress_notify: true, ..options(2, "w/") };
     watching.stage.hub.command(2, Command::Create(notified));
     assert_eq!(client.read(&mut watching, 2), ["2: created", "1: [101, 102] ..."]);
     client.1.store(9, Ordering::Relaxed);
     watching.stage.hub.send_periodic_progress(2);
     watching.stage.hub.command(2, Command::Progress);
+    watching.stage.hub.revision_read((2, 2), watching.mvcc.revision());
     watching.stage.hub.command(2, Command::Create(options(3, "y")));
     watching.put("x");
     let mut rest = client.read(&mut watching, 9);
