@@ -236,7 +236,20 @@ impl Guard {
     /// Returns true if a message of raft may be sent.
     #[must_use]
     pub fn may_send(&self, message: &Message) -> bool {
-        self.accepts(message.to()) && self.takes_part()
+        self.counts_for_quorum(message.to())
+    }
+
+    /// Returns a term above which this member has not voted, or `None` if it must not confirm the leadership of `leader`.
+    #[must_use]
+    pub fn term_for_leader(&self, leader: u64) -> Option<u64> {
+        let may_confirm = self.counts_for_quorum(leader) && self.required_term().is_none();
+        may_confirm.then_some(self.log.current.term)
+    }
+
+    /// Returns true if this member and `peer` may be parts of one quorum.
+    #[must_use]
+    pub fn counts_for_quorum(&self, peer: u64) -> bool {
+        self.accepts(peer) && self.takes_part()
     }
 
     /// Members of etcd send no greetings, so a peer without a contact is accepted.

@@ -6,6 +6,7 @@
 
 use crate::local::QUORATE_VERSION;
 use crate::peer_state::PeerState;
+use crate::pool::Pool;
 use crate::transport::Transport;
 use crate::url::PeerUrl;
 use bytes::Bytes;
@@ -117,19 +118,44 @@ impl Transport {
         token: Option<&str>,
     ) -> Result<PeerResponse, RequestError> {
         let peer = self.shared.peer_state(to).ok_or(RequestError::Unknown(to))?;
-        let mut last_error = RequestError::Failed("the peer has no URLs".to_owned());
-        for url in peer.urls() {
-            match send(&peer, &url, request, token).await {
-                Ok(response) => return Ok(response),
-                Err(error) => last_error = RequestError::Failed(format!("{url}: {error}")),
-            }
-        }
-        Err(last_error)
+        send_to_any_url(&peer, &peer.pool, request, token).await
     }
+
+    /// Like [`Self::request`], for frequent requests. They do not share the connections of probes, which run on the
+    /// transport's runtime, and so wake no thread of that runtime.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    #[doc(hidden)]
+    pub async fn request_on_own_runtime(
+        &self,
+        to: u64,
+        request: &PeerRequest,
+    ) -> Result<PeerResponse, RequestError> {
+        let peer = self.shared.peer_state(to).ok_or(RequestError::Unknown(to))?;
+        send_to_any_url(&peer, &peer.caller_pool, request, None).await
+    }
+}
+
+async fn send_to_any_url(
+    peer: &PeerState,
+    pool: &Pool,
+    request: &PeerRequest,
+    token: Option<&str>,
+) -> Result<PeerResponse, RequestError> {
+    let mut last_error = RequestError::Failed("the peer has no URLs".to_owned());
+    for url in peer.urls() {
+        match send(peer, pool, &url, request, token).await {
+            Ok(response) => return Ok(response),
+            Err(error) => last_error = RequestError::Failed(format!("{url}: {error}")),
+        }
+    }
+    Err(last_error)
 }
 
 async fn send(
     peer: &PeerState,
+    pool: &Pool,
     url: &PeerUrl,
     request: &PeerRequest,
     token: Option<&str>,
@@ -143,7 +169,7 @@ async fn send(
         headers.insert(AUTHORIZATION, value);
     }
     let (bytes_max, request) = (request.answer_bytes_max, request.to_http(headers)?);
-    let response = peer.pool.request_with_limit(&peer.settings, url, request, bytes_max).await?;
+    let response = pool.request_with_limit(&peer.settings, url, request, bytes_max).await?;
     peer.check_greeting(response.headers())?;
     Ok(PeerResponse::of(response))
 }

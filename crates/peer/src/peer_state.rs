@@ -29,6 +29,8 @@ pub(crate) struct PeerState {
     pub(crate) settings: Settings,
     /// Connections for short requests.
     pub(crate) pool: Pool,
+    /// The connections of [`crate::Transport::request_on_own_runtime`].
+    pub(crate) caller_pool: Pool,
     urls: Mutex<UrlPicker>,
     /// The time at which the peer last became active; `None` while it is inactive.
     active_since: Mutex<Option<Instant>>,
@@ -54,6 +56,7 @@ impl PeerState {
             raft,
             settings,
             pool: Pool::default(),
+            caller_pool: Pool::default(),
             urls: Mutex::new(UrlPicker::new(urls)),
             active_since: Mutex::new(None),
             interrupted: AtomicBool::new(false),

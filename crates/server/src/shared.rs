@@ -519,6 +519,11 @@ impl Shared {
         lock(&self.expiry)
     }
 
+    /// Returns the number of leases, or `None` if their times are locked.
+    pub(crate) fn try_lease_count(&self) -> Option<usize> {
+        self.expiry.try_lock().ok().map(|expiry| expiry.count())
+    }
+
     /// Locks the times of the leases, and returns them with the present time. Pauses of the process are skipped.
     pub(crate) fn expiry_now(&self) -> (MutexGuard<'_, Expiry>, Duration) {
         let (mut expiry, now) = (self.expiry(), self.now());

@@ -13,7 +13,7 @@ use crate::corruption::{self, InitialCheck};
 use crate::data_dir::Dirs;
 use crate::membership::intent::FirstStart;
 use crate::metrics::Metrics;
-use crate::peer_api::{PeerPaths, WithFallback};
+use crate::peer_api::{PeerPaths, WithFallback, WithInlineRenewals};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
 use crate::queues::renewal_queue::RenewalQueue;
 use crate::requests::times::keep_times;
@@ -27,7 +27,7 @@ use crate::sync::lock;
 use crate::users::RootPassword;
 use crate::{Config, Fatal, Repairs, Server, boot, leases, log_storage, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
-use peer::FallbackHandler;
+use peer::{FallbackHandler, OnRuntime};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
@@ -226,7 +226,10 @@ impl Server {
 
     /// Serves the peer port until the member stops. Paths that the member does not serve itself go to `fallback`.
     pub async fn serve_peers(self, listener: Listener, fallback: impl FallbackHandler) {
-        let fallback = WithFallback(PeerPaths(self.clone_for_task()), fallback);
+        let paths = PeerPaths(self.clone_for_task());
+        // Long work runs on the runtime of the caller, and not on the driver's thread.
+        let fallback = OnRuntime::new(WithFallback(paths.clone(), fallback));
+        let fallback = WithInlineRenewals(paths, fallback);
         let stopping = self.shared.life.stopping.subscribe();
         network::serve_peers(&self.peer_runtime, self.transport, listener, stopping, fallback)
             .await;

@@ -125,6 +125,23 @@ fn an_old_copy_stops_only_after_the_leader_has_kept_its_quorum() {
 }
 
 #[test]
+fn a_member_that_has_lost_data_has_no_term_for_its_leader_until_it_has_recovered() {
+    let mut members = founded("x");
+    assert_eq!(members[1].term_for_leader(1), Some(2));
+    let (mut b, mut c) = (restart(&members[1]), restart(&members[2]));
+    commit(&mut members, 20);
+    let mut a = restart(&members[0]);
+    meet(&mut a, &mut b, 0);
+    assert_eq!((b.term_for_leader(1), a.term_for_leader(2)), (None, None));
+    meet(&mut a, &mut c, 0);
+    meet(&mut b, &mut c, 0);
+    assert_eq!((exit(&mut b), b.required_term()), (None, Some(3)));
+    assert_eq!(b.term_for_leader(1), None, "raft still has the old term");
+    b.set_log(LogState { current: Progress { term: 3, ..b.log.current }, ..b.log });
+    assert_eq!(b.term_for_leader(1), Some(3));
+}
+
+#[test]
 fn a_heartbeat_of_etcd_reveals_an_old_copy() {
     let mut old = start(2, None, log(2, 10, 0));
     let r#type = Some(MessageType::MsgHeartbeat.into());

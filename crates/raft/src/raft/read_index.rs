@@ -57,6 +57,13 @@ impl<S: Storage> Raft<S> {
             && self.tracker.config.voters.vote_result(in_pair) == VoteResult::Won
     }
 
+    /// See [`crate::RawNode::read_index_with`].
+    pub(crate) fn read_index_with(&self, follower: u64, term: u64) -> Option<u64> {
+        let leads_in_term = self.state == StateType::Leader && self.term == term;
+        (leads_in_term && self.is_quorum_with(follower) && self.has_committed_in_term())
+            .then_some(self.log.committed)
+    }
+
     /// Starts the reads that waited for the first commit in this term.
     pub(super) fn release_pending_reads(&mut self) {
         if self.pending_reads.is_empty() || !self.has_committed_in_term() {

@@ -19,4 +19,12 @@ impl<S: Storage> RawNode<S> {
     pub fn let_senders_confirm_reads(&mut self) {
         self.raft.senders_confirm_reads = true;
     }
+
+    /// Returns the index for a read that has started before `follower` had the term `term`, or `None` if the read needs
+    /// [`RawNode::read_index`]. Requires [`RawNode::let_senders_confirm_reads`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_index_with(&self, follower: u64, term: u64) -> Option<u64> {
+        self.raft.read_index_with(follower, term)
+    }
 }

@@ -31,13 +31,15 @@ impl Gate {
         (gate, guard)
     }
 
-    /// Drops the messages that raft must not see.
+    /// Drops the messages and the terms of followers that raft must not see.
     pub(crate) fn before_step(&mut self, shared: &Shared, raw: &Node, inputs: &mut Vec<Input>) {
         let mut concerns_peers = false;
         for input in &*inputs {
             match input {
                 Input::Appended(append) => self.durable.term = self.durable.term.max(append.term()),
-                Input::Step(_) | Input::Tick => concerns_peers = true,
+                Input::Step(_) | Input::Tick | Input::ReadForFollower { .. } => {
+                    concerns_peers = true
+                }
                 _ => {}
             }
         }
@@ -46,11 +48,17 @@ impl Gate {
         }
         let now = shared.now();
         shared.history.update(|guard| {
-            inputs.retain(|input| match input {
+            inputs.retain_mut(|input| match input {
                 Input::Step(message) if !guard.may_receive(message, now) => false,
                 Input::Step(message) if contradicts_committed(raw, message) => {
                     guard.contradicted_by(message.from());
                     false
+                }
+                Input::ReadForFollower { id, follower }
+                    if !guard.counts_for_quorum(follower.id) =>
+                {
+                    *input = Input::Read(*id);
+                    true
                 }
                 _ => true,
             });

@@ -2,15 +2,18 @@
 //!
 //! Members that run etcd forward each renewal in a separate HTTP request. A leader that runs Quorate identifies itself
 //! in each response. After the first such response, a follower that runs Quorate sends batches: it collects the
-//! renewals that arrive while a request is in flight, and sends them together in the next request.
+//! renewals that arrive while a request is in flight, and sends them together in the next request. A batch has the
+//! follower's term, which saves the leader a round of heartbeats (decision 0015).
 //!
 //! The leader cannot renew a lease at once if the lease is unknown or has expired, or if the leadership is uncertain.
 //! The follower then forwards that renewal again in a request of its own, as etcd does (`requests/forward.rs`). So such a lease
 //! does not delay the other renewals of its batch.
 
 use crate::peer_messages::Path;
+use crate::queues::driver::FollowerTerm;
 use crate::queues::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::requests::forward::LEADER_REPLY_TIMEOUT;
+use crate::shared::Shared;
 use crate::{Error, Server};
 use peer::PeerRequest;
 use prost::Message;
@@ -28,6 +31,32 @@ pub struct RenewBatchRequest {
     /// Ids of leases.
     #[prost(fixed64, repeated, tag = "1")]
     pub ids: Vec<u64>,
+}
+
+/// A [`RenewBatchRequest`] with the term of its sender. Earlier releases ignore the term, and send none.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ForwardedBatch {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub ids: Vec<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub term: Option<u64>,
+}
+
+impl ForwardedBatch {
+    /// Creates the batch of a follower. The term is valid only for renewals that have arrived before this call.
+    pub(crate) fn new(follower: &Shared, leader: u64, ids: Vec<u64>) -> Self {
+        Self { ids, term: follower.term_for_leader(leader) }
+    }
+
+    /// Renews the leases at the leader. `sender` is `None` unless the request is from a member of this cluster.
+    pub(crate) async fn renew(
+        &self,
+        leader: &Shared,
+        sender: Option<u64>,
+    ) -> Result<Vec<u32>, Error> {
+        let follower = sender.zip(self.term).map(|(id, term)| FollowerTerm { id, term });
+        leader.renew_batch(&self.ids, follower).await
+    }
 }
 
 /// The body of the response.
@@ -52,7 +81,7 @@ impl Server {
     /// # Errors
     /// Returns an error if this member cannot confirm that it is the leader.
     pub async fn lease_renew_many_for_peer(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
-        self.shared.renew_batch(ids).await
+        self.shared.renew_batch(ids, None).await
     }
 }
 
@@ -79,13 +108,14 @@ async fn send_batch(
     renewals: &[ForwardedRenewal],
 ) -> Option<Vec<u32>> {
     let ids = renewals.iter().map(|renewal| renewal.id.cast_unsigned()).collect();
-    let body = RenewBatchRequest { ids }.encode_to_vec().into();
+    let body = ForwardedBatch::new(&server.shared, leader, ids).encode_to_vec().into();
     let bytes_max = FORWARDED_RENEWALS_REPLY_BYTES_MAX.get();
     let request = PeerRequest::post_protobuf(&Path::RenewMany.to_string(), body, bytes_max);
     let reply_timeout = server.shared.config.election_timeout() + LEADER_REPLY_TIMEOUT.get();
     let mut lead = server.shared.raft.lead.subscribe();
+    let sending = server.transport.request_on_own_runtime(leader, &request);
     let response = tokio::select! {
-        response = timeout(reply_timeout, server.transport.request(leader, &request)) => response,
+        response = timeout(reply_timeout, sending) => response,
         // A leader that was replaced may never reply.
         _ = lead.wait_for(|lead| *lead != leader) => return None,
     };
@@ -102,6 +132,7 @@ mod tests {
     use super::*;
     use crate::leases::expiry;
     use crate::peer_api::mock::MockMember;
+    use crate::shared::Phase;
     use crate::{Config, RENEWALS_PATH};
     use api::etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -173,6 +204,26 @@ mod tests {
         let renewed = join_all((1..=4).map(|id| server.lease_renew(id))).await;
         let not_found = Err(api::Error::LeaseNotFound.into());
         assert_eq!(renewed, [Ok(10), not_found, Ok(30), Ok(40)]);
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_follower_sends_its_term_unless_its_log_is_deleted() {
+        // The time to live shows whether the batch had a term.
+        let leader = MockMember::start(|path, body| {
+            if path != RENEWALS_PATH {
+                return (404, Vec::new());
+            }
+            let term = ForwardedBatch::decode(body).expect("the request body is valid").term;
+            let ttls = vec![if term.is_some() { 60 } else { 30 }];
+            (200, RenewBatchResponse { ttls }.encode_to_vec())
+        });
+        let (_dir, server) = leader.start_real_follower().await;
+        let leader_id = server.peers()[0].0;
+        let renewals = [ForwardedRenewal { id: 7, renewed: tokio::sync::oneshot::channel().0 }];
+        assert_eq!(send_batch(&server, leader_id, &renewals).await, Some(vec![60]));
+        server.shared.raft.enter(Phase::LogDeleted);
+        assert_eq!(ForwardedBatch::new(&server.shared, leader_id, vec![7]).term, None);
         server.stop().await;
     }
 

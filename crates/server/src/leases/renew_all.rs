@@ -98,7 +98,7 @@ impl Server {
             }
             return Ok(());
         }
-        let ttls = match self.shared.renew_batch(&batch).await {
+        let ttls = match self.shared.renew_batch(&batch, None).await {
             Ok(ttls) => ttls,
             Err(error) if self.shared.leads() => return Err(error),
             Err(_) => return Ok(()),

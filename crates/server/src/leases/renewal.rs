@@ -3,15 +3,18 @@
 //! Before a leader responds to a renewal, it confirms its leadership with a quorum, as for a linearizable read
 //! (`requests/read.rs`). The renewal then remains valid under every later leader, because a new leader gives each lease its full
 //! time again. etcd (3.5.14 and later) omits the confirmation if its raft loop has run recently, so an etcd leader that
-//! was suspended can respond although another member already leads.
+//! was suspended can respond although another member already leads. The term that a follower sends with its batch can
+//! complete the quorum without heartbeats (decision 0015).
 //!
 //! A checkpoint is a log entry that records the remaining time of a lease. A new leader gives such a lease only the
 //! recorded time, so a renewal must remove the checkpoint first.
 
 use super::expiry::checkpoints;
 use crate::Error;
+use crate::queues::driver::{FollowerTerm, Input};
 use crate::requests::propose::{result_of, waiter};
 use crate::shared::Shared;
+use crate::shared::waiters::RequestKind;
 use lease::{ExpiryError, Renewal};
 use std::time::Duration;
 
@@ -42,7 +45,7 @@ impl Shared {
     /// expiry, because it is not the leader, or has only just been elected.
     pub(crate) async fn renew_as_leader(&self, id: i64) -> Result<Option<i64>, Error> {
         self.postpone_expiry(id);
-        match self.confirm_leadership().await {
+        match self.confirm_leadership(None).await {
             Ok(()) => self.renew_confirmed(id).await,
             Err(error) if self.leads() => Err(error),
             Err(_) => Ok(None),
@@ -50,11 +53,15 @@ impl Shared {
     }
 
     /// See [`crate::Server::lease_renew_many_for_peer`].
-    pub(crate) async fn renew_batch(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
+    pub(crate) async fn renew_batch(
+        &self,
+        ids: &[u64],
+        follower: Option<FollowerTerm>,
+    ) -> Result<Vec<u32>, Error> {
         for id in ids {
             self.postpone_expiry(id.cast_signed());
         }
-        self.confirm_leadership().await?;
+        self.confirm_leadership(follower).await?;
         let results: Vec<_> = ids.iter().map(|id| self.renew_timer(id.cast_signed())).collect();
         let id_with_checkpoint = |(id, result): (&u64, &Result<Renewal, ExpiryError>)| {
             (*result == Ok(Renewal::RemoveCheckpointFirst)).then_some(id.cast_signed())
@@ -142,15 +149,26 @@ impl Shared {
         }
     }
 
-    /// Returns an error unless it is certain that this member was still the leader when this function was called. If it
-    /// loses the leadership, returns at once, and not when the confirmation times out.
-    async fn confirm_leadership(&self) -> Result<(), Error> {
+    /// Returns an error unless it is certain that this member was still the leader when this function was called, or
+    /// when `follower` read its term. If it loses the leadership, returns at once, and not when the confirmation times out.
+    async fn confirm_leadership(&self, follower: Option<FollowerTerm>) -> Result<(), Error> {
         if !self.leads() {
             return Err(not_primary());
         }
         let mut leader_id = self.raft.lead.subscribe();
         let (waiter, confirmation) = waiter();
-        self.submit_linearizable_read(waiter);
+        match follower {
+            Some(follower) => {
+                let id = self.requests.ids.next();
+                self.register(
+                    id,
+                    RequestKind::Read,
+                    Input::ReadForFollower { id, follower },
+                    waiter,
+                );
+            }
+            None => self.submit_linearizable_read(waiter),
+        }
         tokio::select! {
             biased;
             confirmed = result_of(confirmation) => drop(confirmed.map_err(|_| not_primary())?),
@@ -267,7 +285,7 @@ mod tests {
         let shared = &server.shared;
         assert_ne!(*shared.raft.lead.borrow(), server.id());
         shared.raft.leads.store(true, Ordering::Release);
-        let mut confirmed = pin!(server.shared.confirm_leadership());
+        let mut confirmed = pin!(server.shared.confirm_leadership(None));
         assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
         shared.raft.lead.send_replace(server.id());
         assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
@@ -288,7 +306,7 @@ mod tests {
             shared.expiry().grant(Lease { id, ttl: 600, remaining_ttl: 0 }, Duration::ZERO);
         }
         assert_eq!(shared.renew_as_leader(7).now_or_never(), None);
-        assert_eq!(shared.renew_batch(&[8]).now_or_never(), None);
+        assert_eq!(shared.renew_batch(&[8], None).now_or_never(), None);
         let is_expired = |id| shared.expiry().is_expired(id, Duration::from_secs(600));
         assert_eq!([7, 8, 9].map(is_expired), [false, false, true]);
         server.stop().await;

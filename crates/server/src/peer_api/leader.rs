@@ -2,9 +2,10 @@
 //! to promote a learner, and to admit a member without data.
 
 use super::promotion_check;
+use crate::leases::batches::ForwardedBatch;
 use crate::peer_messages::bodies::JSON;
 use crate::peer_messages::request_body;
-use crate::{Error, NOT_A_LEARNER, RenewBatchRequest, RenewBatchResponse, Server};
+use crate::{Error, NOT_A_LEARNER, RenewBatchResponse, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
@@ -42,11 +43,16 @@ pub(super) async fn renew_many(
     server: &Server,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
-    let RenewBatchRequest { ids } = match read_message(request).await {
-        Ok(request) => request,
+    let header = |name| request.headers().get(name)?.to_str().ok();
+    // The transport passes the sender's greeting to the guard only if the request has this cluster's id.
+    let is_same_cluster =
+        header("x-etcd-cluster-id") == Some(&member::format_id(server.cluster_id()));
+    let sender = header("x-server-from").and_then(member::parse_id).filter(|_| is_same_cluster);
+    let batch: ForwardedBatch = match read_message(request).await {
+        Ok(batch) => batch,
         Err(failure) => return failure,
     };
-    match server.lease_renew_many_for_peer(&ids).await {
+    match batch.renew(&server.shared, sender).await {
         Ok(ttls) => protobuf(&RenewBatchResponse { ttls }),
         Err(failure) => error_response(&failure, StatusCode::BAD_REQUEST),
     }

@@ -13,4 +13,4 @@ mod responses;
 
 pub use relay::RELAY_PREFIX;
 pub use responses::PeerPaths;
-pub(crate) use responses::WithFallback;
+pub(crate) use responses::{WithFallback, WithInlineRenewals};

@@ -2,13 +2,13 @@
 //! them.
 
 use super::leader;
-use crate::Server;
 use crate::corruption::{DIGEST_BYTES_MAX, DigestRequest};
 use crate::peer_messages::bodies::JSON;
 use crate::peer_messages::{
     HashKvRequest, HashKvResponse, HistoryResponse, Path, Versions, request_body,
 };
-use hyper::body::Incoming;
+use crate::{RENEWALS_PATH, Server};
+use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;
 use peer::{
@@ -20,6 +20,13 @@ limits::limit! {
     /// Maximum size in bytes of another member's request for the hash of all keys. It contains one number.
     const HASH_REQUEST_BYTES_MAX: usize = 64 << 10, random_min 64;
 }
+
+/// Maximum size of a batch of renewals that the driver's thread serves itself. A lease needs 8 bytes.
+const INLINE_BATCH_BYTES_MAX: u64 = 1024;
+
+/// Maximum number of leases with which the driver's thread serves renewals. A renewal can wait for work on all leases,
+/// such as a list of them, and must not delay the heartbeats.
+const INLINE_LEASES_MAX: usize = 10_000;
 
 /// The HTTP API for other members, in addition to the peer protocol, which carries raft messages.
 /// [`Server::serve_peers`] includes it.
@@ -47,6 +54,25 @@ impl<O: FallbackHandler> FallbackHandler for WithFallback<O> {
             Some(_) => self.0.answer(request),
             None => self.1.answer(request),
         }
+    }
+}
+
+/// Serves small batches of renewals on the thread of the peer port, which also runs the driver. Passes all other requests
+/// to `O`. A batch on another thread needs four more wake-ups, which cost more than its work.
+#[derive(Debug, Clone)]
+pub(crate) struct WithInlineRenewals<O>(pub PeerPaths, pub O);
+
+impl<O: FallbackHandler> FallbackHandler for WithInlineRenewals<O> {
+    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>> {
+        let Self(paths @ PeerPaths(server), other) = self;
+        let is_quick = request.uri().path() == RENEWALS_PATH
+            && request
+                .body()
+                .size_hint()
+                .upper()
+                .is_some_and(|bytes| bytes <= INLINE_BATCH_BYTES_MAX)
+            && server.shared.try_lease_count().is_some_and(|count| count <= INLINE_LEASES_MAX);
+        if is_quick { paths.answer(request) } else { other.answer(request) }
     }
 }
 

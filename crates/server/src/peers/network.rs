@@ -15,7 +15,7 @@ use crate::shared::Shared;
 use crate::stages::peers::Peers;
 use crate::sync::JoinHandle;
 use net::{ACCEPT_PAUSE, Dialer, Listener, boxed};
-use peer::{FallbackHandler, Incoming, Local, OnRuntime, PeerUrl, Settings, Transport};
+use peer::{FallbackHandler, Incoming, Local, PeerUrl, Settings, Transport};
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
@@ -135,7 +135,7 @@ impl Peers for NetworkPeers {
 }
 
 /// Serves the peer port on `runtime` until the member stops. HTTP requests that do not belong to the peer protocol are
-/// passed to `fallback`, which runs on the runtime of the caller.
+/// passed to `fallback`, which is called on `runtime` too.
 pub(crate) async fn serve_peers(
     runtime: &Handle,
     transport: Transport,
@@ -145,8 +145,6 @@ pub(crate) async fn serve_peers(
 ) {
     peer::use_processors(Handle::current().metrics().num_workers());
     let port = PeerPort { listener, stopping };
-    // `OnRuntime` runs `fallback` on the current runtime, which is that of the caller.
-    let fallback = OnRuntime::new(fallback);
     let serving = runtime.spawn(boxed(async move { transport.serve(port, fallback).await }));
     // Ignore a `JoinError`: when the member stops, the raft thread cancels this task.
     if let Ok(Err(error)) = serving.await {

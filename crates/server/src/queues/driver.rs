@@ -45,6 +45,8 @@ pub(crate) enum Input {
     RoundTrip { peer: u64, took: Duration },
     /// A linearizable read with this id. Its result follows once all entries that were committed before it are applied.
     Read(u64),
+    /// Like `Read`, for the renewals that a follower has forwarded. Its term can replace the heartbeats.
+    ReadForFollower { id: u64, follower: FollowerTerm },
     /// Requests the status of the raft node.
     Status { reply: oneshot::Sender<raft::Status> },
     /// A message from a peer, for raft's method `step`.
@@ -62,6 +64,14 @@ pub(crate) enum Input {
     PeerExited(u64),
     /// The transfer of a snapshot to the peer `to` has succeeded or failed.
     SnapshotSent { to: u64, status: raft::SnapshotStatus },
+}
+
+/// The term that a follower had after it had received the renewals that it forwards (decision 0015).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FollowerTerm {
+    /// The id of the follower.
+    pub id: u64,
+    pub term: u64,
 }
 
 /// The result of a batch in the apply stage.

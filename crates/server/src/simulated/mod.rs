@@ -27,7 +27,6 @@ use mvcc::View;
 use raftpb::{Entry, Message, MessageType, Snapshot};
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
 use task_set::TaskSet;
 use tokio::sync::{mpsc, oneshot};
 
@@ -35,6 +34,7 @@ mod comparison;
 mod history;
 mod members;
 mod records;
+mod renewals;
 mod repairs;
 mod scrub;
 mod starts;
@@ -53,6 +53,7 @@ pub use crate::repair::records::Round as RecordsRound;
 pub use crate::requests::admission::Admission;
 use members::Mailbox;
 pub use members::{Change, JoinResponse};
+pub use renewals::RenewalRequest;
 #[cfg(test)]
 pub(crate) use starts::Isolated;
 pub use starts::{Disk, Launch, Starting};
@@ -484,40 +485,6 @@ impl Member {
     #[must_use]
     pub fn open_watch_stream(&self, outbox: Box<dyn WatchOutbox>) -> WatchHandle {
         self.parts.watches.open(outbox)
-    }
-
-    /// Renews a lease for a client. The result is the time to live in seconds, or `None` if the renewal has failed or
-    /// would be forwarded.
-    pub fn renew(&mut self, id: i64) -> Receiver<Option<i64>> {
-        let shared = Arc::clone(self.shared());
-        self.start_renewal(async move {
-            match shared.try_renew(id) {
-                Some(ttl) => Some(ttl),
-                None => shared.renew_as_leader(id).await.ok()?,
-            }
-        })
-    }
-
-    /// Like [`Member::renew`], for a batch that a follower has forwarded.
-    pub fn renew_in_batch(&mut self, id: i64) -> Receiver<Option<i64>> {
-        let shared = Arc::clone(self.shared());
-        self.start_renewal(async move {
-            let ttls = shared.renew_batch(&[id.cast_unsigned()]).await.ok()?;
-            ttls.into_iter().find(|ttl| *ttl > 0).map(i64::from)
-        })
-    }
-
-    fn start_renewal(
-        &mut self,
-        renewal: impl Future<Output = Option<i64>> + Send + 'static,
-    ) -> Receiver<Option<i64>> {
-        let (sender, result) = sync_channel(1);
-        self.renewals.spawn(async move {
-            // The client may have given up.
-            let _ = sender.send(renewal.await);
-        });
-        self.renewals.poll();
-        result
     }
 
     /// Returns a writer of the continuous backup, if the member has one. The caller runs its steps.

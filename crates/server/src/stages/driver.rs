@@ -41,7 +41,9 @@ mod supervision;
 mod waiting_request;
 
 pub(crate) use self::removal_sync::must_sync;
-use crate::queues::driver::{Applied, Condition, Input, LogPositions, Outbox, RaftState};
+use crate::queues::driver::{
+    Applied, Condition, FollowerTerm, Input, LogPositions, Outbox, RaftState,
+};
 
 use self::ack_coalescing::AckCoalescing;
 use self::append_queue::AppendQueue;
@@ -236,6 +238,16 @@ impl Driver {
         }
     }
 
+    fn read_for_follower(&mut self, id: u64, follower: FollowerTerm, out: &mut Outbox) {
+        // Compat: etcd's tests expect that reads wait while a failpoint delays raft.
+        let index = self.raw.read_index_with(follower.id, follower.term);
+        match index.filter(|_| !failpoint::is_raft_delayed()) {
+            Some(index) if index <= self.applied => out.replies.push(read_reply(id)),
+            Some(index) => self.read_index.wait_for(index, vec![id]),
+            None => self.read_index.add(id),
+        }
+    }
+
     /// Passes waiting work to the log and the apply stage, as much as they have space for.
     fn submit_waiting(&mut self, out: &mut Outbox) {
         let must_wait = self.late_sync.must_wait(&self.appends.waiting, &self.raw, self.now);
@@ -313,6 +325,7 @@ impl Driver {
             }
             Input::RoundTrip { peer, took } => self.leadership.probe_returned(peer, took, self.now),
             Input::Read(id) => self.read_index.add(id),
+            Input::ReadForFollower { id, follower } => self.read_for_follower(id, follower, out),
             Input::Status { reply } => {
                 // The receiver may have been dropped.
                 let _ = reply.send(self.raw.status());

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::leases::batches::ForwardedBatch;
 use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
 use crate::peer_api::mock::MockMember;
 use crate::peer_api::mock::{padded_json, padded_message};
@@ -41,10 +42,19 @@ async fn serve(server: &Server) -> String {
 
 /// Sends a request such as `GET /version`. Returns the status and the body of the response.
 async fn send(address: &str, request: &str, cluster_id: &str, body: &[u8]) -> (u16, String) {
+    send_with_headers(address, request, &format!("x-etcd-cluster-id: {cluster_id}"), body).await
+}
+
+async fn send_with_headers(
+    address: &str,
+    request: &str,
+    headers: &str,
+    body: &[u8],
+) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.expect("the member listens");
     let head = format!(
         "{request} HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\
-         x-etcd-cluster-id: {cluster_id}\r\ncontent-length: {}\r\n\r\n",
+         {headers}\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     stream
@@ -297,5 +307,47 @@ async fn a_downgrade_is_reported_at_its_target_version_unless_a_member_is_expect
     let learner = member::Member { id: 7, peer_urls, is_learner: true, ..<_>::default() };
     server.add_member(&learner).await.expect("the cluster is healthy");
     assert_eq!(is_enabled().await, "false");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_batch_with_the_term_of_a_voter_needs_no_response_to_a_heartbeat() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let config = Config {
+        data_dir: dir.path().to_owned(),
+        strict_reconfig_check: false,
+        // The leader does not notice in this test that it has no quorum.
+        heartbeat_interval: Duration::from_secs(10),
+        ..Config::default()
+    };
+    let server = Server::start(config).await.expect("the directory is new");
+    assert!(server.ready().await);
+    let (silent, _port) = MockMember::silent();
+    let voter = member::Member::new("", vec![silent.url], "", None);
+    server.add_member(&voter).await.expect("the URL is new");
+
+    let address = serve(&server).await;
+    let renew = async |cluster_id: u64, term| {
+        let headers = format!("x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {:x}", voter.id);
+        let batch = ForwardedBatch { ids: vec![8], term }.encode_to_vec();
+        send_with_headers(&address, "POST /quorate/leases", &headers, &batch).await.0
+    };
+    let term = Some(server.shared.term());
+    let unconfirmed = async {
+        tokio::select! {
+            _ = renew(server.cluster_id(), None) => "a batch without a term",
+            _ = renew(0xc1, term) => "a batch of another cluster",
+        }
+    };
+    let confirmed = async {
+        for _ in 0..20 {
+            assert_eq!(renew(server.cluster_id(), term).await, 200);
+        }
+    };
+    tokio::select! {
+        biased;
+        batch = unconfirmed => panic!("{batch} has a response"),
+        confirmed = tokio::time::timeout(Duration::from_secs(20), confirmed) => confirmed.expect("the term counts"),
+    }
     server.stop().await;
 }

@@ -76,6 +76,44 @@ fn a_leader_of_three_responds_to_a_voter_without_heartbeats() {
     }
 }
 
+/// Returns the read 7, for renewals that the member `id` has forwarded with `term`.
+fn forwarded_renewals(id: u64, term: u64) -> Input {
+    Input::ReadForFollower { id: 7, follower: FollowerTerm { id, term } }
+}
+
+#[test]
+fn only_a_voter_in_the_term_of_the_leader_replaces_the_heartbeats() {
+    // The leader has the id 1 and the term 2. Member 9 is no voter.
+    for (id, term, is_confirmed) in
+        [(2, 2, true), (2, 1, false), (2, 3, false), (1, 2, false), (9, 2, false)]
+    {
+        let mut driver = leader_without_outstanding_entries();
+        let out = step(&mut driver, forwarded_renewals(id, term));
+        let expected = if is_confirmed { (1, 0) } else { (0, 2) };
+        assert_eq!((out.replies.len(), out.to_peers.len()), expected, "{id} in term {term}");
+    }
+}
+
+#[test]
+fn the_term_of_a_follower_counts_only_at_a_leader_that_has_committed_in_it() {
+    let (mut new_leader, _) = leader();
+    assert!(step(&mut new_leader, forwarded_renewals(2, 2)).replies.is_empty());
+    let (mut driver, append) = follower();
+    step(&mut driver, append(10, 0, 10));
+    assert!(step(&mut driver, forwarded_renewals(2, 2)).replies.is_empty());
+}
+
+#[test]
+fn forwarded_renewals_wait_until_the_committed_entries_are_applied() {
+    let (mut driver, append) = leader();
+    step(&mut driver, Input::Appended(Box::new(append)));
+    let mut committed = step(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
+    assert!(step(&mut driver, forwarded_renewals(2, 2)).replies.is_empty());
+    let responses = committed.applies.remove(0).responses;
+    let applied = Applied { index: 2, responses, ..Applied::default() };
+    assert_eq!(step(&mut driver, Input::Applied(applied)).replies.len(), 1);
+}
+
 /// Returns the response of member 2, the leader, which confirms `index` as the read index for the read with id `read`.
 fn confirmed_at(index: u64, read: u64) -> Input {
     let entry = Entry { data: Some(read_context(read)), ..Entry::default() };
