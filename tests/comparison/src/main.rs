@@ -7,6 +7,7 @@
 //! `quorate-benchmark` generates the load and measures the servers.
 
 mod cluster;
+mod consistent_lists;
 mod failover;
 mod figures;
 mod production;

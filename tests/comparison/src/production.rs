@@ -69,6 +69,14 @@ pub const ROWS: &[Row] = &[
         figures: &[CPU, P50],
         ..PRODUCTION
     },
+    Row {
+        name: "consistent-lists",
+        title: "lists of a quiet resource at a real API server with all endpoints, about 20 ms apart, \
+                while another resource changes 100 times per second",
+        server_setup: ServerSetup::ControlPlane,
+        figures: &[P50.at_most(0.25)],
+        ..PRODUCTION
+    },
 ];
 
 /// The commands of etcdctl that give the certificate's user all keys. It is not root, whose requests need no check.

@@ -33,6 +33,7 @@ const SINGLE: &str = "One member";
 pub const COMPARISONS: &[Comparison] = &[
     of(TLS, "tls-k8s", CPU, "Kubernetes' mix, 100 clients: CPU per request"),
     of(TLS, "tls-k8s", P99, "Kubernetes' mix, 100 clients: p99"),
+    of(TLS, "consistent-lists", P50, "API server, lists of a quiet resource 20 ms apart: median"),
     of(TLS, "tls-pods", CPU, "30,000 puts of 15 kB, 200 clients: CPU per put"),
     of(TLS, "tls-pods", ANON_MAX, "30,000 puts of 15 kB, 200 clients: peak memory"),
     of(TLS, "tls-pods-quiet", CPU, "500 puts of 15 kB a second: CPU per put"),

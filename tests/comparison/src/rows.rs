@@ -42,6 +42,8 @@ pub enum ServerSetup {
     StartedByLoad { killed: bool },
     /// On a cluster whose leader fails. The load is that of [`crate::failover`].
     LostLeader(Fault),
+    /// On the members of a real control plane. The load is that of [`crate::consistent_lists`].
+    ControlPlane,
 }
 
 /// Returns the rows with and without TLS.

@@ -1,6 +1,7 @@
 //! A single run: starts a server with new data, prepares it, and runs the load generator.
 
 use crate::cluster::{self, block_on, empty_folder, list_flag};
+use crate::consistent_lists;
 use crate::failover;
 use crate::production::{ENABLE_USERS, Tls};
 use crate::programs::Programs;
@@ -37,6 +38,7 @@ pub fn once(
         }
         ServerSetup::StartedByLoad { killed } => run.run_with_start(members, &file, killed),
         ServerSetup::LostLeader(fault) => block_on(failover::measure(members, fault)),
+        ServerSetup::ControlPlane => consistent_lists::measure(program, seconds),
     };
     let mut figures =
         result.with_context(|| format!("{} {} on {}", row.group, row.name, program.name))?;
