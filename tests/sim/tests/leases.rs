@@ -1,9 +1,10 @@
 //! A lease expires if no client renews it, and only then, even if the leader often restarts or changes.
 //!
-//! The members are whole servers on a simulated clock and disk. Messages arrive immediately, because `servers.rs` tests
-//! network and disk failures.
+//! The members are whole servers on a simulated clock and disk. Only the last test has network and disk failures. In
+//! the others, messages arrive immediately.
 
 use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
+use lineage::{Channel, Greeting};
 use server::simulated::{Disk, Member, Stage};
 use server::{Config, RequestResult, Waiter};
 use std::collections::BTreeMap;
@@ -260,4 +261,46 @@ fn a_late_renewal_does_not_wait_for_a_store_that_hangs() {
         cluster.tick();
     }
     assert!(cluster.renew());
+}
+
+/// Forwards a renewal from a follower, and delivers no message of raft. Returns true if the leader renews the lease.
+fn renews_without_heartbeats(size: usize, has_lost_data: bool) -> bool {
+    let mut cluster = Cluster::start(size);
+    cluster.grant(60);
+    let leader = cluster.wait_for_leader();
+    let leader_id = cluster.member(leader).id();
+    let follower = cluster.member((leader + 1) % size);
+    let request = follower.forward_renewal(leader_id, ID);
+    let greeting = Greeting { has_forgotten: has_lost_data, ..follower.greeting(leader_id) };
+
+    let leader = cluster.member(leader);
+    assert_eq!(leader.accepts(greeting.from, greeting, Channel::Response), !has_lost_data);
+    let result = leader.renew_forwarded(request);
+    leader.settle().expect("the disk has no faults");
+    let is_renewed = result.try_recv() == Ok(Some(60));
+    if !is_renewed {
+        cluster.settle();
+        assert_eq!(result.try_recv(), Ok(Some(60)), "the heartbeats confirm the leader");
+    }
+    is_renewed
+}
+
+#[test]
+fn a_forwarded_renewal_needs_no_heartbeats_if_its_sender_completes_a_quorum() {
+    assert!(renews_without_heartbeats(3, false));
+    assert!(!renews_without_heartbeats(3, true));
+    assert!(!renews_without_heartbeats(5, false));
+}
+
+#[test]
+fn a_replaced_leader_confirms_no_forwarded_renewal() {
+    let seeds = testkit::seeds_up_to(100, 20_000);
+    let summary = quorate_sim::servers::run_all_with_forwarded_renewals(seeds.clone());
+    if let Some(failure) = summary.failure {
+        panic!("{failure}");
+    }
+    testkit::figures::note(
+        "leases",
+        format!("seeds {seeds:?}: {} steps, 0 violations", summary.steps),
+    );
 }

@@ -16,6 +16,7 @@ fn run(program: &str, seed: u64) -> Option<Failure> {
         "storage" => servers::run_all_on_other_storage(seeds).failure,
         "outages" => servers::run_all_with_outages(seeds).failure,
         "torn" => servers::run_all_with_torn_writes(seeds).failure,
+        "leases" => servers::run_all_with_forwarded_renewals(seeds).failure,
         "mishaps" => mishaps::run_all(seeds).failure,
         "damage" => damage::run_all(seeds).failure,
         "mixed" => damage::run_all_mixed(seeds).failure,

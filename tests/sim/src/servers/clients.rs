@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Checks that no later term had a leader before `since`.
-    fn check_leadership(&self, n: u64, term: u64, since: Millis) -> Result<(), String> {
+    pub(super) fn check_leadership(&self, n: u64, term: u64, since: Millis) -> Result<(), String> {
         let later_term = self.elected.range(term + 1..).find(|(_, (_, time))| *time < since);
         later_term.map_or(Ok(()), |(later_term, (leader, time))| {
             Err(format!(

@@ -14,6 +14,7 @@ mod calm;
 mod clients;
 mod coverage;
 mod faults;
+mod forwarded_renewals;
 mod history;
 mod late_ticks;
 mod leases;
@@ -69,6 +70,12 @@ pub fn run_all_with_late_ticks(seeds: Range<u64>) -> Summary<Coverage> {
 #[must_use]
 pub fn run_all_with_torn_writes(seeds: Range<u64>) -> Summary<Coverage> {
     run_all_in::<torn_writes::WithTornWrites>(seeds)
+}
+
+/// Like [`run_all`], with frequent renewals that followers forward.
+#[must_use]
+pub fn run_all_with_forwarded_renewals(seeds: Range<u64>) -> Summary<Coverage> {
+    run_all_in::<forwarded_renewals::WithForwardedRenewals>(seeds)
 }
 
 /// Like [`run_all`], with a continuous backup.

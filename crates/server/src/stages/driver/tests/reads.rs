@@ -100,6 +100,8 @@ fn the_term_of_a_follower_counts_only_at_a_leader_that_has_committed_in_it() {
     assert!(step(&mut new_leader, forwarded_renewals(2, 2)).replies.is_empty());
     let (mut driver, append) = follower();
     step(&mut driver, append(10, 0, 10));
+    settle(&mut driver, append(10, 1, 11));
+    assert_eq!((driver.applied, driver.raw.term(11)), (11, Some(2)));
     assert!(step(&mut driver, forwarded_renewals(2, 2)).replies.is_empty());
 }
 
