@@ -1,4 +1,4 @@
-//! Tasks that only some simulations start. They run in [`super::Stage::Renewals`].
+//! Work that only some simulations start. Its tasks run in [`super::Stage::Renewals`].
 
 use super::Member;
 use crate::requests::catch_up::catch_up;
@@ -10,6 +10,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 impl Member {
+    /// Runs one repetition of progress notifications, as the timer of the watch thread does.
+    pub fn repeat_progress(&mut self) {
+        self.parts.hub.repeat_progress();
+    }
+
     /// Starts the wait of a restarted member. The result is the applied index with which it begins to serve clients, or
     /// `None` if it has found no leader.
     pub fn catch_up(&mut self) -> Receiver<Option<u64>> {

@@ -55,6 +55,7 @@ crate::coverage::points! {
     EventsFiltered "watch events filtered",
     PreviousValues "watch events with the previous value",
     ProgressNotifications "progress notifications",
+    UnrequestedProgress "progress notifications after a read or a repetition",
     WatchesResumed "watches resumed at the same member",
     WatchesResumedAtOthers "watches resumed at another member",
     WatchesCompacted "watches ended by a compaction",

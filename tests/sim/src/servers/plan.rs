@@ -70,6 +70,8 @@ pub(crate) struct Plan {
     pub(crate) pause_max: Millis,
     /// Whether all idle clients join each linearizable read, so that several reads of one member overlap.
     pub(crate) has_read_bursts: bool,
+    /// Whether the watchers behave like Kubernetes' API server, and receive the progress after their reads.
+    pub(crate) has_prefix_watchers: bool,
     /// The additional time for each message of raft on a link without a bandwidth.
     pub(crate) distance: Millis,
     /// The maximum pause of the operator, which changes the members; 0 for no operator.
@@ -111,6 +113,7 @@ impl Plan {
             client_timeout: rng.pick(&[300, 800, 2500]),
             pause_max: rng.pick(&[60, 120, 300]),
             has_read_bursts: false,
+            has_prefix_watchers: false,
             distance: 0,
             change_pause: rng.pick(&[0, 0, 300, 1000, 2500]),
             learners_max: rng.pick(&[1, 2]),

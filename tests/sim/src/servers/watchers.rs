@@ -7,11 +7,18 @@ use super::requests::random_keys;
 use super::watches::{ItemChecker, ItemEffect};
 use super::world::{Event, World};
 use crate::rng::Rng;
+use api::etcdserverpb::RangeRequest;
+use mvcc::Read as _;
 use parking_lot::{Mutex, MutexGuard};
 use server::simulated::Stage;
-use server::{WatchHandle, WatchItem, WatchOptions, WatchOutbox};
+use server::{RevisionReads, WatchHandle, WatchItem, WatchOptions, WatchOutbox};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+
+/// The first key of the watchers in a plan with `has_prefix_watchers`, and the key of their revision reads. All keys of
+/// the clients sort after it.
+const PREFIX: &str = "a/";
+const REVISION_KEY: &str = "a";
 
 pub(crate) struct Watcher {
     pub(crate) checker: ItemChecker,
@@ -28,6 +35,8 @@ struct Stream {
     incarnation: u64,
     handle: WatchHandle,
     items: Items,
+    /// Set by the first progress request of a watcher of `PREFIX`.
+    reads: OnceLock<RevisionReads>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -63,7 +72,7 @@ impl Watcher {
     pub(crate) fn random(plan: &Plan, rng: &mut Rng) -> Self {
         let (key, range_end) = random_keys(rng, plan.keys);
         let filter = rng.below(6);
-        let options = WatchOptions {
+        let mut options = WatchOptions {
             key,
             range_end,
             start_revision: rng.pick(&[0, 1, 1, 20]),
@@ -73,6 +82,12 @@ impl Watcher {
             progress_notify: rng.coin(),
             ..WatchOptions::default()
         };
+        if plan.has_prefix_watchers {
+            if options.range_end.is_empty() {
+                options.range_end = [&options.key[..], b"\0"].concat().into();
+            }
+            (options.key, options.progress_notify) = (PREFIX.into(), true);
+        }
         let (is_slow, capacity) = (rng.per_mille(250), rng.pick(&[1, 3, 128]));
         Self { checker: ItemChecker::new(options), stream: None, last_member: 0, is_slow, capacity }
     }
@@ -99,6 +114,7 @@ impl World {
         self.coverage.add(Point::FullWatcherBuffers, u64::from(items.len() >= watcher.capacity));
         let (n, incarnation) = (stream.member, stream.incarnation);
         match choice {
+            _ if self.plan.has_prefix_watchers => self.wait_for_revision(index, choice, &items),
             0..=3 => stream.handle.commands().progress(),
             4..=7 => stream.handle.commands().tick(),
             _ => {}
@@ -125,6 +141,44 @@ impl World {
             let delay = self.rng.between(1, 20);
             self.schedule(delay, Event::Step(n, incarnation, Stage::CatchUp));
         }
+    }
+
+    /// Acts like the API server: requests progress, or reads the revision. `choice` is below 100, and `items` are the
+    /// received items. Such a watcher has no periodic notifications.
+    fn wait_for_revision(&mut self, index: usize, choice: u64, items: &[WatchItem]) {
+        let is_unrequested =
+            |item: &&WatchItem| matches!(item, WatchItem::Progress { watch_id: 0, .. });
+        self.coverage
+            .add(Point::UnrequestedProgress, items.iter().filter(is_unrequested).count() as u64);
+        let Some(stream) = &self.watchers[index].stream else { return };
+        let n = stream.member;
+        let Some(member) = self.hosts.get_mut(&n).and_then(|host| host.process.as_mut()) else {
+            return;
+        };
+        let commands = stream.handle.commands();
+        match (choice, stream.reads.get()) {
+            (_, None) => {
+                commands.follow(&stream.reads);
+                commands.progress();
+            }
+            (0..=9, _) => {
+                commands.progress();
+                commands.repeat_progress();
+            }
+            (10..=39, _) => member.repeat_progress(),
+            (_, Some(reads)) => {
+                // A real read can reach the hub before the changes up to its revision, or after later changes. A
+                // simulated stage publishes and queues its changes in one step, so other revisions stand in for both.
+                let revision = match choice % 3 {
+                    0 => self.history.model.revision,
+                    1 => member.view().revision() - 2,
+                    _ => member.view().revision(),
+                };
+                let request = RangeRequest { key: REVISION_KEY.into(), limit: 1, ..<_>::default() };
+                reads.completed(&request, revision);
+            }
+        }
+        self.wake(n);
     }
 
     /// Opens a new stream for a watcher, which continues after the last received revision.
@@ -155,7 +209,8 @@ impl World {
         let Some(member) = self.process(n) else { return };
         let handle = member.open_watch_stream(outbox);
         handle.commands().create(options);
-        self.watchers[index].stream = Some(Stream { member: n, incarnation, handle, items });
+        self.watchers[index].stream =
+            Some(Stream { member: n, incarnation, handle, items, reads: OnceLock::new() });
         self.watchers[index].last_member = n;
         self.wake(n);
     }

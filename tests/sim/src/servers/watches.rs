@@ -10,6 +10,8 @@ use server::{WatchEvent, WatchItem, WatchOptions};
 pub(crate) struct ItemChecker {
     pub(crate) options: WatchOptions,
     pub(crate) watch: WatchChecker,
+    /// The highest revision in a response header of the current stream.
+    sent: i64,
 }
 
 /// The effect of an item on its watcher.
@@ -25,7 +27,7 @@ impl ItemChecker {
     pub(crate) fn new(options: WatchOptions) -> Self {
         let WatchOptions { key, range_end, no_put, no_delete, prev_kv, .. } = options.clone();
         let settings = WatchSettings { key, range_end, no_put, no_delete, prev_kv };
-        Self { watch: WatchChecker::new(settings, options.start_revision), options }
+        Self { watch: WatchChecker::new(settings, options.start_revision), options, sent: 0 }
     }
 
     pub(crate) fn check(
@@ -41,12 +43,23 @@ impl ItemChecker {
         coverage.add(Point::PastEvents, counts.caught_up);
         coverage.add(Point::PreviousValues, counts.previous);
         match item {
-            WatchMessage::Progress { .. } => coverage.hit(Point::ProgressNotifications),
+            WatchMessage::Created { revision } => self.sent = revision,
+            WatchMessage::Events { revision, .. } => self.sent = self.sent.max(revision),
+            WatchMessage::Progress { revision } => {
+                if revision < self.sent {
+                    return Err(format!(
+                        "progress at {revision} after a response at {}",
+                        self.sent
+                    ));
+                }
+                self.sent = revision;
+                coverage.hit(Point::ProgressNotifications);
+            }
             WatchMessage::Compacted { .. } => {
                 coverage.hit(Point::WatchesCompacted);
                 return Ok(ItemEffect::StreamEnded);
             }
-            _ => {}
+            WatchMessage::Rejected(_) => {}
         }
         Ok(ItemEffect::Received)
     }

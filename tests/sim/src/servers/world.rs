@@ -132,6 +132,7 @@ impl Simulated for World {
             // The leader then commits further entries while a follower's reads wait for their index.
             (plan.has_read_bursts, plan.distance) = (true, 15);
         }
+        plan.has_prefix_watchers = seed % 16 == 10;
         if seed % 16 == 13 {
             // Both numbers outgrow 32 bits during the run.
             plan.age = Some((
