@@ -370,7 +370,7 @@ impl Image {
     /// # Errors
     /// The same as [`bolt::measure`].
     pub fn measure(&mut self) -> bolt::Result<Layout> {
-        bolt::measure(&mut Outline(self), PageBytes::default()).map(Layout::for_any_content)
+        bolt::measure_lengths(&mut Outline(self), PageBytes::default())
     }
 }
 

@@ -23,4 +23,6 @@ pub use error::{Error, Result};
 pub use page::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use read_at::ReadAt;
 pub use reader::{Bucket, Buckets, CheckSummary, Cursor, Limits, Reader};
-pub use writer::{ItemCallback, Layout, PageBytes, Source, measure, write_image, write_measured};
+pub use writer::{
+    ItemCallback, Layout, PageBytes, Source, measure, measure_lengths, write_image, write_measured,
+};

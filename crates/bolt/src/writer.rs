@@ -113,6 +113,14 @@ pub fn measure(source: &mut impl Source, page_bytes: PageBytes) -> Result<Layout
     pack(source, page_bytes, None, Some(0))
 }
 
+/// Like [`measure`] followed by [`Layout::for_any_content`], but faster, because it computes no checksum.
+///
+/// # Errors
+/// The same as [`measure`].
+pub fn measure_lengths(source: &mut impl Source, page_bytes: PageBytes) -> Result<Layout> {
+    pack(source, page_bytes, None, None)
+}
+
 /// Writes the file with this layout, as the second pass. `out` is flushed, but not synced to a disk.
 ///
 /// # Errors

@@ -256,6 +256,14 @@ fn a_changed_source_is_an_error() {
 }
 
 #[test]
+fn a_layout_from_lengths_suits_other_content_of_these_lengths() {
+    let mut outline = list(&[("a", 2000), ("b", 10)]);
+    let layout = measure_lengths(&mut outline, PageBytes::default()).unwrap();
+    assert_eq!(layout, measure(&mut outline, PageBytes::default()).unwrap().for_any_content());
+    write_measured(&mut list(&[("c", 2000), ("d", 10)]), &layout, &mut Vec::new()).unwrap();
+}
+
+#[test]
 fn the_error_for_a_missing_bucket_contains_its_name() {
     let mut reader = Reader::open(written(&mut list(&[("k", 1)]))).unwrap();
     let error = reader.visit(b"other", &mut |_, _| Ok(())).unwrap_err().to_string();
