@@ -13,6 +13,7 @@ use crate::stages::driver::Driver;
 use crate::stages::group_commit::GroupCommitDelay;
 use crate::stages::inline_task::{WokenTasks, collect_wakes};
 use crate::stages::stage::Stage;
+use crate::stages::sync_pacing::SyncPacing;
 use crate::stages::tick_timer::TickTimer;
 use crate::stages::wake_timer::WakeTimer;
 use crate::sync::{Mutex, lock};
@@ -71,6 +72,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
     tick_period: Duration,
 ) -> Result<(), Fatal> {
     let mut group_commit = GroupCommitDelay::default();
+    let mut sync_pacing = SyncPacing::new(Instant::now().into_std());
     let mut tick_timer = TickTimer::new(tick_period, Instant::now());
     let mut wake_timer = WakeTimer::new();
     let mut busy_poll = BusyPoll::new();
@@ -84,6 +86,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
         // the duration of the turn as that of a sync. A member with peers does not use this measurement.
         if proposals > 0 && turn == Turn::RanStage {
             group_commit.record_sync(started.into_std(), proposals, channels.inputs.len());
+            sync_pacing.record_sync(started.into_std(), proposals);
         }
         let (ended, is_single_member) = (Instant::now(), driver_loop.driver.is_single_member());
         let has_work = match turn {
@@ -119,6 +122,15 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             tick_timer.message_received();
         }
         if driver_loop.driver.is_single_member() {
+            let waiting = driver_loop.batch.iter().map(count_proposals).sum();
+            if let Some(pause) = sync_pacing.pause(waiting, now.into_std()) {
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "a wait for the queue would wake this thread for each request"
+                )]
+                std::thread::sleep(pause);
+                driver_loop.batch.extend(channels.inputs.try_iter().take(DRIVER_BATCH_MAX.get()));
+            }
             // If the disk is slow, wait briefly for more proposals, so that they share the next sync.
             group_commit.gather(&mut driver_loop.batch, &channels.inputs, count_proposals);
         }

@@ -41,6 +41,7 @@ pub(crate) mod peers;
 pub(crate) mod snapshot;
 pub(crate) mod stage;
 pub(crate) mod store;
+mod sync_pacing;
 pub(crate) mod threads;
 pub(crate) mod tick_timer;
 mod wake_timer;
