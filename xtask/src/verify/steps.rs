@@ -110,6 +110,7 @@ fn simulators() -> Vec<Step> {
             "clusters serve despite slow snapshots, stopped members and a hanging store",
         ),
         ("torn", "torn", "a crash in the write of several membership changes splits no cluster"),
+        ("leases", "leases", "a replaced leader confirms no renewal that a follower forwards"),
         ("mishaps", "mishaps", "lost disks, clones and restores merge no histories"),
         ("damage", "damage", "members with damaged and full disks heal without a command"),
         ("mixed", "mixed", "mishaps and damage together lose only the writes that they must"),
