@@ -1,4 +1,5 @@
-//! The costs of three members under a control plane, next to etcd (`docs/benchmarks.md`).
+//! The costs of three members under a control plane, next to etcd (`docs/benchmarks.md`). With `QUORATE_EARLIER_BIN`, also
+//! next to that release.
 
 use process::{Program, subject};
 use quorate_kubernetes::{ControlPlane, Store, deployment, simulated_node};
@@ -47,10 +48,14 @@ async fn measure(program: &Program) -> Vec<(&'static str, f64)> {
     let update = seconds(deployment::wait_for_status(&api)).await;
     let latency = api.metric("etcd_request_duration_seconds_sum", "").await
         / api.metric("etcd_request_duration_seconds_count", "").await;
+    let api_server_cpu = api.metric("process_cpu_seconds_total", "").await;
+    let notifications = api.metric("etcd_bookmark_counts", "").await;
     let restart = seconds(plane.start_api_server(&[])).await;
     let store = &plane.store;
     let results = vec![
         ("processor time, s", (sum(store, "stat", ")", 11) + sum(store, "stat", ")", 12)) / 100.0),
+        ("processor time of the API server, s", api_server_cpu),
+        ("progress notifications", notifications),
         ("peak memory, MiB", sum(store, "status", "VmHWM:", 0) / 1024.0),
         ("written, MB", sum(store, "io", "write_bytes:", 0) / 1e6),
         ("mean latency of the store, ms", latency * 1e3),
@@ -58,7 +63,7 @@ async fn measure(program: &Program) -> Vec<(&'static str, f64)> {
         ("rolling update, s", update),
         ("restart of the API server, s", restart),
     ];
-    println!("{}: {results:.1?}", program.name);
+    println!("{}: {results:.2?}", program.name);
     store.wait_for_equal_hashes().await;
     results
 }
@@ -66,17 +71,25 @@ async fn measure(program: &Program) -> Vec<(&'static str, f64)> {
 #[tokio::test]
 async fn costs_next_to_etcd() {
     let Some(etcd) = Program::current_etcd() else { return };
-    let mut pairs = Vec::new();
+    let mut programs = vec![subject(), etcd];
+    programs
+        .extend(std::env::var_os("QUORATE_EARLIER_BIN").and_then(|_| Program::earlier_release()));
+    let mut runs = vec![Vec::new(); programs.len()];
     for _ in 0..testkit::scale::size::<usize>(1, 1, 3) {
-        pairs.push([measure(&subject()).await, measure(&etcd).await]);
+        for (program, results) in programs.iter().zip(&mut runs) {
+            results.push(measure(program).await);
+        }
     }
-    let rows = pairs[0][0].iter().enumerate().map(|(row, (name, _))| {
-        let [ours, etcd] = [0, 1].map(|side| {
-            let mut values = Vec::from_iter(pairs.iter().map(|pair| pair[side][row].1));
-            values.sort_by(f64::total_cmp);
-            values[values.len() / 2]
+    for (other, program) in programs.iter().enumerate().skip(1) {
+        let rows = runs[0][0].iter().enumerate().map(|(row, (name, _))| {
+            let [ours, theirs] = [0, other].map(|side| {
+                let mut values = Vec::from_iter(runs[side].iter().map(|results| results[row].1));
+                values.sort_by(f64::total_cmp);
+                values[values.len() / 2]
+            });
+            format!("| {name} | {ours:.1} / {theirs:.1} | {:.2} |", ours / theirs)
         });
-        format!("| {name} | {ours:.1} / {etcd:.1} | {:.2} |", ours / etcd)
-    });
-    figures::note("kubernetes-benchmark", Vec::from_iter(rows).join("\n"));
+        let table = Vec::from_iter(rows).join("\n");
+        figures::note("kubernetes-benchmark", format!("next to {}:\n{table}", program.name));
+    }
 }
