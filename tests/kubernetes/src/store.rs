@@ -102,7 +102,7 @@ impl Store {
     /// Returns a command for `etcdctl` or `etcdutl` of a member's program.
     fn tool(&self, number: usize, name: &str) -> Command {
         let program = &self.members[number].program;
-        let path = if program.is_quorate() {
+        let path = if program.release().is_none() {
             program.path.clone()
         } else {
             program.path.with_file_name(name)
