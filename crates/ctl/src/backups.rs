@@ -122,7 +122,7 @@ fn keygen(call: &mut Call) -> Result<(), Exit> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| {
         writeln!(file, "# public key: {public}\n# fingerprint: {fingerprint}\n{private}")
-            .and_then(|()| file.sync_all())
+            .and_then(|()| vfs::sync_file(&file))
     })
     .map_err(|error| {
         Exit::error(format!("cannot create {}: {}", path.display(), go::io_error_text(&error)))

@@ -268,7 +268,7 @@ fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
     let mut encoder = GzEncoder::new(file, Compression::default());
     io::copy(&mut File::open(from)?, &mut encoder)?;
-    encoder.finish()?.sync_all()
+    vfs::sync_file(&encoder.finish()?)
 }
 
 #[cfg(test)]

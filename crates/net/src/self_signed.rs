@@ -115,7 +115,7 @@ fn write_atomically(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     drop(std::fs::remove_file(&temporary));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()?;
+    vfs::sync_file(&file)?;
     std::fs::rename(&temporary, path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    path.parent().map_or(Ok(()), |folder| vfs::sync_file(&File::open(folder)?))
 }

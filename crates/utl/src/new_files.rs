@@ -52,9 +52,9 @@ fn write(
     let written = DirBuilder::new().recursive(true).mode(0o700).create(folder).and_then(|()| {
         let mut file = NamedTempFile::new_in(folder)?;
         file.write_all(content.as_bytes())?;
-        file.as_file().sync_all()?;
+        vfs::sync_file(file.as_file())?;
         install(file)?;
-        fs::File::open(folder)?.sync_all()
+        vfs::sync_file(&fs::File::open(folder)?)
     });
     written.map_err(|error| failed(path, &error))
 }

@@ -22,7 +22,7 @@ mod read_retries;
 pub use copy::{PeriodicSync, copy_tail, unused_name};
 pub use error::{Error, Operation, Result};
 pub use mem::{FileAccess, MemFs, SECTOR_BYTES};
-pub use os::OsFs;
+pub use os::{OsFs, sync_file};
 pub use overlay::OverlayFs;
 pub use read_retries::ReadRetries;
 

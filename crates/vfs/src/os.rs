@@ -4,7 +4,6 @@
 //! - Locks are open file description locks (`F_OFD_SETLK`), like those of etcd. Unlike POSIX locks, they also exclude
 //!   other handles in the same process. So two members cannot use the same data directory, even if one of them is etcd,
 //!   or if both are in the same process. Where such locks are not supported, `flock` is used.
-//! - Syncs use the standard library, which calls `F_FULLFSYNC` on macOS. There, `fsync` leaves data in the disk's cache.
 //! - A system call is repeated only if it was interrupted or has transferred only a part of the data, or within
 //!   [`crate::ReadRetries`].
 
@@ -12,10 +11,12 @@ mod direct;
 mod free;
 #[cfg(target_os = "linux")]
 mod linux;
+mod sync;
 mod unlinked;
 
 #[cfg(target_os = "linux")]
 use linux as system;
+pub use sync::sync_file;
 
 use crate::read_retries::wait_for_retry;
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
@@ -103,7 +104,7 @@ impl Fs for OsFs {
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
         fs::File::open(path)
-            .and_then(|dir| dir.sync_all())
+            .and_then(|dir| sync_file(&dir))
             .map_err(|e| Error::new(Operation::SyncDir, path, e))
     }
 
@@ -313,11 +314,11 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> Result<()> {
-        self.file.sync_data().map_err(|e| self.failed(Operation::Sync, e))
+        sync::sync_data(&self.file).map_err(|e| self.failed(Operation::Sync, e))
     }
 
     fn sync_all(&self) -> Result<()> {
-        self.file.sync_all().map_err(|e| self.failed(Operation::Sync, e))
+        sync_file(&self.file).map_err(|e| self.failed(Operation::Sync, e))
     }
 
     fn try_lock(&self) -> Result<()> {

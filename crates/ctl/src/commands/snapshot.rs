@@ -202,7 +202,7 @@ async fn download(client: &Client, mut file: &File) -> Result<String, Exit> {
     if hash.finish().as_ref() != tail {
         return Err(Exit::interrupted("the snapshot is damaged: its SHA-256 hash does not match"));
     }
-    let synced = file.sync_all();
+    let synced = vfs::sync_file(file);
     synced.map_err(|error| Exit::interrupted(format!("could not fsync snapshot: {error}")))?;
     Ok(version)
 }

@@ -52,7 +52,7 @@ pub(super) async fn archive(
 
 pub(super) fn save(path: &Path, archive: &[u8]) -> Result<(), Exit> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(archive).and_then(|()| file.sync_all())).map_err(
+    file.and_then(|mut file| file.write_all(archive).and_then(|()| vfs::sync_file(&file))).map_err(
         |error| {
             Exit::error(format!("cannot write {}: {}", path.display(), go::io_error_text(&error)))
         },
