@@ -95,7 +95,9 @@ fn excludes(entry: &str, host: &str, port: Option<&str>) -> bool {
             !pattern.is_empty() && (host == pattern || host.ends_with(&format!(".{pattern}")))
         }
     };
-    entry == "*" || (matches && (only_port.is_none() || only_port == port))
+    // An empty port, as in `host:`, stands for all ports.
+    let port_matches = only_port.is_none_or(str::is_empty) || only_port == port;
+    entry == "*" || (matches && port_matches)
 }
 
 impl Tunnel {
@@ -198,7 +200,8 @@ mod tests {
             ("a.test:1, ba.test:2379", &hosts[2..3]),
             ("192.0.2.1:2379,fd00::/8", &hosts[3..]),
             ("[fd00::1]:2379", &hosts[4..]),
-            (",.2.1", &[]),
+            ("ba.test:,192.0.2.1:,[fd00::1]:", &hosts[2..]),
+            (",.2.1,:", &[]),
         ] {
             let proxy = HttpProxy::new("proxy.test", exceptions);
             let found =
