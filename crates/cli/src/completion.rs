@@ -25,6 +25,8 @@ limits::limit! {
 ///
 /// Bash inserts suggestions unchanged, so the script escapes them. `read` without `-r` removes such escapes from the
 /// command line. A word with quotes is not completed, because backslashes have other meanings within quotes.
+///
+/// No space may follow a prefix of keys. Bash 3.2 of macOS lacks `compopt`, so it adds a space after no suggestion.
 const BASH: &str = r#"# Completes PROGRAM in bash.
 _PROGRAM() {
     local line="${COMP_LINE:0:COMP_POINT}" words last kept found
@@ -39,9 +41,13 @@ _PROGRAM() {
         [[ -n "$found" ]] && printf -v found %q "$found"
         COMPREPLY+=("$found")
     done < <("${words[0]/#\~\//$HOME/}" __complete "${words[@]:1}" 2>/dev/null)
-    [[ "${COMPREPLY[0]}" == */ ]] && compopt -o nospace
+    [[ "${COMPREPLY[0]}" == */ ]] && type compopt &>/dev/null && compopt -o nospace
 }
-complete -o default -F _PROGRAM PROGRAM
+if type compopt &>/dev/null; then
+    complete -o default -F _PROGRAM PROGRAM
+else
+    complete -o default -o nospace -F _PROGRAM PROGRAM
+fi
 "#;
 
 /// The script for `zsh`. `compadd` escapes the suggestions, and `(Q)` removes such escapes from the command line.

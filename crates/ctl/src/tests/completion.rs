@@ -105,3 +105,18 @@ fn prefixes_are_completed_as_arguments_and_as_flags() {
         );
     }
 }
+
+/// Bash 3.2 of macOS has no `compopt`.
+#[test]
+fn a_bash_without_compopt_completes_a_prefix_without_an_error_or_a_space() {
+    let script = TestServer::start().succeed(&["completion", "bash"], "");
+    let function = script.split_once("() {").unwrap().0.lines().last().unwrap();
+    let session = format!(
+        "enable -n compopt 2>/dev/null\n{script}\nprogram() {{ echo folder/; }}\n\
+         COMP_LINE='program get f' COMP_POINT=13\n{function} program f\necho \"${{COMPREPLY[0]}}\"\ncomplete -p"
+    );
+    let output = std::process::Command::new("bash").args(["-c", &session]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.starts_with("folder/\n") && printed.contains("-o nospace"), "{printed}");
+}
