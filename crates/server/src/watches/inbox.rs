@@ -4,9 +4,10 @@
 use super::hub::Command;
 use super::ranges::WatcherKey;
 use super::revision_reads::PrefixWatchers;
-use super::{RevisionReads, WatchOptions, WatchOutbox};
+use super::{WatchOptions, WatchOutbox};
 use crate::queues::wakeup::WakingSender;
 use crate::sync::{AtomicUsize, Parker, Receiver, bounded};
+use api::etcdserverpb::RangeRequest;
 use mvcc::{Changes, View};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock};
@@ -258,5 +259,32 @@ impl WatchCommands {
     fn send_command(&self, command: Command) {
         // If the thread has exited, the outbox is dropped, and the stream ends.
         let _ = self.inputs.send(Input::Command { id: self.id, command });
+    }
+}
+
+/// Passes the revision reads of one connection to its watchers. See `WatchCommands::follow`.
+pub struct RevisionReads {
+    pub(super) watchers: PrefixWatchers,
+    pub(super) inputs: WakingSender<Input>,
+}
+
+impl std::fmt::Debug for RevisionReads {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RevisionReads").finish_non_exhaustive()
+    }
+}
+
+impl RevisionReads {
+    /// Handles a range request that has succeeded at `revision`. Never blocks, and wakes the watch thread only if the
+    /// request is the revision read of a watcher.
+    pub fn completed(&self, request: &RangeRequest, revision: i64) {
+        if request.limit != 1 || request.serializable || !request.range_end.is_empty() {
+            return;
+        }
+        let watchers = self.watchers.find(&request.key);
+        if !watchers.is_empty() {
+            // If the queue is full, the client requests the progress a little later.
+            let _ = self.inputs.try_send(Input::RevisionRead { watchers, revision });
+        }
     }
 }

@@ -18,8 +18,7 @@ mod stage;
 mod thread;
 
 pub(crate) use inbox::{ChangesSender, Watches};
-pub use inbox::{WatchCommands, WatchHandle};
+pub use inbox::{RevisionReads, WatchCommands, WatchHandle};
 pub use item::{WatchEvent, WatchEvents, WatchItem, WatchOptions, WatchOutbox};
-pub use revision_reads::RevisionReads;
 pub use stage::WatchStage;
 pub(crate) use thread::{HubStage, spawn, stage};

@@ -10,41 +10,11 @@
 //! Source: k8s.io/apiserver pkg/storage/etcd3/store.go (`GetCurrentResourceVersion`), pkg/storage/cacher/progress.
 
 use super::WatchOptions;
-use super::inbox::Input;
 use super::ranges::WatcherKey;
-use crate::queues::wakeup::WakingSender;
-use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-
-/// Passes the revision reads of one connection to its watchers. See `WatchCommands::follow`.
-pub struct RevisionReads {
-    pub(super) watchers: PrefixWatchers,
-    pub(super) inputs: WakingSender<Input>,
-}
-
-impl std::fmt::Debug for RevisionReads {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RevisionReads").finish_non_exhaustive()
-    }
-}
-
-impl RevisionReads {
-    /// Handles a range request that has succeeded at `revision`. Never blocks, and wakes the watch thread only if the
-    /// request is the revision read of a watcher.
-    pub fn completed(&self, request: &RangeRequest, revision: i64) {
-        if request.limit != 1 || request.serializable || !request.range_end.is_empty() {
-            return;
-        }
-        let watchers = self.watchers.find(&request.key);
-        if !watchers.is_empty() {
-            // If the queue is full, the client requests the progress a little later.
-            let _ = self.inputs.try_send(Input::RevisionRead { watchers, revision });
-        }
-    }
-}
 
 /// The watchers of a connection, by the key of their revision read. The watch thread adds and removes them. The map is
 /// never iterated, so its order has no effect.
@@ -69,7 +39,7 @@ impl PrefixWatchers {
         }
     }
 
-    fn find(&self, key: &[u8]) -> Vec<WatcherKey> {
+    pub(super) fn find(&self, key: &[u8]) -> Vec<WatcherKey> {
         self.0.lock().get(key).into_iter().flatten().copied().collect()
     }
 }
