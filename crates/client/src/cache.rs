@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// A copy of all keys with a prefix, which lags slightly behind the store. Clones share the copy. It is updated until
 /// the last clone is dropped.
@@ -38,11 +38,18 @@ struct Inner {
     keys: RwLock<BTreeMap<Bytes, KeyValue>>,
     /// The revision up to which the copy has all changes, or the error that interrupted the updates.
     state: watch::Sender<Result<i64>>,
-    /// Notifies the task `follow` that a caller waits for a revision. If that revision changed none of the copied keys,
-    /// no event arrives, and only a progress notification shows that the copy has reached the revision.
-    progress_wanted: Arc<Notify>,
+    wanted: Arc<Wanted>,
     /// Dropping this sender stops the task `follow`.
     _task_guard: oneshot::Sender<()>,
+}
+
+/// Notifies the task `follow` that a caller waits for a revision. If that revision changed none of the copied keys, no
+/// event shows that the copy has reached it.
+#[derive(Debug, Default)]
+struct Wanted {
+    progress: Notify,
+    /// A read costs more. It is needed if progress notifications do not help, as at an old etcd, or through etcd's proxy.
+    read: Notify,
 }
 
 limits::limit! {
@@ -53,6 +60,9 @@ limits::limit! {
     /// Interval at which the cache requests a progress notification while a caller waits for a revision. Usually, an
     /// event with that revision arrives before the first request.
     const CACHE_PROGRESS_INTERVAL: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
+
+    /// Time without progress after which the cache reads the store while a caller waits for a revision.
+    const CACHE_READ_INTERVAL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 impl Cache {
@@ -65,16 +75,16 @@ impl Cache {
         let (keys, mirror) = copy_keys(&store, &prefix).await?;
         let state = watch::Sender::new(Ok(mirror.revision()));
         let (task_guard, dropped) = oneshot::channel();
-        let progress_wanted = Arc::<Notify>::default();
+        let wanted = Arc::<Wanted>::default();
         let inner = Arc::new(Inner {
             keys: RwLock::new(keys),
             state,
-            progress_wanted: Arc::clone(&progress_wanted),
+            wanted: Arc::clone(&wanted),
             _task_guard: task_guard,
         });
         let weak = Arc::downgrade(&inner);
         let guard = FollowGuard(Weak::clone(&weak));
-        let following = boxed(follow(store, prefix, mirror, weak, progress_wanted, dropped));
+        let following = boxed(follow(store, prefix, mirror, weak, wanted, dropped));
         tokio::spawn(boxed(async move {
             following.await;
             drop(guard);
@@ -113,13 +123,21 @@ impl Cache {
         let mut state = self.0.state.subscribe();
         // An error also ends the wait.
         let ends_wait = |state: &Result<i64>| state.as_ref().map_or(true, |at| *at >= revision);
+        let (mut last_revision, mut since) = (self.revision()?, Instant::now());
         loop {
             tokio::select! {
                 // `self` owns the sender, so the channel is open.
                 reached = state.wait_for(ends_wait) => {
                     return reached.map_or(Ok(()), |state| state.clone().map(drop));
                 }
-                () = sleep(CACHE_PROGRESS_INTERVAL.get()) => self.0.progress_wanted.notify_one(),
+                () = sleep(CACHE_PROGRESS_INTERVAL.get()) => self.0.wanted.progress.notify_one(),
+            }
+            if since.elapsed() >= CACHE_READ_INTERVAL.get() {
+                let reached = self.revision()?;
+                if reached == last_revision {
+                    self.0.wanted.read.notify_one();
+                }
+                (last_revision, since) = (reached, Instant::now());
             }
         }
     }
@@ -145,10 +163,12 @@ impl Inner {
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         let revision =
             last.map_or_else(|| response.header.unwrap_or_default().revision, |kv| kv.mod_revision);
+        let before = self.state.borrow().as_ref().map_or(0, |revision| *revision);
         let mut keys = self.write();
         for event in response.events {
             let is_put = event.r#type() == EventType::Put;
-            let Some(kv) = event.kv else { continue };
+            // A read may have confirmed a revision before the events of a short-lived key arrive.
+            let Some(kv) = event.kv.filter(|kv| kv.mod_revision > before) else { continue };
             if is_put {
                 keys.insert(kv.key.clone(), kv);
             } else {
@@ -157,7 +177,6 @@ impl Inner {
         }
         drop(keys);
         // After a lost connection, another member can respond to a progress request with an older revision.
-        let before = self.state.borrow().as_ref().map_or(0, |revision| *revision);
         self.set_state(Ok(revision.max(before)));
     }
 }
@@ -201,7 +220,7 @@ async fn follow<K: Kv>(
     prefix: Vec<u8>,
     initial_mirror: Mirror<K>,
     inner: Weak<Inner>,
-    progress_wanted: Arc<Notify>,
+    wanted: Arc<Wanted>,
     mut dropped: oneshot::Receiver<()>,
 ) {
     let mut mirror = Some(initial_mirror);
@@ -218,11 +237,21 @@ async fn follow<K: Kv>(
                 }
             };
             let mut watcher = mirror.changes().await?;
+            let confirm = || async {
+                wanted.read.notified().await;
+                confirm_by_read(&store, &prefix, &inner).await
+            };
+            let mut confirmation = boxed(confirm());
             loop {
                 let response = tokio::select! {
                     next = watcher.next() => next?,
-                    () = progress_wanted.notified() => {
+                    () = wanted.progress.notified() => {
                         watcher.request_progress();
+                        continue;
+                    }
+                    // After a failure, the waiting caller requests another read.
+                    _ = &mut confirmation => {
+                        confirmation = boxed(confirm());
                         continue;
                     }
                     // The channel transfers no value. It closes when the last clone is dropped.
@@ -239,6 +268,26 @@ async fn follow<K: Kv>(
         drop(inner);
         sleep(CACHE_RETRY_DELAY.get()).await;
     }
+}
+
+/// Raises the revision of the copy to that of the store, if the copy equals the store. That is so if no key was put after
+/// the copy's revision, and the number of keys has not fallen.
+async fn confirm_by_read<K: Kv>(store: &K, prefix: &[u8], inner: &Weak<Inner>) -> Option<()> {
+    let reached = inner.upgrade()?.state.borrow().clone().ok()?;
+    // The read of one key is cheap, and shows whether the store has a later revision at all.
+    if store.get([prefix, &[0]].concat()).count_only().await.ok()?.header?.revision <= reached {
+        return None;
+    }
+    let newer = store.get(prefix).prefix().modified_between(reached + 1, i64::MAX);
+    let newer = newer.keys_only().limit(1).await.ok()?;
+    let inner = inner.upgrade()?;
+    let is_unchanged = matches!(*inner.state.borrow(), Ok(revision) if revision == reached);
+    // Compat: the count includes the keys that the filter has removed.
+    let is_equal = newer.kvs.is_empty() && usize::try_from(newer.count) == Ok(inner.read().len());
+    if is_unchanged && is_equal {
+        inner.set_state(Ok(newer.header?.revision.max(reached)));
+    }
+    Some(())
 }
 
 #[cfg(test)]

@@ -205,6 +205,7 @@ impl Caller {
                 {
                     // The member has let the call wait, so only the time limit ends it.
                     attempts -= 1;
+                    self.pool.avoid(&connection);
                     true
                 }
                 error => unprocessed || (method.repeatable && error.code() == Code::Unavailable),
@@ -271,8 +272,8 @@ impl Caller {
     }
 
     /// Opens a stream at the next connected endpoint. With `Config::requires_leader`, the member ends the stream when
-    /// it has no leader.
-    pub(crate) async fn stream(&self, path: &'static str) -> Result<Call, Failure> {
+    /// it has no leader. Also returns the stream's connection.
+    pub(crate) async fn stream(&self, path: &'static str) -> Result<(Call, Connection), Failure> {
         self.open_stream(path, self.requires_leader).await
     }
 
@@ -280,7 +281,7 @@ impl Caller {
         &self,
         path: &'static str,
         requires_leader: bool,
-    ) -> Result<Call, Failure> {
+    ) -> Result<(Call, Connection), Failure> {
         let connection = self.pool.connection().await;
         let headers = self.headers_with_token(&connection).await;
         let (mut headers, _) = headers.map_err(|error| Failure { error, unprocessed: true })?;
@@ -291,7 +292,7 @@ impl Caller {
         if call.is_err() {
             self.pool.discard(&connection);
         }
-        call
+        Ok((call?, connection))
     }
 
     /// Starts a server-streaming call, such as the download of a snapshot, and sends `frame` as its only request.
@@ -308,9 +309,21 @@ impl Caller {
                 }
             }
         };
-        let mut call = self.with_timeout(opening).await?;
+        let (mut call, _) = self.with_timeout(opening).await?;
         call.send_last(frame).map_err(|failure| failure.error)?;
         Ok(call)
+    }
+
+    /// Sends a request once, to the member at the other end of a connection.
+    pub(crate) async fn unary_at<A: Message + Default>(
+        &self,
+        connection: &Connection,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A> {
+        let (headers, _) = self.headers_with_token(connection).await?;
+        let response = connection.unary(method.path, headers, encode(request)?).await;
+        decode(response.map_err(|failure| failure.error)?)
     }
 
     /// Returns true if the client can replace an expired token.

@@ -238,7 +238,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
         }
         let next_due = leases.renew_due(streams.last_mut());
         if opening.is_none() && (leases.needs_new_stream || streams.is_empty()) {
-            opening = Some(boxed(caller.stream(KEEP_ALIVE)));
+            opening = Some(boxed(async { Ok(caller.stream(KEEP_ALIVE).await?.0) }));
         }
         let event = tokio::select! {
             opened = async { opening.as_mut().expect("a stream is being opened").await }, if opening.is_some() => {
@@ -450,7 +450,7 @@ pub(crate) async fn renew_once(caller: &Caller, lease: i64) -> Result<LeaseKeepA
     loop {
         let frame = encode(&LeaseKeepAliveRequest { id: lease })?;
         let exchange = async {
-            let mut call = caller.stream(KEEP_ALIVE).await?;
+            let (mut call, _) = caller.stream(KEEP_ALIVE).await?;
             call.send_last(frame)?;
             call.message().await
         };

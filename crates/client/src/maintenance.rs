@@ -3,14 +3,13 @@
 //! This file also has `range_stream`, a call of the KV service whose response arrives in parts, as a snapshot does.
 
 use crate::download::Download;
-use crate::method::Method;
+use crate::method::{Method, STATUS};
 use crate::{Client, Result};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 
 const ALARM: Method = Method::repeatable("/etcdserverpb.Maintenance/Alarm");
-const STATUS: Method = Method::repeatable("/etcdserverpb.Maintenance/Status");
 /// Without a timeout, a member of Quorate would respond after a few seconds, and continue in the background.
 const DEFRAGMENT: Method = Method {
     sends_timeout: true,

@@ -23,3 +23,6 @@ impl Method {
         Method { path, repeatable: false, sends_timeout: false }
     }
 }
+
+/// Both the client and its watches request the status of a member.
+pub(crate) const STATUS: Method = Method::repeatable("/etcdserverpb.Maintenance/Status");

@@ -119,6 +119,17 @@ impl Server {
         server
     }
 
+    /// Starts another store with the same ids, which advertises the URLs of this one. Two members with default settings
+    /// on different machines are such twins.
+    #[must_use]
+    pub fn start_twin(&self) -> Self {
+        let advertised = format!("--advertise-client-urls=http://{}", self.client);
+        let mut twin = Self::prepare(&self.program, self.options.clone().flag(&advertised));
+        twin.set_advertised_peer_url(self.peer_url());
+        twin.restart();
+        twin
+    }
+
     /// Sets the initial members (`name=url,...`) of the cluster that the server creates at its first start.
     pub(crate) fn set_initial_cluster(&mut self, members: &str) {
         self.initial_cluster = members.to_owned();

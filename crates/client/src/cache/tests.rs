@@ -237,3 +237,35 @@ async fn keys_that_are_deleted_during_an_interrupted_load_are_not_in_the_cache()
     let keys: Vec<Bytes> = cache.list("").into_iter().map(|kv| kv.key).collect();
     assert_eq!(keys, ["k/b"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_progress_a_read_confirms_only_an_equal_copy() {
+    type Change = fn(&FakeServer) -> i64;
+    let changes: [(Change, bool); 3] = [
+        (|server| server.put("other", ""), true),
+        (|server| server.put("k/a", "2"), false),
+        (|server| server.delete("k/a"), false),
+    ];
+    for (change, is_equal) in changes {
+        let server = FakeServer::default();
+        server.put("k/a", "1");
+        // The first stream ends after the start of the watch, and the second one is silent.
+        let started = WatchResponse { created: true, ..WatchResponse::default() };
+        server.queue_outcome("Watch", Outcome::message(&started));
+        server.queue_outcome("Watch", Outcome::Ignore);
+        let cache = Cache::new(connect(&server), "k/").await.unwrap();
+        let reached = timeout(millis(60_000), cache.wait_for(change(&server))).await;
+        assert_eq!(matches!(reached, Ok(Ok(()))), is_equal);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_events_do_not_change_a_confirmed_copy() {
+    let server = FakeServer::default();
+    let mod_revision = server.put("other", "");
+    let cache = Cache::new(connect(&server), "k/").await.unwrap();
+    let kv = Some(KeyValue { key: "k/a".into(), mod_revision, ..KeyValue::default() });
+    let events = vec![crate::pb::Event { kv, ..<_>::default() }];
+    cache.0.apply(WatchResponse { events, ..WatchResponse::default() });
+    assert_eq!(cache.list(""), []);
+}

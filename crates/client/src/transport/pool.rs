@@ -2,7 +2,8 @@
 //!
 //! Calls use the connected endpoints in turn. The pool connects when the first call arrives. A failed endpoint is
 //! retried after increasing pauses, and the other endpoints receive its calls until it is back. Only calls start these
-//! attempts, so an idle pool does not reconnect.
+//! attempts, so an idle pool does not reconnect. A member that has sent a call on receives no calls for some seconds, unless
+//! no other one is connected.
 
 use super::{Connection, PingSettings};
 use net::{Address, Dialer, boxed};
@@ -21,6 +22,10 @@ limits::limit! {
     /// Longest pause between two attempts to connect to an endpoint. A client that makes calls notices within about
     /// this time that the endpoint is back.
     const CONNECT_RETRY_DELAY_MAX: Duration = Duration::from_secs(2), random_min Duration::from_millis(1);
+
+    /// Time for which calls avoid a member that is cut off. It lets each call wait for at least 100 ms, so a client that
+    /// waits for each response loses a few percent of its time.
+    const AVOIDANCE_TIME: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }
 
 /// A connection pool for the endpoints of a cluster. Clones share it.
@@ -60,6 +65,8 @@ struct State {
     last_error: Option<Arc<str>>,
     /// The time before which no further attempt starts.
     retry_at: Option<Instant>,
+    /// The time before which calls prefer any other connection.
+    avoided_until: Option<Instant>,
 }
 
 impl Endpoint {
@@ -137,16 +144,21 @@ impl Pool {
 
     /// Searches the endpoints for a connection (round robin), and skips those without one. Returns the first
     /// connection, if any, and the earliest `retry_at` of the skipped endpoints that are pausing after a failure.
-    /// Starts to connect to each skipped endpoint that is neither connecting nor pausing.
+    /// Starts to connect to each skipped endpoint that is neither connecting nor pausing. An avoided connection is the
+    /// last choice.
     fn next_ready(&self) -> (Option<Connection>, Option<Instant>) {
         let endpoints = self.endpoints();
         let next = self.0.next.fetch_add(1, Ordering::Relaxed);
-        let mut retry_at = None;
+        let (mut avoided, mut retry_at) = (None, None);
         for nth in 0..endpoints.len() {
             let endpoint = &endpoints[(next.wrapping_add(nth)) % endpoints.len()];
             let mut state = endpoint.state();
             if let Some(connection) = &state.connection {
-                return (Some(connection.clone()), retry_at);
+                if state.avoided_until.is_none_or(|time| time <= Instant::now()) {
+                    return (Some(connection.clone()), retry_at);
+                }
+                avoided.get_or_insert_with(|| connection.clone());
+                continue;
             }
             if state.connecting {
                 continue;
@@ -166,15 +178,26 @@ impl Pool {
                 }
             }
         }
-        (None, retry_at)
+        (avoided, retry_at)
     }
 
     /// Removes a failed connection, so that no further calls use it.
     pub(crate) fn discard(&self, failed: &Connection) {
+        self.update(failed, |state| state.connection = None);
+    }
+
+    /// Makes calls prefer the other connections for some time.
+    pub(crate) fn avoid(&self, connection: &Connection) {
+        let end = Instant::now() + AVOIDANCE_TIME.get();
+        self.update(connection, |state| state.avoided_until = Some(end));
+    }
+
+    /// Changes the state of the endpoint that has this connection.
+    fn update(&self, connection: &Connection, change: impl Fn(&mut State)) {
         for endpoint in self.endpoints().iter() {
             let mut state = endpoint.state();
-            if state.connection.as_ref().is_some_and(|connection| connection.is_same(failed)) {
-                state.connection = None;
+            if state.connection.as_ref().is_some_and(|own| own.is_same(connection)) {
+                change(&mut state);
             }
         }
     }

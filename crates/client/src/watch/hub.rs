@@ -10,14 +10,16 @@
 //! - A reader receives only complete revisions. If the server splits the events of a revision into several responses
 //!   (*fragments*), the task joins them first.
 //! - Each watch in [`Watches::ids`] is in `entries`, and its `server_id` is its key in `ids`.
+//! - At most one watch is unconfirmed until the server has accepted an id of the client. etcd's gRPC proxy assigns its own
+//!   ids, and confirms watches in any order, so their events would reach the wrong readers.
 //!
 //! The task runs while the client has watches.
 
-use super::progress::{ProgressFilter, ProgressRequests};
+use super::progress::{ProgressFilter, ProgressRequests, has_reliable_progress};
 use super::queue::{Command, Commands, Push, Reader, ResponseQueue};
 use super::watcher::Watcher;
 use crate::call::{Caller, jittered};
-use crate::transport::{Call, decode, encode};
+use crate::transport::{Call, Connection, decode, encode};
 use crate::{Error, Result};
 use api::Code;
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -116,8 +118,14 @@ struct Watches {
     /// The watches that were requested and not yet confirmed, in order: the id from the client, and the number of
     /// the watch.
     unconfirmed: VecDeque<(i64, u64)>,
+    /// Whether the server has confirmed a watch of the current stream with the id from the client.
+    accepts_ids: bool,
+    /// The numbers of the watches that wait for the confirmation of another one before they are requested.
+    waiting: VecDeque<u64>,
     /// The progress requests that have no response yet.
     progress_requests: ProgressRequests,
+    /// Whether the revision of a progress response on the current stream is reliable; `None` until that is known.
+    is_progress_reliable: Option<bool>,
     /// The last assigned id. The ids on a stream must be unique.
     last_id: i64,
     /// Whether the client can replace an expired token.
@@ -129,11 +137,13 @@ async fn run(caller: Caller, commands: Commands) {
     let can_renew_token = caller.can_renew_token();
     let mut watches = Watches { last_id: CLIENT_ID_BASE, can_renew_token, ..Watches::default() };
     let mut pause = WATCH_RETRY_DELAY.get();
-    while let Some(mut call) = open(&caller, &commands, &mut watches).await {
-        let Err((error, has_response)) = serve(&commands, &mut watches, &mut call).await else {
+    while let Some((mut call, connection)) = open(&caller, &commands, &mut watches).await {
+        let Err((error, has_response)) =
+            serve(&caller, &connection, &commands, &mut watches, &mut call).await
+        else {
             return;
         };
-        drop(call);
+        drop((call, connection));
         watches.reset_stream();
         tracing::debug!(error = go::error_text(&error), "the watch stream ended");
         // If the token was rejected, `prepare_auth_retry` discards it, so that the next stream logs in again. It
@@ -150,7 +160,11 @@ async fn run(caller: Caller, commands: Commands) {
 }
 
 /// Opens a stream and requests all watches on it. Returns `None` if there are no more watches.
-async fn open(caller: &Caller, commands: &Commands, watches: &mut Watches) -> Option<Call> {
+async fn open(
+    caller: &Caller,
+    commands: &Commands,
+    watches: &mut Watches,
+) -> Option<(Call, Connection)> {
     loop {
         let mut opening = std::pin::pin!(caller.stream(WATCH));
         let opened = loop {
@@ -166,12 +180,12 @@ async fn open(caller: &Caller, commands: &Commands, watches: &mut Watches) -> Op
             }
         };
         match opened {
-            Ok(mut call) => {
+            Ok((mut call, connection)) => {
                 let numbers: Vec<u64> = watches.entries.keys().copied().collect();
                 for number in numbers {
                     watches.create(number, &mut call);
                 }
-                return Some(call);
+                return Some((call, connection));
             }
             Err(failure) if caller.is_stream_retryable(&failure.error) => {
                 sleep(jittered(WATCH_RETRY_DELAY.get())).await;
@@ -184,6 +198,8 @@ async fn open(caller: &Caller, commands: &Commands, watches: &mut Watches) -> Op
 /// Distributes the responses until the stream fails or the last watch is dropped. An error comes with a flag that is
 /// true if the stream has delivered a response; the caller then resets the pause between retries.
 async fn serve(
+    caller: &Caller,
+    connection: &Connection,
     commands: &Commands,
     watches: &mut Watches,
     call: &mut Call,
@@ -202,7 +218,11 @@ async fn serve(
                 };
                 let bytes = message.len();
                 let response = decode(message).map_err(|error| (error, has_response))?;
+                if is_for_all_watches(&response) && watches.is_progress_reliable.is_none() {
+                    watches.is_progress_reliable = has_reliable_progress(caller, connection).await;
+                }
                 watches.handle_response(response, bytes, call).map_err(|error| (error, has_response))?;
+                watches.create_waiting(call);
                 has_response = true;
             }
             () = commands.added() => {
@@ -215,6 +235,11 @@ async fn serve(
             }
         }
     }
+}
+
+/// Returns true for the response to a progress request.
+fn is_for_all_watches(response: &WatchResponse) -> bool {
+    response.watch_id == -1 && !response.created
 }
 
 fn send(call: &mut Call, request: RequestUnion) {
@@ -265,9 +290,12 @@ impl Watches {
         }
     }
 
-    /// Requests a watch from the server, with a new id. Does nothing if the watch is paused or was already requested.
+    /// Requests a watch from the server, with a new id. Does nothing if the watch is closed, paused or already requested.
     fn create(&mut self, number: u64, call: &mut Call) {
-        let entry = self.entries.get_mut(&number).expect("callers pass existing watches");
+        if !self.can_create() {
+            return self.waiting.push_back(number);
+        }
+        let Some(entry) = self.entries.get_mut(&number) else { return };
         if entry.paused || entry.server_id.is_some() {
             return;
         }
@@ -278,6 +306,18 @@ impl Watches {
         self.unconfirmed.push_back((self.last_id, number));
         let request = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
         send(call, RequestUnion::CreateRequest(request));
+    }
+
+    fn can_create(&self) -> bool {
+        self.accepts_ids || self.unconfirmed.is_empty()
+    }
+
+    fn create_waiting(&mut self, call: &mut Call) {
+        while self.can_create()
+            && let Some(number) = self.waiting.pop_front()
+        {
+            self.create(number, call);
+        }
     }
 
     /// Cancels a watch at the server, and discards its fragments. The watch stays in `entries`.
@@ -294,7 +334,10 @@ impl Watches {
     fn reset_stream(&mut self) {
         self.ids.clear();
         self.unconfirmed.clear();
+        self.waiting.clear();
+        self.accepts_ids = false;
         self.progress_requests = ProgressRequests::default();
+        self.is_progress_reliable = None;
         for entry in self.entries.values_mut() {
             (entry.server_id, entry.fragments) = (None, None);
         }
@@ -316,8 +359,7 @@ impl Watches {
     ) -> Result<()> {
         let number = if response.created {
             self.handle_created(&response, call)
-        } else if response.watch_id == -1 {
-            // The id -1 marks the response to a progress request, which applies to all watches of the stream.
+        } else if is_for_all_watches(&response) {
             self.handle_progress(&response, call);
             return Ok(());
         } else {
@@ -385,9 +427,15 @@ impl Watches {
                 !self.unconfirmed.iter().any(|(_, unconfirmed)| unconfirmed == number);
             // `allows` has a side effect: it counts the progress responses. So call it even if `has_started` is false.
             if entry.progress_filter.allows(revision) && has_started {
-                entry.advance(revision);
+                let mut response = response.clone();
+                if self.is_progress_reliable == Some(true) {
+                    entry.advance(revision);
+                } else if let Some(header) = &mut response.header {
+                    // Report only the revision that the events have proved.
+                    header.revision = revision.min(entry.request.start_revision - 1);
+                }
                 // Count the size in memory: for a response without events, it is much larger than the encoded size.
-                if entry.queue.push(response.clone(), size_of::<WatchResponse>()) == Push::Full {
+                if entry.queue.push(response, size_of::<WatchResponse>()) == Push::Full {
                     entry.paused = true;
                     paused_numbers.push(*number);
                 }
@@ -402,9 +450,10 @@ impl Watches {
     /// start revision. Returns the number of the watch, or `None` if the client no longer waits for this response.
     fn handle_created(&mut self, response: &WatchResponse, call: &mut Call) -> Option<u64> {
         let response_id = response.watch_id;
-        // Rejected watches have no id, and proxies assign their own ids. Such responses arrive in the order of the
-        // requests, so each belongs to the oldest unconfirmed watch, at index 0.
+        // Rejections have no id, and arrive in the order of the requests. A server that assigns its own ids has only one
+        // unconfirmed watch. So both kinds of responses belong to the watch at index 0.
         let is_client_id = response_id > CLIENT_ID_BASE;
+        self.accepts_ids |= is_client_id;
         let index = match is_client_id {
             true => self.unconfirmed.iter().position(|(id, _)| *id == response_id)?,
             false => 0,

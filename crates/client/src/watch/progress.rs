@@ -7,9 +7,21 @@
 //! When the client requests a watch, it therefore counts the progress requests that have no response yet. If there are
 //! n of them, the next n progress responses are ignored for this watch ([`ProgressFilter`]). etcd can drop a response,
 //! so the client expects responses only for a limited time ([`PROGRESS_RESPONSE_TIMEOUT`]).
+//!
+//! Old releases of etcd also respond before they have sent earlier events. So the client checks the server's release at the
+//! first progress response of a stream ([`has_reliable_progress`]).
 
+use crate::call::Caller;
+use crate::method::STATUS;
+use crate::pb::{StatusRequest, StatusResponse};
+use crate::transport::Connection;
+use api::Code;
+use api::version::has_early_progress;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+
+/// The longest time for which the events of a stream wait for the status of its server.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The length of etcd's queue of progress responses. etcd drops those that do not fit.
 const PENDING_MAX: u32 = 128;
@@ -17,6 +29,22 @@ const PENDING_MAX: u32 = 128;
 limits::limit! {
     /// Time after its last progress request at which the client assumes that etcd has dropped all missing responses.
     const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(1);
+}
+
+/// Returns whether a server sends all earlier events before a progress response, or `None` if that is not known yet.
+pub(super) async fn has_reliable_progress(
+    caller: &Caller,
+    connection: &Connection,
+) -> Option<bool> {
+    let status = caller.unary_at::<StatusResponse>(connection, STATUS, &StatusRequest {});
+    match timeout(STATUS_TIMEOUT, status).await.ok()? {
+        Ok(status) => Some(!has_early_progress(&status.version)),
+        // The old releases report their status to every client.
+        Err(error) => {
+            let is_rejected = matches!(error.code(), Code::PermissionDenied | Code::Unimplemented);
+            (is_rejected || error.is_invalid_token()).then_some(true)
+        }
+    }
 }
 
 /// The progress requests on a stream that can still get a response.

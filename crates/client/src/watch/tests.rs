@@ -230,3 +230,33 @@ async fn a_slow_watcher_receives_its_events_before_the_error_that_ends_it() {
     }
     let _watcher = client.watch("a").await.expect("the client can start another watch");
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_reliable_progress_response_moves_a_watch() {
+    let status = |version: &str| {
+        Outcome::message(&crate::pb::StatusResponse { version: version.into(), ..<_>::default() })
+    };
+    let server = FakeServer::default();
+    let last_event = server.put("a", "");
+    let mut watcher = connect(&server).watch("a").revision(1).await.unwrap();
+    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
+    let mut reached = last_event;
+    for (outcome, is_reliable) in [
+        (status("3.5.12"), false),
+        (status("3.5.13"), true),
+        (Outcome::Ignore, false),
+        (Outcome::Fail(EtcdError::Timeout), false),
+        (Outcome::Fail(EtcdError::PermissionDenied), true),
+        (status("3.4.23"), false),
+    ] {
+        let present = server.put("other", "");
+        reached = if is_reliable { present } else { reached };
+        server.queue_outcome("Status", outcome);
+        watcher.request_progress();
+        assert_eq!(watcher.next().await.unwrap().header.unwrap().revision, reached);
+        server.disconnect();
+        sleep(millis(5000)).await;
+        let resumed = server.requests::<crate::pb::WatchRequest>("Watch").pop().unwrap();
+        assert!(format!("{resumed:?}").contains(&format!("start_revision: {},", reached + 1)));
+    }
+}

@@ -36,6 +36,8 @@ impl Watcher {
     /// Requests a progress notification, which is a response without events. When [`next`](Watcher::next) returns it,
     /// all events up to the revision in its header have been returned. If the connection fails or the server is busy,
     /// the notification may never arrive.
+    ///
+    /// etcd before 3.4.31 or 3.5.13 cannot confirm a revision. The notification then has the revision of the last event.
     pub fn request_progress(&self) {
         self.reader.request_progress();
     }

@@ -9,6 +9,7 @@ mod capacity;
 mod catch_up;
 mod client;
 mod client_faults;
+mod client_routes;
 mod clientv3;
 mod cluster;
 mod config;

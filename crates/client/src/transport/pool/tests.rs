@@ -313,3 +313,26 @@ async fn the_connections_of_a_dropped_client_are_closed() {
     let end = timeout(millis(1000), guards.recv()).await;
     assert_eq!(end.expect("the connection is closed"), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_sent_a_call_on_is_avoided_while_another_one_is_connected() {
+    let servers = [(); 3].map(|()| FakeServer::default());
+    let (client, _) = client_of(&servers, |config| config);
+    read(&client, &servers, 1).await;
+    sleep(millis(1)).await;
+    let send_on = async || {
+        let outcome = Outcome::FailWith(crate::Code::DeadlineExceeded, api::NOT_EXECUTED);
+        servers[1].queue_outcome("Range", outcome);
+        assert_eq!(read(&client, &servers, 9).await[1], 1);
+    };
+    send_on().await;
+    sleep(AVOIDANCE_TIME.get()).await;
+    assert_eq!(read(&client, &servers, 6).await, [2, 2, 2]);
+
+    send_on().await;
+    servers[0].stop();
+    servers[2].stop();
+    let start = Instant::now();
+    client.get("a").await.expect("the avoided member responds");
+    assert!(start.elapsed() < AVOIDANCE_TIME.get() / 10);
+}

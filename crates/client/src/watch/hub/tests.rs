@@ -42,7 +42,13 @@ impl WatchStream {
         let (request, mut respond): (_, SendResponse<Bytes>) =
             accepted.expect("the request is valid");
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { while connection.accept().await.is_some() {} });
+        tasks.spawn(async move {
+            // The only further call is for the status.
+            while let Some(Ok((_, mut respond))) = connection.accept().await {
+                let unimplemented = http::Response::builder().header("grpc-status", "12").body(());
+                drop(respond.send_response(unimplemented.unwrap(), true));
+            }
+        });
         let responses = respond
             .send_response(http::Response::new(()), false)
             .expect("the client keeps the stream open");
@@ -273,10 +279,11 @@ async fn watches_use_the_ids_that_the_server_assigns() {
     let mut member = WatchStream::accept(&mut connections).await;
     member.next_create().await;
     let second = watch("b");
+    let early = timeout(Duration::from_millis(100), member.next_create()).await;
+    assert!(early.is_err(), "a proxy could confirm the second watch first");
+    member.respond(0, true, 5);
     member.next_create().await;
-    for id in [0, 1] {
-        member.respond(id, true, 5);
-    }
+    member.respond(1, true, 5);
     let mut first = first.await.expect("the task does not panic").expect("the watch has started");
     let mut second = second.await.expect("the task does not panic").expect("the watch has started");
     member.send(&changed(1, &["b"], false));
@@ -334,8 +341,11 @@ async fn progress_responses_reach_only_confirmed_watches_and_advance_their_resum
     // their original revision (5), which the next member may have compacted.
     drop(member);
     let mut member = WatchStream::accept(&mut connections).await;
-    let resumed = [member.next_create().await, member.next_create().await];
-    assert_eq!(resumed.map(|create| create.start_revision), [13, 13]);
+    for _ in 0..2 {
+        let resumed = member.next_create().await;
+        assert_eq!(resumed.start_revision, 13);
+        member.respond(resumed.watch_id, true, 14);
+    }
 }
 
 #[tokio::test(start_paused = true)]
