@@ -1307,11 +1307,15 @@ spec:
           member has other data, and no automatic repair was possible. Clients may read
           different values at different members. The log names the member. Compare all
           keys with etcdctl endpoint hashkv --cluster, then remove the member that differs
-          from most, and add it again without its data. Start {{ $labels.instance }}
-          again to end this alert.'
+          from most, and add it again without its data. The alert ends when that member
+          is removed, or its data is found equal.'
         summary: Members have different data.
-      expr: quorate_history_differences_total{namespace="default",job="quorate-peers"}
-        > 0
+      expr: |
+        quorate_differing_members{namespace="default",job="quorate-peers"} > 0
+          or (
+            quorate_history_differences_total{namespace="default",job="quorate-peers"} > 0
+              unless quorate_differing_members{namespace="default",job="quorate-peers"}
+          )
       labels:
         severity: critical
     - alert: quorateDamageNotRepaired

@@ -266,9 +266,14 @@ groups:
             {{ $labels.prefix }}, more than ten times as much as on average of the last day. The store may soon be full.
             Find the client with "quoratectl top --cluster --by prefix --sort written-bytes".
 
-      # Quorate alone counts this. The number is there once it is above 0, and until the member is started again.
+      # Only members of Quorate export this. Earlier releases have only the counter, which stays until their restart.
       - alert: quorateMembersDiffer
-        expr: quorate_history_differences_total{job=~".*(etcd|quorate).*"} > 0
+        expr: |
+          quorate_differing_members{job=~".*(etcd|quorate).*"} > 0
+            or (
+              quorate_history_differences_total{job=~".*(etcd|quorate).*"} > 0
+                unless quorate_differing_members{job=~".*(etcd|quorate).*"}
+            )
         labels:
           severity: critical
         annotations:
@@ -277,7 +282,7 @@ groups:
             {{ $labels.instance }} in {{ $labels.job }} found that another member has other data, and no automatic
             repair was possible. Clients may read different values at different members. The log names the member.
             Compare all keys with etcdctl endpoint hashkv --cluster, then remove the member that differs from most, and
-            add it again without its data. Start {{ $labels.instance }} again to end this alert.
+            add it again without its data. The alert ends when that member is removed, or its data is found equal.
 
       # Only members of Quorate export the metrics of the following alerts.
       - alert: quorateDamageNotRepaired

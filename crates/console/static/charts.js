@@ -3,7 +3,8 @@
 import { el, fill } from "./dom.js";
 import { number, shortTime, size } from "./format.js";
 
-/** @typedef {{id: string, name: string, samples: Record<string, any>[], starts: Set<number>, isMissing: boolean}} Series */
+/** @typedef {{id: string, name: string, samples: Record<string, any>[], starts: Set<number>, elections: number[],
+ *   pending: number, isMissing: boolean}} Series */
 /** @typedef {{time: number, kind: string, name: string}} Mark */
 
 const sum = (samples, field) => samples.reduce((total, sample) => total + (sample[field] ?? 0), 0);
@@ -130,9 +131,11 @@ function group(samples, times, step) {
 function marks(series) {
   const times = (samples, field) => samples.filter((sample) => sample[field]).map(({ time }) => Number(time));
   const elections = [];
-  for (const { samples } of series) {
-    elections.push(...times(samples, "elections").filter((time) => elections.every((other) => Math.abs(time - other) > SAMPLE_MS)));
-  }
+  const isNear = (all, time) => all.some((other) => Math.abs(time - other) <= SAMPLE_MS);
+  // A member that was cut off learns of an election only when it returns.
+  const isConfirmed = (time) => 2 * series.filter((one) => isNear(one.elections, time)).length
+    >= series.filter(({ samples }) => isNear(samples.map((sample) => sample.time), time)).length;
+  for (const one of series) elections.push(...one.elections.filter((time) => isConfirmed(time) && !isNear(elections, time)));
   return [
     ...elections.map((time) => ({ time, kind: "Election", name: "" })),
     ...series.flatMap(({ name, starts }) => Array.from(starts, (time) => ({ time, kind: "Start", name }))),

@@ -16,6 +16,8 @@ import { isAdmin } from "./rights.js";
 export const title = "Cluster";
 
 const REFRESH_MS = 3000;
+/** The pause between two examinations, which name the members' programs, and the time for one. */
+const REPORT_MS = 15_000;
 
 const COLUMNS = ["Member", "State", "Version", "Database", "Lag", "Term", "Address", "Actions"];
 
@@ -35,6 +37,19 @@ export function open(main) {
     errors, failure, warnings, table, summary));
   let drawn = "";
   let warned = "";
+  let latest = null;
+  /** The members' facts in the latest report of the doctor, which needs the role root. */
+  let facts = isAdmin() ? null : [];
+
+  async function readPrograms() {
+    facts = await call("doctor/report", {}, { signal, isBackground: true, timeout: REPORT_MS }).then(({ members }) => members, () => facts ?? []);
+    if (latest && !signal.aborted) draw(latest);
+  }
+
+  /** Returns the same version as the overview. The status has only that of the API, which differs for Quorate. */
+  function version({ name, status }) {
+    return facts ? facts.find((row) => row.name === name)?.program ?? `API ${status.version}` : "Loading …";
+  }
 
   async function refresh(isBackground = false) {
     try {
@@ -50,6 +65,7 @@ export function open(main) {
   }
 
   function draw(cluster) {
+    latest = cluster;
     // Screen readers announce an alarm each time when it is drawn.
     if (JSON.stringify(cluster.alarms) !== warned) {
       const full = cluster.alarms.filter(({ alarm }) => alarm === "NOSPACE");
@@ -58,9 +74,9 @@ export function open(main) {
     warned = JSON.stringify(cluster.alarms);
     keepFocus(table, () => fill(table, el("table", { class: "members stack" },
       tableHead(COLUMNS, ["Term"]), el("tbody", null, cluster.members.map((member) => row(member, cluster))))));
-    const versions = new Set(cluster.members.map(({ status }) => status?.version).filter(Boolean));
+    const versions = [cluster.members.map(({ status }) => status?.version), (facts ?? []).map(({ program }) => program)];
     fill(summary, `Cluster ${hexId(cluster.id)}. `,
-      versions.size > 1 && "The members have different versions. Finish the upgrade before you use new features.");
+      versions.some((all) => new Set(all.filter(Boolean)).size > 1) && "The members have different versions. Finish the upgrade before you use new features.");
   }
 
   function row(member, { leader, members }) {
@@ -73,7 +89,7 @@ export function open(main) {
         el("td", { colspan: 4, class: "note" }, `${member.error.message} ${member.error.remedy}`), address(member), el("td"));
     }
     return stackRow(COLUMNS, nameCell(member), state,
-      el("td", null, status.version), el("td", { "data-sort": status.bytes }, database(status)),
+      el("td", null, version(member)), el("td", { "data-sort": status.bytes }, database(status)),
       el("td", { "data-sort": member.lag }, lagText(member.lag), el("div", { class: "note" }, `applied index ${number(status.applied)}`)),
       el("td", { class: "number" }, number(status.term)), address(member),
       el("td", { class: "tools" },
@@ -158,5 +174,6 @@ export function open(main) {
   }
 
   repeat(refresh, REFRESH_MS, signal);
+  if (isAdmin()) repeat(readPrograms, REPORT_MS, signal);
   return { update() {}, close: () => stop.abort(), shortcuts: { r: refresh } };
 }

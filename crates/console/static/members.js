@@ -45,7 +45,9 @@ export async function readCluster(options) {
     }
   }));
   members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
-  const leader = members.map(({ status: one }) => one?.leader).find((id) => id && id !== "0");
+  // A member that is cut off can still name the leader of an earlier term.
+  const informed = members.map(({ status: one }) => one).filter((one) => one?.leader && one.leader !== "0");
+  const leader = informed.sort((a, b) => b.term - a.term)[0]?.leader;
   const committed = Math.max(0, ...members.map(({ status: one }) => one?.index ?? 0));
   for (const member of members) {
     member.isLeader = member.id === leader;

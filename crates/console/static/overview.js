@@ -14,7 +14,7 @@ import * as route from "./route.js";
 export const title = "Overview";
 
 /** Pauses between two examinations, which take seconds, and between two reads of the members. */
-const [REPORT_MS, MEMBERS_MS] = [15_000, 5000];
+const [REPORT_MS, MEMBERS_MS] = [15_000, 2000];
 /** Time for a response. */
 const [REPORT_TIMEOUT_MS, SERIES_TIMEOUT_MS] = [15_000, 5000];
 /** The periods of the graphs, by minutes. Members keep the longest one. */
@@ -56,7 +56,7 @@ export function open(main) {
       const isOutdated = report.well && troubles !== troublesBefore;
       // The focus and the selected text stay if nothing has changed.
       if (!isOutdated && JSON.stringify(report) !== reported) {
-        fill(findings, el("p", { class: `verdict state ${KINDS[report.verdict]}` }, report.summary), report.findings.map(findingCard));
+        fill(findings, el("p", { class: `verdict state ${KINDS[report.verdict]}` }, report.summary), report.causes.map(findingCard));
         reported = JSON.stringify(report);
         announce(!report.well);
       }
@@ -73,13 +73,20 @@ export function open(main) {
    * @param {import("./members.js").Member} member
    */
   async function readSeries({ id, name, error }) {
-    const known = series.find((one) => one.id === id) ?? { id, samples: [], starts: new Set() };
+    const known = series.find((one) => one.id === id) ?? { id, samples: [], starts: new Set(), elections: [], pending: 0 };
     const options = { signal, isBackground: true, timeout: SERIES_TIMEOUT_MS, member: id };
     const reply = !error && await call("doctor/series", { after: known.samples.at(-1)?.time }, options).catch(() => null);
     if (!reply) return { ...known, name, isMissing: true };
     const all = known.samples.concat(reply.samples ?? []);
     const samples = all.filter(({ time }) => all.at(-1).time - time < MINUTES_MAX * 60_000);
-    return { id, name, samples, starts: known.starts.add(Number(reply.start_time)), isMissing: false };
+    // The unfinished sample has an election at once. `pending` is its number, which the finished sample repeats.
+    let pending = known.starts.has(Number(reply.start_time)) ? known.pending : 0;
+    const elections = [...known.elections];
+    for (const { time, elections: count = 0 } of [...reply.samples ?? [], reply.current]) {
+      if (count > pending) elections.push(Number(time));
+      pending = 0;
+    }
+    return { id, name, samples, elections, pending: reply.current.elections ?? 0, starts: known.starts.add(Number(reply.start_time)), isMissing: false };
   }
 
   /** @param {boolean} isBackground */
@@ -124,12 +131,13 @@ export function open(main) {
   return { update, close: () => stop.abort(), shortcuts: { r: examine } };
 }
 
-/** @param {{severity: string, text: string, evidence: string, remedy: string, command: string | null}} finding */
-function findingCard({ severity, text, evidence, remedy, command }) {
+/** @param {{severity: string, text: string, evidence: string, effects?: string[], remedy: string, command: string | null}} finding */
+function findingCard({ severity, text, evidence, effects, remedy, command }) {
   const [label, kind] = severity === "problem" ? ["Problem: ", "bad"] : ["Advice: ", "warn"];
   return el("section", { class: "card finding" },
     el("h2", null, el("span", { class: kind }, label), text),
-    el("p", { class: "note" }, evidence), el("p", null, remedy), command && commandLine(command));
+    el("p", { class: "note" }, evidence), effects && el("ul", { class: "note" }, effects.map((effect) => el("li", null, effect))),
+    el("p", null, remedy), command && commandLine(command));
 }
 
 function examining() {

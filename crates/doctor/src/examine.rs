@@ -1,5 +1,8 @@
 //! Collects the facts of all members within [`LIST_TIMEOUT`] and [`MEMBER_TIMEOUT`], on two paths at the same time: from
 //! each member's client URLs, and from one member that requests them from its peers.
+//!
+//! Invariant: a member that responds at a given endpoint is examined there. Its advertised URLs can lead to another store
+//! with the same ids, as behind a tunnel.
 
 use crate::metrics::Page;
 use crate::texts::reason;
@@ -10,11 +13,12 @@ use api::quoratepb::{
 };
 use bytes::Bytes;
 use client::{Client, Error, EtcdError};
+use futures_util::FutureExt as _;
 use futures_util::future::{join_all, maybe_done, select_ok};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{Request, Response};
 use net::{Address, Dialer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -48,6 +52,8 @@ pub struct Cluster {
     pub(crate) failures: Vec<String>,
     /// The endpoints whose metrics show no leader, with the ids of the members to which they have no connection.
     pub(crate) without_leader: Vec<(String, Vec<u64>)>,
+    /// The endpoints whose metrics show lost votes or entries. They have left their cluster, which may still serve.
+    pub(crate) withdrawn: Vec<String>,
 }
 
 /// One member of an examined cluster.
@@ -214,9 +220,14 @@ impl Access {
         }
     }
 
-    async fn observe(&self, url: &str, request: FactsRequest) -> Result<Observation, String> {
+    async fn observe(
+        &self,
+        url: &str,
+        connection: impl Future<Output = Result<(Client, StatusResponse), String>>,
+        request: FactsRequest,
+    ) -> Result<Observation, String> {
         let deadline = Instant::now() + MEMBER_TIMEOUT;
-        let (client, status) = self.connect(url).await.map_err(reason)?;
+        let (client, status) = connection.await?;
         let activity = ActivityRequest {
             period: OBSERVED_MILLIS.into(),
             limit: 1000,
@@ -251,6 +262,42 @@ impl Access {
         })
     }
 
+    /// Examines the endpoints, and the client URLs of the members that have responded at none of them by `deadline`. The
+    /// results have this order.
+    async fn observe_all(
+        &self,
+        (cluster_id, members): (u64, &[pb::Member]),
+        deadline: Instant,
+        request: FactsRequest,
+    ) -> Vec<(String, Result<Observation, String>)> {
+        let connect =
+            |url: String| async move { self.connect(&url).await.map_err(reason) }.shared();
+        let observe = |url: String, connection| async move {
+            let found = self.observe(&url, connection, request).await;
+            (url, found)
+        };
+        let connections = Vec::from_iter(self.endpoints.iter().cloned().map(connect));
+        let given = self.endpoints.iter().cloned().zip(connections.clone());
+        let given = join_all(given.map(|(url, connection)| observe(url, connection)));
+        let statuses =
+            join_all(connections.into_iter().map(|connection| timeout_at(deadline, connection)));
+        let advertised = async {
+            let mut responders = BTreeSet::new();
+            for (_, status) in statuses.await.into_iter().flatten().flatten() {
+                responders
+                    .extend(status.header.map(|header| (header.cluster_id, header.member_id)));
+            }
+            let others =
+                members.iter().filter(|member| !responders.contains(&(cluster_id, member.id)));
+            let mut urls =
+                BTreeSet::from_iter(others.flat_map(|member| member.client_urls.clone()));
+            urls.retain(|url| !self.endpoints.contains(url));
+            join_all(urls.into_iter().map(|url| observe(url.clone(), connect(url)))).await
+        };
+        let (given, advertised) = tokio::join!(given, advertised);
+        [given, advertised].concat()
+    }
+
     /// Lets the first endpoint that responds collect the facts of all members.
     async fn collect(&self, request: FactsRequest) -> Option<CollectResponse> {
         let clients = self.endpoints.iter().map(|url| {
@@ -283,20 +330,25 @@ impl Access {
 
     /// Describes a cluster that has sent no list. A login needs a quorum, but the metrics do not.
     async fn without_members(&self, error: Error) -> Cluster {
+        let failures = vec![format!("{}: {}", self.endpoints.join(", "), reason(error))];
+        let mut cluster = Cluster { failures, ..Cluster::default() };
         let pages = self.endpoints.iter().map(async |url| {
             let (page, _) = timeout(MEMBER_TIMEOUT, self.metrics(url)).await.ok()??;
-            (page.value("etcd_server_has_leader")? == 0.0)
-                .then(|| (url.clone(), page.missing_peers()))
+            Some((url.clone(), page))
         });
-        Cluster {
-            failures: vec![format!("{}: {}", self.endpoints.join(", "), reason(error))],
-            without_leader: join_all(pages).await.into_iter().flatten().collect(),
-            ..Cluster::default()
+        for (url, page) in join_all(pages).await.into_iter().flatten() {
+            if page.value(r#"quorate_damage{part="promises"}"#) == Some(1.0) {
+                cluster.withdrawn.push(url);
+            } else if page.value("etcd_server_has_leader") == Some(0.0) {
+                cluster.without_leader.push((url, page.missing_peers()));
+            }
         }
+        cluster
     }
 
     /// Examines the members at their client URLs.
     async fn examine(&self, request: FactsRequest) -> client::Result<Cluster> {
+        let deadline = Instant::now() + LIST_TIMEOUT;
         let (mut id, mut members) = match self.members().await {
             // Compat: a gRPC proxy lists itself as the only member, without an id.
             Ok((_, members)) if members.iter().any(|member| member.id == 0) => {
@@ -317,20 +369,11 @@ impl Access {
             ) => return Err(error),
             Err(error) => return Ok(self.without_members(error).await),
         };
-        let mut urls = Vec::from_iter(
-            self.endpoints
-                .iter()
-                .chain(members.iter().flat_map(|member| &member.client_urls))
-                .cloned(),
-        );
-        urls.sort();
-        urls.dedup();
-        let observed: BTreeMap<_, _> = urls
-            .iter()
-            .zip(join_all(urls.iter().map(|url| self.observe(url, request))).await)
-            .collect();
+        let observed = self.observe_all((id, &members), deadline, request).await;
+        let at =
+            |url: &String| observed.iter().find(|(other, _)| other == url).map(|(_, found)| found);
         let at_endpoints =
-            Vec::from_iter(self.endpoints.iter().filter_map(|url| observed[url].as_ref().ok()));
+            Vec::from_iter(self.endpoints.iter().filter_map(|url| at(url)?.as_ref().ok()));
         if at_endpoints.iter().any(|found| found.header().cluster_id != id) {
             let witness = with_all_endpoints(&at_endpoints)?;
             (id, members) = (witness.header().cluster_id, witness.members.clone());
@@ -338,14 +381,14 @@ impl Access {
         let mut strays = BTreeMap::new();
         let members = members.into_iter().map(|info| {
             // An emptied member that creates a cluster of its own can get its old id again.
-            let own = observed.values().flatten().find(|found| {
+            let own = observed.iter().flat_map(|(_, found)| found).find(|found| {
                 found.header().member_id == info.id && found.header().cluster_id == id
             });
             let observation = own.cloned().ok_or_else(|| {
                 let Some(url) = info.client_urls.first() else {
                     return "it has never started".to_owned();
                 };
-                match observed.get(url) {
+                match at(url) {
                     None => format!("{url} is not in --endpoints"),
                     Some(Ok(found)) if found.header().cluster_id != id => {
                         strays.insert(info.id, found.clone());
@@ -356,8 +399,7 @@ impl Access {
                     Some(Err(reason)) => format!("{url}: {reason}"),
                 }
             });
-            let client_error =
-                info.client_urls.iter().find_map(|url| observed.get(url)?.clone().err());
+            let client_error = info.client_urls.iter().find_map(|url| at(url)?.clone().err());
             Member { info, observation, client_error, relay_error: None }
         });
         let members = members.collect();

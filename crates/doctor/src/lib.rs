@@ -18,7 +18,7 @@ pub use thresholds::Thresholds;
 use serde_json::{Value, json};
 
 /// A problem, or a piece of advice.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Finding {
     /// False for advice.
     pub is_problem: bool,
@@ -32,6 +32,28 @@ pub struct Finding {
     pub remedy: String,
     /// The arguments of `quoratectl` for the remedy, quoted for a shell; empty if no command can help.
     pub command: String,
+    /// For one of [`Report::causes`]: the findings that it explains, each with its evidence.
+    pub effects: Vec<String>,
+    /// The ids at both ends of each affected link. A trouble of one member has its id twice.
+    pub(crate) links: Vec<[u64; 2]>,
+}
+
+impl Finding {
+    fn to_json(&self, program: &str) -> Value {
+        let Self { is_problem, check, text, evidence, remedy, command, effects, links: _ } = self;
+        let mut json = json!({
+            "severity": if *is_problem { "problem" } else { "advice" },
+            "check": check,
+            "text": text,
+            "evidence": evidence,
+            "remedy": remedy,
+            "command": (!command.is_empty()).then(|| format!("{program} {command}")),
+        });
+        if !effects.is_empty() {
+            json["effects"] = json!(effects);
+        }
+        json
+    }
 }
 
 /// The result of all checks.
@@ -56,38 +78,32 @@ pub struct Report {
     pub summary: String,
     /// The number of further voters that can fail.
     pub tolerated_failures: usize,
-    /// The worst first.
+    /// The results of all checks, the worst first.
     pub findings: Vec<Finding>,
+    /// The same for people: each cause replaces the findings that it explains.
+    pub causes: Vec<Finding>,
 }
 
 impl Report {
     /// `program` starts each command.
     #[must_use]
     pub fn to_json(&self, program: &str) -> Value {
-        let findings = self.findings.iter().map(
-            |Finding { is_problem, check, text, evidence, remedy, command }| {
-                json!({
-                    "severity": if *is_problem { "problem" } else { "advice" },
-                    "check": check,
-                    "text": text,
-                    "evidence": evidence,
-                    "remedy": remedy,
-                    "command": (!command.is_empty()).then(|| format!("{program} {command}")),
-                })
-            },
-        );
+        let list = |findings: &[Finding]| {
+            Vec::from_iter(findings.iter().map(|finding| finding.to_json(program)))
+        };
         json!({
-                    // Scripts use this field like the exit code.
-                    "well": self.verdict != Verdict::Problems,
-                    "verdict": match self.verdict {
-                        Verdict::Well => "well",
-                        Verdict::PartlyExamined => "partly-examined",
-        Verdict::DiffersFromFolder => "differs-from-folder",
-                        Verdict::Problems => "problems",
-                    },
-                    "summary": self.summary,
-                    "tolerated_failures": self.tolerated_failures,
-                    "findings": Vec::from_iter(findings),
-                })
+            // Scripts use this field like the exit code.
+            "well": self.verdict != Verdict::Problems,
+            "verdict": match self.verdict {
+                Verdict::Well => "well",
+                Verdict::PartlyExamined => "partly-examined",
+                Verdict::DiffersFromFolder => "differs-from-folder",
+                Verdict::Problems => "problems",
+            },
+            "summary": self.summary,
+            "tolerated_failures": self.tolerated_failures,
+            "findings": list(&self.findings),
+            "causes": list(&self.causes),
+        })
     }
 }

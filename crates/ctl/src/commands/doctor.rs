@@ -128,13 +128,14 @@ fn program_with_endpoints(call: &Call, cluster: &Cluster) -> String {
 
 fn text(report: &Report, program: &str) -> String {
     let mut lines = vec![report.summary.clone()];
-    for finding in &report.findings {
+    for finding in &report.causes {
         lines.extend([
             String::new(),
             format!("{:9}{}", if finding.is_problem { "PROBLEM" } else { "advice" }, finding.text),
             format!("         Evidence: {}", finding.evidence),
-            format!("         {}", finding.remedy),
         ]);
+        lines.extend(finding.effects.iter().map(|effect| format!("         - {effect}")));
+        lines.push(format!("         {}", finding.remedy));
         lines.extend(
             (!finding.command.is_empty())
                 .then(|| format!("           {program} {}", finding.command)),

@@ -3,6 +3,9 @@
 use super::settings::DAY;
 use super::{Checks, duration, join};
 
+/// The end of the path of the certificate for `--auto-tls`.
+const GENERATED_FILE: &str = "/fixtures/client/cert.pem";
+
 fn expiry(seconds: f64) -> String {
     if seconds > 0.0 {
         format!("expires in {}", duration(seconds))
@@ -24,7 +27,11 @@ pub(super) fn of_members(checks: &mut Checks<'_>) {
                         format!("A certificate of {} {}.", member.name(), expiry(seconds)),
                     )
                     .evidence(&file.path)
-                    .remedy("Replace the file and its key. The member needs no restart.");
+                    .remedy(if file.path.ends_with(GENERATED_FILE) {
+                        "Delete this generated file, and restart the member. Clients that trust the file need the new one."
+                    } else {
+                        "Replace the file and its key. The member needs no restart."
+                    });
             }
         }
     }
@@ -49,7 +56,7 @@ pub(super) fn of_clients(checks: &mut Checks<'_>) {
             .evidence(format!(
                 "it is connected to {member}, and no connected client's certificate expires earlier"
             ))
-            .remedy(cluster.if_prepared("Give it a new one from `quorateutl cluster-key client <folder>/admin/cluster.pem <user> --replace`. After the end, it cannot connect again.", "Give it a new one. After the end, it cannot connect again."));
+            .remedy(cluster.if_prepared("Give it a new one from `quorateutl cluster-key client <folder>/admin/cluster.pem <user> --replace`, and let it reconnect. After the end, it cannot connect again.", "Give it a new one, and let it reconnect. After the end, it cannot connect again."));
     }
 }
 

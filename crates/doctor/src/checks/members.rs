@@ -71,6 +71,11 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             .problem("unreachable", "The endpoint is a learner, which accepts no password.")
             .evidence(absent)
             .remedy("Add a voting member to --endpoints, or use a certificate of root.");
+    } else if !cluster.withdrawn.is_empty() && cluster.without_leader.is_empty() {
+        checks
+            .problem("damage", format!("The member at {} has lost its log, and cannot report on the others.", cluster.withdrawn.join(", ")))
+            .evidence(absent)
+            .remedy("Keep it running, and add the other members to --endpoints: they may still serve. See \"A deleted log\" in docs/repairs.md.");
     } else if cluster.observed().next().is_none() && cluster.without_leader.is_empty() {
         checks
             .problem("unreachable", "No member responds.")
@@ -123,6 +128,7 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
     {
         checks
             .problem("damage", format!("{} has damaged data.", member.name()))
+            .links([[member.info.id; 2]])
             .evidence(&damage)
             .remedy(match is_repair_off {
                 _ if member.has_deleted_log() => "Keep it running until you have a snapshot with your data, from any member. See \"A deleted log\" in docs/repairs.md.",
@@ -140,20 +146,25 @@ pub(super) fn damage(checks: &mut Checks<'_>) {
         .observed()
         .find_map(|(_, found)| texts::alarm(&found.status, AlarmType::Corrupt).cloned());
     let witness = cluster.facts().find(|(_, _, facts)| facts.differs_from_peers);
+    let remedy = if alarm.is_some() {
+        "Replace the member whose hash differs from most, and then end the alarm with `alarm disarm`. This shows the hashes:"
+    } else {
+        "Replace the member whose hash differs from most. If only users or leases differ, the log names the member. This shows the hashes:"
+    };
     if let Some(evidence) =
         alarm.or(witness.map(|(member, ..)| format!("{} has logged a difference", member.name())))
     {
         checks
             .problem("divergence", "Members have different data.")
             .evidence(evidence)
-            .remedy("Replace the member whose hash differs from most:")
+            .remedy(remedy)
             .command("endpoint hashkv --cluster");
     }
     for (member, _, facts) in cluster.facts().filter(|(_, _, facts)| facts.repairs > 0) {
         checks
             .advice("repairs", format!("{} has repaired damage.", member.name()))
-            .evidence(format!("repairs in its data directory: {}", facts.repairs))
-            .remedy("Check its disk.");
+            .evidence(format!("repairs since all its files were last found intact: {}", facts.repairs))
+            .remedy("Check its disk. This advice ends when the member has read all files without damage, which it tries daily and after a start.");
     }
 }
 
@@ -236,6 +247,7 @@ pub(super) fn stalled(checks: &mut Checks<'_>) {
         let behind = committed.saturating_sub(found.status.raft_applied_index);
         checks
             .problem("stalled", format!("{} runs, but {trouble} in time.", member.name()))
+            .links([[member.info.id; 2]])
             .evidence(format!(
                 "it knows {} leader, and is {behind} entries behind",
                 if found.status.leader == 0 { "no" } else { "a" }
@@ -252,14 +264,18 @@ pub(super) fn connections(checks: &mut Checks<'_>) {
     let failures = cluster.facts().flat_map(|(from, _, facts)| {
         facts.failed_connections.iter().filter_map(move |failed| {
             let (to, _) = cluster.observed().find(|(to, _)| to.info.id == failed.member)?;
-            Some(format!("{} to {}: {}", from.name(), to.name(), failed.error))
+            Some((
+                [from.info.id, to.info.id],
+                format!("{} to {}: {}", from.name(), to.name(), failed.error),
+            ))
         })
     });
-    let failures = Vec::from_iter(failures).join("; ");
+    let (links, failures): (Vec<_>, Vec<_>) = failures.unzip();
     if !failures.is_empty() {
         checks
             .problem("peer-connection", "Members cannot open new connections to each other, as they must after a restart.")
-            .evidence(failures)
+            .links(links)
+            .evidence(failures.join("; "))
             .remedy(cluster.if_prepared("Check the clocks, the firewall and the MTU, and that all hosts have the same cluster.pem. Restart no member before this works.", "Check the certificates of the peer ports, the firewall and the MTU. Restart no member before this works."));
     }
 }

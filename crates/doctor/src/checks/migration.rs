@@ -152,7 +152,7 @@ pub(super) fn v2_keys(checks: &mut Checks<'_>) {
     } else {
         (
             format!("A snapshot from Quorate would erase the keys of the v2 API at {holders}."),
-            "If a client still needs them, move it to the v3 API, or return to etcd: see docs/migrating.md.",
+            "If a client still needs them, move it to the v3 API, or return to etcd: see docs/migrating.md. Then delete these files.",
         )
     };
     checks.advice("v2-keys", text).evidence(files).remedy(remedy);

@@ -1,5 +1,6 @@
 //! Turns facts into findings.
 
+mod causes;
 mod certificates;
 mod members;
 mod migration;
@@ -69,14 +70,11 @@ impl Checks<'_> {
         is_problem: bool,
         text: impl Into<String>,
     ) -> &mut Finding {
-        let [evidence, remedy, command] = Default::default();
         self.findings.push_mut(Finding {
             is_problem,
             check,
             text: text.into(),
-            evidence,
-            remedy,
-            command,
+            ..Finding::default()
         })
     }
 
@@ -100,6 +98,11 @@ impl Finding {
         self
     }
 
+    fn links(&mut self, links: impl IntoIterator<Item = [u64; 2]>) -> &mut Self {
+        self.links.extend(links);
+        self
+    }
+
     fn command(&mut self, arguments: impl Into<String>) {
         self.command = arguments.into();
     }
@@ -114,10 +117,16 @@ impl Cluster {
         let mut findings = checks.findings;
         findings.sort_by_key(|finding| !finding.is_problem);
 
-        let running = self.voters().filter(|member| self.is_running(member)).count();
+        let causes = self.causes(&findings);
+
+        let running = Vec::from_iter(self.voters().filter(|member| self.is_running(member)));
+        let connected = running
+            .iter()
+            .filter(|member| !self.is_cut_off(member) && !member.has_deleted_log())
+            .count();
         let tolerated_failures = self.tolerated_failures();
         let (verdict, mut summary) =
-            match findings.iter().filter(|finding| finding.is_problem).count() {
+            match causes.iter().filter(|finding| finding.is_problem).count() {
                 0 if !self.folder_differences.is_empty() => (
                     Verdict::DiffersFromFolder,
                     "The cluster has no known problem, but differs from its folder.".to_owned(),
@@ -134,11 +143,12 @@ impl Cluster {
             };
         if !self.members.is_empty() {
             summary += &format!(
-                " {running} of {} voting members run. Further failures tolerated: {tolerated_failures}.",
-                self.voters().count()
+                " {connected} of {} voting members run{}. Further failures tolerated: {tolerated_failures}.",
+                self.voters().count(),
+                if connected < running.len() { " and are connected" } else { "" }
             );
         }
-        Report { verdict, summary, tolerated_failures, findings }
+        Report { verdict, summary, tolerated_failures, findings, causes }
     }
 
     /// Returns the remedy that fits the way in which the cluster was set up.
@@ -165,6 +175,9 @@ impl Cluster {
         self.observed().filter_map(|(member, found)| Some((member, found, found.facts.as_ref()?)))
     }
 }
+
+/// The remedy's last step if a figure is derived from the metrics.
+const SINCE_START: &str = " The metrics cover all time since a member's start, so this finding can last until its restart.";
 
 fn join(texts: impl IntoIterator<Item = String>) -> String {
     Vec::from_iter(texts).join(", ")

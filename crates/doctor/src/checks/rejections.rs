@@ -9,22 +9,16 @@ use std::collections::BTreeMap;
 pub(super) fn members(checks: &mut Checks<'_>) {
     for (member, _, facts) in checks.cluster.facts() {
         for rejection in &facts.rejections {
-            let (check, effect, remedy) = match rejection.cause() {
-                Cause::AuditLog => (
-                    "audit-log",
-                    "rejects all writes, because it cannot write its audit log",
-                    "Free or repair the disk of its --audit-log. The member then continues by itself.",
-                ),
-                Cause::Connections => (
-                    "connections",
-                    "accepts no new clients",
-                    "Stop the client that opens too many connections, or raise the member's limit of open files.",
-                ),
+            let name = member.name();
+            let finding = match rejection.cause() {
+                Cause::AuditLog => checks
+                    .problem("audit-log", format!("{name} rejects all writes, because it cannot write its audit log."))
+                    .remedy("Free or repair the disk of its --audit-log. The member then continues by itself."),
+                Cause::Connections => checks
+                    .problem("connections", format!("{name} accepts no new clients."))
+                    .remedy("Stop the client that opens too many connections, or raise the member's limit of open files."),
             };
-            checks
-                .problem(check, format!("{} {effect}.", member.name()))
-                .evidence(&rejection.error)
-                .remedy(remedy);
+            finding.evidence(&rejection.error);
         }
     }
 }

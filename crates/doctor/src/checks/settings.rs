@@ -103,7 +103,7 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
         checks
             .advice("backup", "The continuous backup has recently reported an error.")
             .evidence(error)
-            .remedy("Correct the cause, and test the backup with `quoratectl rehearse`.");
+            .remedy("Correct the cause, and test the backup with `quoratectl rehearse`. This advice ends 15 minutes after the last error.");
     } else if !all.is_empty()
         && !all.iter().any(|facts| facts.has_continuous_backup)
         && snapshot_age.is_none_or(|age| age > DAY)

@@ -132,7 +132,7 @@ pub(super) fn disk(checks: &mut Checks<'_>) {
                     ),
                 )
                 .evidence(format!("{} are free{forecast}", size(free)))
-                .remedy("Free or enlarge the disk: a member stops when it is full.");
+                .remedy("Free or enlarge the disk, until the whole quota fits: a member stops when it is full.");
         }
     }
 }

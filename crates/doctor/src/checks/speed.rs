@@ -1,6 +1,6 @@
 //! Slow disks and links, elections, and clients that dominate the load.
 
-use super::{Checks, duration, join};
+use super::{Checks, SINCE_START, duration, join};
 use crate::{Finding, Member, shell_word};
 use api::quoratepb::Activity;
 use std::collections::BTreeMap;
@@ -62,6 +62,7 @@ pub(super) fn disks(checks: &mut Checks<'_>) {
                 average > threshold && facts.sync_seconds >= SLOW_SYNCS_SECONDS_MIN,
                 format!("The disk of {} is slow.", member.name()),
             )
+            .links([[member.info.id; 2]])
             .evidence(format!(
                 "its last {:.0} syncs of the log took {} on average; a good disk needs \
                      less than 10 ms",
@@ -74,9 +75,15 @@ pub(super) fn disks(checks: &mut Checks<'_>) {
 }
 
 pub(super) fn links(checks: &mut Checks<'_>) {
-    let (cluster, mut slow) = (checks.cluster, Vec::new());
+    let (cluster, mut slow, mut is_estimated) = (checks.cluster, Vec::new(), false);
     for (from, _, facts) in cluster.facts() {
-        for (to, _) in cluster.observed().filter(|(to, _)| to.info.id != from.info.id) {
+        for (to, other) in cluster.observed().filter(|(to, _)| to.info.id != from.info.id) {
+            // The other end has just measured this link, and the metrics also cover the past.
+            if facts.release.is_empty()
+                && other.facts.as_ref().is_some_and(|facts| !facts.release.is_empty())
+            {
+                continue;
+            }
             match facts
                 .links
                 .iter()
@@ -84,7 +91,8 @@ pub(super) fn links(checks: &mut Checks<'_>) {
                 .map(|link| link.round_trip_seconds)
             {
                 Some(seconds) if seconds > checks.thresholds.round_trip_seconds => {
-                    slow.push(([from, to], duration(seconds)))
+                    is_estimated |= facts.release.is_empty();
+                    slow.push(([from, to], duration(seconds)));
                 }
                 // A member without its log closes its streams on purpose.
                 None if from.has_deleted_log() || to.has_deleted_log() => {}
@@ -107,6 +115,7 @@ pub(super) fn links(checks: &mut Checks<'_>) {
                     member.name()
                 ),
             )
+            .links(slow.iter().map(|(ends, _)| ends.map(|end| end.info.id)))
             .evidence(format!(
                 "round trips: {}",
                 join(slow.iter().map(|([from, to], time)| format!(
@@ -115,24 +124,28 @@ pub(super) fn links(checks: &mut Checks<'_>) {
                     to.name()
                 )))
             ))
-            .remedy(
-                "Check the network to the peer ports. For members that are far apart, \
-                     raise --heartbeat-interval and --election-timeout.",
-            )
+            .remedy(format!(
+                "Check the network to the peer ports. For members that are far apart, raise --heartbeat-interval, \
+                 --election-timeout and the doctor's --threshold round-trip-seconds.{}",
+                if is_estimated { SINCE_START } else { "" }
+            ))
             .suggest_transfer(member, cluster.voters());
     }
 }
 
 pub(super) fn elections(checks: &mut Checks<'_>) {
-    let elections = checks.cluster.facts().map(|(_, _, facts)| facts.elections).fold(0.0, f64::max);
+    let all = Vec::from_iter(checks.cluster.facts().map(|(_, _, facts)| facts));
+    let is_estimated = all.iter().all(|facts| facts.release.is_empty());
+    let witnesses = all.iter().filter(|facts| is_estimated || !facts.release.is_empty());
+    let elections = witnesses.map(|facts| facts.elections).fold(0.0, f64::max);
     if elections >= checks.thresholds.elections {
         checks
             .problem("elections", "The leader changes often, and writes wait each time.")
             .evidence(format!("{elections:.0} new leaders in 15 minutes"))
-            .remedy(
-                "Unless you have restarted members, take other load off their machines, \
-                     or raise --election-timeout.",
-            );
+            .remedy(format!(
+                "Unless you have restarted members, take other load off their machines, or raise --election-timeout.{}",
+                if is_estimated { SINCE_START } else { " This finding ends within 15 minutes." }
+            ));
     }
 }
 
@@ -149,7 +162,7 @@ pub(super) fn handovers(checks: &mut Checks<'_>) {
                 )
                 .evidence(&handover.reason)
                 .remedy(format!(
-                    "If you did not expect this, check the --leader-priority, the disk and the network of {}.",
+                    "If you did not expect this, check the --leader-priority, the disk and the network of {}. This advice ends after an hour.",
                     member.name()
                 ));
         }

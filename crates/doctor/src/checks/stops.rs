@@ -30,7 +30,7 @@ impl Member {
         })
     }
 
-    fn is_linked_to(&self, other: &Self) -> bool {
+    pub(super) fn is_linked_to(&self, other: &Self) -> bool {
         self.reaches(other) && other.reaches(self)
     }
 }

@@ -257,3 +257,79 @@ fn old_copies_are_named_only_while_the_cluster_has_no_problem() {
         assert_eq!(found, [expected]);
     }
 }
+
+/// Returns a cluster in which m1 serves nothing, and has no link to the others.
+fn partitioned() -> Cluster {
+    let mut cluster = cluster(|found, _| found.is_serving = false);
+    for (from, to) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
+        break_link(&mut cluster, from, to);
+    }
+    cluster
+}
+
+fn facts_of(cluster: &mut Cluster, id: u64) -> &mut FactsResponse {
+    let member = cluster.members.iter_mut().find(|member| member.info.id == id);
+    member
+        .and_then(|member| member.observation.as_mut().ok()?.facts.as_mut())
+        .expect("it has facts")
+}
+
+fn break_link(cluster: &mut Cluster, from: u64, to: u64) {
+    let facts = facts_of(cluster, from);
+    facts.links.retain(|link| link.member != to);
+    facts.failed_connections.push(FailedConnection { member: to, error: "timed out".into() });
+}
+
+/// Returns the checks of the causes, each with the number of its effects.
+fn causes(cluster: &Cluster) -> Vec<(&'static str, usize)> {
+    let causes = cluster.report(&Thresholds::default()).causes;
+    causes.iter().map(|cause| (cause.check, cause.effects.len())).collect()
+}
+
+#[test]
+fn a_member_that_is_cut_off_is_one_problem_with_three_entries() {
+    let report = partitioned().report(&Thresholds::default());
+    assert_eq!(
+        report.summary,
+        "The cluster has 1 problem. 2 of 3 voting members run and are connected. Further failures tolerated: 0."
+    );
+    assert_eq!(causes(&partitioned()), [("member-down", 3)]);
+    let checks = Vec::from_iter(report.findings.iter().map(|finding| finding.check));
+    assert_eq!(checks, ["slow-link", "stalled", "peer-connection"]);
+}
+
+#[test]
+fn a_cause_hides_no_other_trouble() {
+    let mut both = partitioned();
+    facts_of(&mut both, 2)
+        .failed_connections
+        .push(FailedConnection { member: 3, error: "expired".into() });
+    assert_eq!(causes(&both), [("member-down", 2), ("peer-connection", 0)]);
+
+    let mut slow_disk = cluster(|found, _| found.is_serving = false);
+    (facts_of(&mut slow_disk, 2).syncs, facts_of(&mut slow_disk, 2).sync_seconds) = (1.0, 9.0);
+    assert_eq!(causes(&slow_disk), [("slow-disk", 0), ("stalled", 0)]);
+}
+
+#[test]
+fn a_hanging_disk_and_a_broken_link_are_one_problem_each() {
+    let hanging = cluster(|found, facts| {
+        (found.is_serving, facts.syncs, facts.sync_seconds) = (false, 1.0, 9.0)
+    });
+    assert_eq!(causes(&hanging), [("slow-disk", 1)]);
+    let mut broken = cluster(|_, _| {});
+    break_link(&mut broken, 2, 3);
+    assert_eq!(causes(&broken), [("slow-link", 1)]);
+}
+
+#[test]
+fn measurements_override_the_totals_of_metrics() {
+    let mut mixed = cluster(|_, facts| {
+        (facts.release, facts.elections) = (String::new(), 9.0);
+        facts.links.iter_mut().for_each(|link| link.round_trip_seconds = 1.0);
+    });
+    assert_eq!(verdict(&mixed), Verdict::Well);
+    (2..=3).for_each(|id| facts_of(&mut mixed, id).release.clear());
+    let findings = mixed.report(&Thresholds::default()).findings;
+    assert_eq!(findings.iter().filter(|finding| finding.remedy.contains(SINCE_START)).count(), 2);
+}

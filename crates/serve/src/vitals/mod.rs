@@ -58,14 +58,16 @@ impl Setup {
         };
         let consoles =
             if settings.console.allows_without_auth { &settings.console.urls[..] } else { &[] };
+        // No peer verifies a generated certificate, so its expiry has no effect.
+        let is_generated = settings.tls.peer_auto && settings.tls.peer.lacks_cert_and_key();
         Self {
             flags: String::new(),
             setting_hashes: file
                 .map(|file| doctor::folder::hashes_of_member(file.as_ref()))
                 .unwrap_or_default(),
             certificates: Certificates {
-                paths: [client, peer]
-                    .iter()
+                paths: std::iter::once(client)
+                    .chain((!is_generated).then_some(peer))
                     .flat_map(|tls| [&tls.cert_file, &tls.client_cert_file, &tls.trusted_ca_file])
                     .flatten()
                     .cloned()
@@ -92,6 +94,8 @@ pub(crate) struct Vitals {
     pub client_permits: OnceLock<ConnectionPermits>,
     started: (Instant, i64),
     series: Mutex<Series>,
+    /// The term of the first leader of this process.
+    first_term: OnceLock<u64>,
     /// The number of requests for snapshots, and the time at which it has last changed.
     snapshots: Mutex<(u64, i64)>,
 }
@@ -120,6 +124,7 @@ impl Vitals {
             client_permits: OnceLock::new(),
             started: (Instant::now(), unix_millis()),
             series,
+            first_term: OnceLock::new(),
             snapshots: Mutex::default(),
         };
         *vitals.series.lock() = Series::new(vitals.totals());
@@ -168,14 +173,21 @@ impl Vitals {
             write_seconds: writes.sum,
             syncs: syncs.count as f64,
             sync_seconds: syncs.sum,
-            // The first leader of a process is no news.
-            elections: metrics.leader_changes.get().saturating_sub(1) as f64,
+            elections: self.elections(status.term) as f64,
             repairs: self.server.repairs().status().repaired.values().sum::<u64>() as f64,
             size_bytes: status.size_bytes as f64,
             apply_lag: status.committed.saturating_sub(status.applied) as f64,
             backup_lag_seconds: self.server.backup_status().unwrap_or_default().lag.as_secs_f64(),
             ..Sample::default()
         }
+    }
+
+    /// Returns the number of new leaders after the first one. The metric also counts each return to the same leader.
+    fn elections(&self, term: u64) -> u64 {
+        let Some(changes) = self.server.metrics().leader_changes.get().checked_sub(1) else {
+            return 0;
+        };
+        changes.min(term.saturating_sub(*self.first_term.get_or_init(|| term)))
     }
 
     /// Returns the times of all requests that were added to the log.
@@ -278,8 +290,8 @@ impl Vitals {
             .max(0) as f64,
             certificates,
             open_urls: open_client_urls.chain(&self.setup.open_peer_urls).cloned().collect(),
-            repairs: server.repairs().status().repaired.values().sum(),
-            differs_from_peers: server.metrics().histories_differ.get() > 0,
+            repairs: server.repairs().status().unverified_repairs(),
+            differs_from_peers: server.differing_members() > 0,
             snapshot_time: self.snapshots.lock().1,
             flags: if request.details { self.setup.flags.clone() } else { String::new() },
             warnings: if request.details {

@@ -47,7 +47,7 @@ pub struct Digest {
 
 impl Digest {
     /// Returns the name of the first part that differs.
-    fn difference(self, other: Self) -> &'static str {
+    pub(super) fn difference(self, other: Self) -> &'static str {
         match (self.users == other.users, self.leases == other.leases) {
             (false, _) => "users",
             (true, false) => "leases",

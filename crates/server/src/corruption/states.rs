@@ -5,6 +5,8 @@
 //! days. Nothing is written to the log.
 //!
 //! Members that run etcd or another release send no digests. Their keys are compared with etcd's hash, once per sweep.
+//!
+//! A reported difference stays until the same revisions are found equal, or the member is removed.
 
 use super::digest::{Digest, DigestRequest, Verdict};
 use super::hash_request::{has_same_keys, own_hash};
@@ -69,6 +71,7 @@ pub(crate) async fn compare_states(server: Server) {
             retry_delay = PERIOD.min(retry_delay * 2);
             retry_delay
         };
+        compare_differences(&server, &progress, &without_digests).await;
         compare_keys(&server, without_digests, &mut attempts).await;
         if timeout(pause, suspected.changed()).await.is_ok() {
             sleep(DELAY).await;
@@ -110,14 +113,34 @@ pub(super) async fn compare(server: &Server, progress: &mut Progress) -> Vec<u64
         && let Some(own) = server.digest(state, &request).await
     {
         let is_mixed = !without_digests.is_empty();
-        progress.record(
-            digest::judge(&server.shared, &progress.verdict, own, &others, is_mixed),
-            own.to,
-        );
+        let verdict = digest::judge(&server.shared, &progress.verdict, own, &others, is_mixed);
+        let is_reported =
+            matches!((&progress.verdict, &verdict), (Verdict::Disputed(_), Verdict::Disputed(_)));
+        for (id, other) in others {
+            let (comparison, slice) = (&server.shared.comparison, request.from..=own.to);
+            if other == own {
+                comparison.record_equal_slice(id, slice);
+            } else if is_reported {
+                comparison.record_difference(id, slice, own.difference(other) == "keys");
+            }
+        }
+        progress.record(verdict, own.to);
     } else {
         progress.record(Verdict::Unknown, 0);
     }
     without_digests
+}
+
+/// Repeats the slices in which a member has differed. The others can confirm a slice while that member repairs itself.
+async fn compare_differences(server: &Server, progress: &Progress, without_digests: &[u64]) {
+    for (id, from) in server.shared.comparison.differences() {
+        if from < progress.from
+            && server.peers().contains(&(id, true))
+            && !without_digests.contains(&id)
+        {
+            compare(server, &mut Progress { from, ..Progress::sweep(i64::MAX) }).await;
+        }
+    }
 }
 
 /// Returns `id` with the digest of that member, or without one if it runs etcd or another release. Returns `None` after
@@ -157,11 +180,12 @@ async fn compare_keys(
         let Ok(own) = own else { continue };
         match has_same_keys(server, own, id).await {
             Ok(Some(true)) => {
-                server.shared.comparison.equal_keys.lock().insert(id, own.hash_revision);
+                server.shared.comparison.record_equal_keys(id, own.hash_revision);
                 *count = KEY_HASH_ATTEMPTS;
             }
             Ok(Some(false)) if *has_differed => {
                 digest::alert_difference(&server.shared, id, "keys");
+                server.shared.comparison.record_difference(id, 0..=own.hash_revision, true);
                 *count = KEY_HASH_ATTEMPTS;
             }
             Ok(Some(false)) => (*count, *has_differed) = (1, true),

@@ -33,6 +33,13 @@ pub struct RepairStatus {
 }
 
 impl RepairStatus {
+    /// Returns the number of repairs since the scrubber has last found all files intact.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unverified_repairs(&self) -> u64 {
+        self.repaired.values().sum::<u64>().saturating_sub(self.plan.verified_repairs)
+    }
+
     /// Returns the names of the damaged files of a part.
     pub(crate) fn files(&self, part: Part) -> impl Iterator<Item = &str> {
         self.findings
@@ -63,6 +70,9 @@ pub(crate) struct Plan {
     /// An entry that the store had, and the log has lost. Further damage can remove it from the store too.
     #[prost(uint64, tag = "5")]
     pub lost_index: u64,
+    /// The number of repairs before the last pass of the scrubber that has found all files intact.
+    #[prost(uint64, tag = "6")]
+    pub verified_repairs: u64,
 }
 
 impl Plan {
@@ -226,6 +236,13 @@ impl Repairs {
         self.update(|status| status.plan.is_store_unusable = false);
         for part in [Part::Records, Part::Store] {
             self.repaired(part, "the store, which is readable again");
+        }
+    }
+
+    /// Records that the scrubber has found all files intact after the first `count` repairs.
+    pub(crate) fn files_verified(&self, count: u64) {
+        if self.status.lock().plan.verified_repairs != count {
+            self.update(|status| status.plan.verified_repairs = count);
         }
     }
 

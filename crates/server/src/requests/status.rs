@@ -219,6 +219,14 @@ impl Server {
             .collect()
     }
 
+    /// Returns the number of present members whose data was found different, and has not been found equal since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn differing_members(&self) -> usize {
+        let (cluster, differences) = (self.cluster(), self.shared.comparison.differences());
+        differences.iter().filter(|(id, _)| cluster.member(*id).is_some()).count()
+    }
+
     /// Increases [`Server::rules_version`], after a change of rules that are not in the store.
     #[doc(hidden)]
     pub fn rules_changed(&self) {

@@ -1,5 +1,6 @@
 //! The first page, while members fail and return.
 
+use process::Demo;
 use quorate_console_tests::{Browser, Console, Role, Story};
 
 #[test]
@@ -68,4 +69,72 @@ fn the_login_names_the_missing_members() {
     browser.wait(
         "/no connection to the members with the ids \\w+, \\w+\\./.test(document.body.innerText)",
     );
+}
+
+#[test]
+fn a_killed_or_cut_member_of_the_demo_is_one_problem() {
+    let (mut demo, browser) = (Demo::start(), Browser::start());
+    browser.open(&demo.after("Console:"));
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let picture = |command: &str| browser.picture(&folder.join(format!("demo {command}.png")));
+    // A busy machine can add findings about the disks.
+    let problems =
+        "[...document.querySelectorAll('.finding:has(.bad) h2')].map((title) => title.innerText)
+        .filter((text) => !text.includes('The disk of')).join()";
+    for (trouble, problem, remedy) in [
+        ("kill m2", "m2 does not respond.", "start m2"),
+        ("cut m2", "m2 runs, but is cut off from the cluster.", "heal"),
+    ] {
+        demo.send(trouble);
+        browser.wait(&format!("{problems} === 'Problem: {problem}'"));
+        browser.see("2 of 3 voting members run");
+        browser.see("2/3");
+        picture(trouble);
+        demo.send(remedy);
+        browser.wait(&format!(
+            "document.body.innerText.includes('3 of 3 voting members run') && !{problems}"
+        ));
+        browser.see("3/3");
+        picture(remedy);
+    }
+}
+
+#[test]
+fn an_election_is_shown_before_its_sample_is_finished() {
+    let (mut console, browser) = Story::start();
+    console.set_role(Role::Leader);
+    browser.open(&console.url);
+    browser.see("Start of m2");
+    let _ = browser.run(
+        "const send = window.fetch;
+         window.fetch = async (url, options) => {
+           const response = await send(url, options);
+           if (!url.endsWith('doctor/series')) return response;
+           window.responses = (window.responses ?? 0) + 1;
+           return Response.json({ ...await response.json(), samples: [] });
+         };",
+    );
+    let count = "(document.querySelector('.marks').innerText.match(/Election/g)?.length ?? 0)";
+    let before = browser.run(&format!("return {count}"));
+    // The end of a sample can hide one election from this page.
+    testkit::until("the page shows an election", || {
+        console.set_role(Role::Follower);
+        console.set_role(Role::Leader);
+        let responses = browser.wait("window.responses");
+        browser.wait(&format!("window.responses > {responses} + 3"));
+        browser.run(&format!("return {count} > {before}")) == true
+    });
+    console.kill(Role::Leader);
+}
+
+#[test]
+fn both_pages_show_the_same_version() {
+    let (console, browser) = (Console::start(), Browser::start());
+    browser.open(&console.url);
+    let version =
+        browser.wait("document.querySelector('.cards')?.innerText.match(/Quorate \\S+/)?.[0]");
+    browser.click("Cluster");
+    browser.wait(&format!(
+        "document.querySelector('.members tbody tr')?.cells[2].innerText === {version}"
+    ));
 }

@@ -309,6 +309,35 @@ async fn a_follower_that_differs_repairs_itself_once_a_majority_contradicts_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_reports_a_difference_until_the_member_is_removed() {
+    if !process::require_quorate() {
+        return;
+    }
+    let mut cluster = start_cluster(&subject(), &["--strict-reconfig-check=false"]);
+    let (leader, follower, id) = alter_follower(&mut cluster).await;
+    cluster.members[follower].restart();
+    // With a majority against it, the follower would repair itself.
+    cluster.members[3 - leader - follower].kill();
+    let endpoint = format!("--endpoints={}", cluster.members[leader].client_address());
+    let ctl = |line: &str| {
+        let mut command = std::process::Command::new(subject().path);
+        let output = command.arg0("quoratectl").arg(&endpoint).args(line.split(' ')).output();
+        String::from_utf8(output.expect("the command starts").stdout).expect("it prints text")
+    };
+    wait_for_page(&cluster.members[leader], "/metrics", "\nquorate_differing_members 1").await;
+    testkit::until("the doctor reports it", || ctl("doctor").contains("different data"));
+
+    assert!(ctl(&format!("member remove {id:x} --command-timeout=60s")).contains("removed"));
+    cluster.members[3 - leader - follower].restart();
+    testkit::until("the finding ends", || {
+        let report = ctl("doctor");
+        report.contains("2 of 2 voting members") && !report.contains("different data")
+    });
+    wait_for_page(&cluster.members[leader], "/metrics", "\nquorate_history_differences_total ")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_differs_repairs_itself() {
     if !process::require_quorate() {
         return;

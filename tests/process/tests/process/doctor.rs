@@ -1,5 +1,7 @@
 //! `quoratectl doctor` finds troubles of three members under load, and its remedies work.
 
+mod remedies;
+
 use crate::rejoin::client;
 use client::Compare;
 use quorate_process::{Cluster, MemberFault, Options, Program, Server, TIMEOUT, subject, users};
@@ -419,4 +421,83 @@ async fn an_ambiguous_question_permits_no_stop() {
     ] {
         assert!(!patient.expect_text(&format!("--before-stop m1 {flags}"), error).0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_cut_off_is_one_problem() {
+    let mut patient = Patient::of_quorate(Options::without_sync()).await;
+    patient.thresholds += ",round-trip-seconds=9";
+    patient.cluster.transfer_leadership(0).await;
+    patient.restart(2, |_| {});
+    let first_term = quorate_process::wait_for_status(&patient.cluster.members[2]).await.raft_term;
+    patient.cluster.set_fault(2, Some(MemberFault::Blocked));
+    let (is_well, output) =
+        patient.expect_text("", "1 problem. 2 of 3 voting members run and are connected");
+    assert!(!is_well && output.matches("PROBLEM").count() == 1, "{output}");
+    assert!(
+        output.contains("PROBLEM  m2 runs, but is cut off") && output.contains("- m2 runs, but"),
+        "{output}"
+    );
+    patient.expect_text("-w json", r#""check":"peer-connection""#);
+
+    patient.cluster.clear_faults();
+    patient.expect("", "");
+
+    // A return to the same leader is no election.
+    let term =
+        async || quorate_process::wait_for_status(&patient.cluster.members[2]).await.raft_term;
+    let (request, own) =
+        (api::quoratepb::FactsRequest::default(), client(&patient.cluster.members[2..]));
+    let facts: api::quoratepb::FactsResponse =
+        own.call("/quoratepb.Doctor/Facts", &request).await.unwrap();
+    assert!(facts.elections <= (term().await - first_term) as f64, "{}", facts.elections);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_twin_at_the_advertised_url_is_not_examined() {
+    let patient = Patient::start(&[subject()], Options::without_sync()).await;
+    let (local, local_url) = (&patient.cluster.members[0], patient.cluster.members[0].peer_url());
+    let options = Options { name: local.name().into(), ..Options::without_sync() }
+        .flag(&format!("--advertise-client-urls=http://{}", local.client_address()))
+        .flag("--audit-log=/dev/full")
+        .flag("--audit-log-on-error=reject");
+    let mut twin = Server::prepare(&subject(), options);
+    twin.set_advertised_peer_url(local_url);
+    block_in_place(|| twin.restart());
+    drop(client(std::slice::from_ref(&twin)).put("key", "").await);
+
+    // The advertised URL sorts before this one.
+    let doctor =
+        format!("quoratectl doctor --endpoints localhost:{}", twin.client_address().port());
+    testkit::until("the doctor examines the twin", || {
+        patient.shell(&doctor).1.contains("rejects all writes")
+    });
+    let metrics = crate::http::client::get(local.client_address(), "/metrics");
+    let is_examined = |line: &str| line.contains("quoratepb.Doctor") && !line.ends_with(" 0");
+    assert_eq!(metrics.lines().find(|line| is_examined(line)), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_generated_peer_certificate_needs_no_operator() {
+    let options =
+        Options { peer_scheme: "https", ..Options::without_sync() }.flag("--peer-auto-tls");
+    let mut member = Server::prepare(&subject(), options);
+    let (folder, mut params) =
+        (member.data_dir().join("fixtures/peer"), params("etcd", &["127.0.0.1"]));
+    params.not_after = (SystemTime::now() + Duration::from_hours(24)).into();
+    std::fs::create_dir_all(&folder).unwrap();
+    let (cert, key) = Authority::new("ca")
+        .sign_with(params, &rcgen::PKCS_ECDSA_P256_SHA256)
+        .write(&folder, "old");
+    std::fs::copy(cert, folder.join("cert.pem")).unwrap();
+    std::fs::copy(key, folder.join("key.pem")).unwrap();
+    block_in_place(|| member.restart());
+
+    let request = api::quoratepb::FactsRequest::default();
+    let client = client(std::slice::from_ref(&member));
+    let facts: api::quoratepb::FactsResponse =
+        client.call("/quoratepb.Doctor/Facts", &request).await.unwrap();
+    assert_eq!(facts.certificates, []);
+    let metrics = crate::http::client::get(member.client_address(), "/metrics");
+    assert!(metrics.contains(r#"timestamp_seconds{holder="member"} +Inf"#), "{metrics}");
 }

@@ -20,7 +20,7 @@ pub(super) async fn archive(
     mut report: Report,
     with_keys: bool,
 ) -> Result<Vec<u8>, Exit> {
-    for finding in report.findings.iter_mut().filter(|_| !with_keys) {
+    for finding in report.findings.iter_mut().chain(&mut report.causes).filter(|_| !with_keys) {
         finding.evidence = without_keys(&finding.evidence);
         if finding.command.starts_with("limit remove -- prefix") {
             (finding.text, finding.command) =

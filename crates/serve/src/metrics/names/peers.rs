@@ -43,6 +43,11 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
             }
         },
     );
+    page.gauge(
+        "quorate_differing_members",
+        "Number of members whose state has differed from this member's, and has not been found equal since.",
+        float(server.differing_members() as u64),
+    );
     let all = metrics.peers.all();
     page.family(
         "etcd_network_disconnected_peers_total",

@@ -46,6 +46,7 @@ async fn other_keys_of_a_member_without_digests_cause_one_alert_and_no_repair() 
     for alerts in [0, 1, 1] {
         compare_keys(&server, vec![id], &mut attempts).await;
         assert_eq!(server.metrics().histories_differ.get(), alerts);
+        assert_eq!(server.differing_members() > 0, alerts > 0);
     }
     assert!(server.repairs().status().damage.is_empty() && server.alarms().is_empty());
     server.stop().await;
@@ -162,6 +163,35 @@ async fn an_upgrade_causes_no_alert_and_a_difference_is_found_after_it() {
     })
     .await;
     for member in &members {
+        member.paths.0.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_difference_ends_when_its_slice_is_found_equal() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let members = start_cluster(dir.path(), 2).await;
+    let server = &members[0].paths.0;
+    server.propose(put("a", "1")).await.expect("the cluster has a leader");
+    members[1].digest_status.send_replace(OTHER_STATE);
+    let mut progress = Progress::sweep(server.revision());
+    eventually("the difference is reported", async || {
+        compare(server, &mut progress).await;
+        server.differing_members() == 1
+    })
+    .await;
+
+    let later = Progress { from: i64::MAX, ..Progress::default() };
+    compare_differences(server, &later, &[]).await;
+    assert_eq!(server.differing_members(), 1);
+    members[1].digest_status.send_replace(None);
+    eventually("the difference ends", async || {
+        compare_differences(server, &later, &[]).await;
+        server.differing_members() == 0
+    })
+    .await;
+    assert!(server.metrics().histories_differ.get() > 0);
+    for member in members {
         member.paths.0.stop().await;
     }
 }

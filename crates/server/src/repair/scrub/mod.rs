@@ -82,6 +82,7 @@ pub(crate) fn pass(
     let warn = |error: &Fatal| {
         tracing::warn!(error = go::error_text(error), "cannot check a file for damage")
     };
+    let earlier_repairs = shared.repairs.status().repaired.values().sum();
     let Ok(targets) = Target::all(shared).inspect_err(warn) else { return Vec::new() };
     let (mut damaged, mut is_complete, mut is_stopped) = (Vec::new(), true, false);
     for target in targets.iter().filter(|target| target.name().as_str() > after) {
@@ -108,6 +109,9 @@ pub(crate) fn pass(
             && !damaged.iter().any(|path| path.starts_with(&shared.dirs.store))
         {
             shared.repairs.repaired(Part::Records, "the files are intact");
+        }
+        if after.is_empty() && damaged.is_empty() {
+            shared.repairs.files_verified(earlier_repairs);
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         shared.metrics.scrub.last_pass.set(now.as_secs().cast_signed());

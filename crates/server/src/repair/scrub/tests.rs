@@ -255,3 +255,23 @@ fn damage_below_an_intact_page_cache_is_overwritten() {
     }
     assert_eq!(files(&fs, shared), before);
 }
+
+#[test]
+fn only_a_whole_pass_without_damage_verifies_a_repair() {
+    let fs = MemFs::new();
+    let single = member(fs.clone());
+    let shared = single.member.shared();
+    let unverified = || shared.repairs.status().unverified_repairs();
+    shared.repairs.report(Finding::new(Part::Records, Cause::Missing, "a record"));
+    shared.repairs.repaired(Part::Records, "the test");
+
+    super::pass(shared, "~", false, &mut |_| ControlFlow::Continue(()));
+    super::pass(shared, "", false, &mut |_| ControlFlow::Break(()));
+    assert_eq!(unverified(), 1);
+    let (path, content) = files(&fs, shared).remove(0);
+    fs.damage(&path, 0, &[content[0] ^ 1]);
+    assert_eq!((pass(shared).len(), unverified()), (1, 1));
+    fs.damage(&path, 0, &content[..1]);
+    assert_eq!((pass(shared).len(), unverified()), (0, 0));
+    assert_eq!(shared.repairs.status().repaired[&Part::Records], 1);
+}
