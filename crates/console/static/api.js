@@ -1,8 +1,10 @@
 // Calls of the server's API (docs/json.md), with the token of the user and errors that name a remedy.
 
+import { dialog } from "./dialog.js";
+import { button, el } from "./dom.js";
 import { logIn, token } from "./session.js";
 
-/** @typedef {{member?: string, signal?: AbortSignal, timeout?: number, isBackground?: boolean}} Options */
+/** @typedef {{member?: string, signal?: AbortSignal, timeout?: number, isBackground?: boolean, confirmed?: string[]}} Options */
 
 /** An error of a call. `remedy` says what the user can do, if that is known. */
 export class ApiError extends Error {
@@ -45,6 +47,9 @@ export class ApiError extends Error {
 /** The code of gRPC for a member that is unreachable, has no leader, or is a learner. */
 const UNAVAILABLE = 14;
 
+/** With this status, `quoratectl console` rejects a change that its endpoints cannot serve. */
+const CONFIRMATION_REQUIRED = 428;
+
 /** @type {[RegExp, string][]} */
 const REMEDIES = [
   [/permission denied/, "Log in as another user, or ask an administrator for a role with this permission."],
@@ -67,17 +72,19 @@ const REMEDIES = [
 /**
  * Sends a request. Options: `member` is the id of another member that executes the call, `timeout` is the time for the
  * response in milliseconds, and `signal` stops the call. Calls with `isBackground` never ask the user to log in.
+ * `confirmed` has the URLs at which the user permits changes.
  * @param {string} path
  * @param {object} [body]
  * @param {Options} [options]
  * @returns {Promise<Response>}
  */
 async function send(path, body, options = {}) {
-  const { member, signal, timeout, isBackground } = options;
+  const { member, signal, timeout, isBackground, confirmed } = options;
   const headers = { "Content-Type": "application/json", "X-Quorate-Console": "1" };
   const sentToken = token();
   if (sentToken) headers.Authorization = sentToken;
   if (member) headers["X-Quorate-Member"] = member;
+  if (confirmed) headers["X-Quorate-Confirmed"] = confirmed.join();
   let response;
   try {
     // The address is relative, because a proxy can serve the console below a path.
@@ -86,11 +93,34 @@ async function send(path, body, options = {}) {
     throw disconnected(error);
   }
   if (response.ok) return response;
+  if (response.status === CONFIRMATION_REQUIRED && !isBackground) {
+    const { urls } = await response.clone().json();
+    if (await confirmUrls(urls)) return send(path, body, { ...options, confirmed: urls });
+  }
   const error = await readError(response);
   if (error.code === UNAVAILABLE && !error.isFromLearner) dispatchEvent(new Event("unavailable"));
   if (!error.needsLogin || isBackground || path === "auth/authenticate") throw error;
   await logIn(sentToken);
   return send(path, body, options);
+}
+
+/**
+ * Asks the user whether changes may be sent to other URLs than the endpoints of `quoratectl console`.
+ * @param {string[]} urls
+ * @returns {Promise<boolean>}
+ */
+function confirmUrls(urls) {
+  return new Promise((resolve) => {
+    const box = dialog("Send changes to another address?", {
+      body: [
+        el("p", null, "The endpoints of quoratectl console cannot serve this change. The cluster advertises these other addresses:"),
+        el("ul", { class: "mono" }, urls.map((url) => el("li", null, url))),
+        el("p", null, "If you reach the cluster through a tunnel, they can lead to another store on your computer or in your network."),
+      ],
+      actions: [button("Send changes there", () => { resolve(true); box.close(); })],
+      onclose: () => resolve(false),
+    });
+  });
 }
 
 /** Returns a signal that is aborted by `signal`, or after a time in milliseconds. Both are optional. */

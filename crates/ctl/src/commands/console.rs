@@ -4,6 +4,7 @@
 //! secret is in no cookie, because a browser would send that to the ports of other local users too.
 
 mod calls;
+mod changes;
 mod members;
 
 use super::no_arguments;

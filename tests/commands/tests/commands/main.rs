@@ -2,6 +2,7 @@
 
 mod additional_commands;
 mod comparison;
+mod console;
 mod files;
 mod json;
 mod proxies;

@@ -7,6 +7,7 @@
 mod accessibility;
 mod busy;
 mod cluster;
+mod elsewhere;
 mod folders;
 mod formats;
 mod history;

@@ -1,13 +1,14 @@
 //! Converts the console's JSON requests to gRPC calls. A member's own JSON API can be off, or reject certificates.
 
-use super::members::Members;
+use super::changes::is_change;
+use super::members::{Failure, Members};
 use crate::commands::any_member::responds;
 use crate::{Call, Exit};
 use api::quoratepb::FactsRequest;
 use api::schema::{MESSAGES, METHODS, Method};
 use bytes::Bytes;
 use client::{Client, Code, Error, EtcdError};
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -28,6 +29,9 @@ const STREAMS: [&str; 3] = ["/v3/watch", "/v3/maintenance/snapshot", "/v3/explor
 
 /// An undo of many keys takes long, and is not atomic.
 const CALL_WITHOUT_TIMEOUT: &str = "/v3/explore/undo";
+
+/// The page repeats a change with this field after the operator has confirmed its URLs, which commas separate.
+const CONFIRMED_URLS: &str = "x-quorate-confirmed";
 
 /// The path of each gRPC method, by its name.
 static PATHS: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
@@ -79,14 +83,14 @@ impl Calls {
         let status = timeout(time_limit, client.status())
             .await
             .unwrap_or(Err(Error::Refused(EtcdError::Timeout)))?;
-        let members = Members::new(client.clone(), status.header.unwrap_or_default().cluster_id);
+        let members = Members::new(client.clone(), status.header.unwrap_or_default().cluster_id)?;
         members.follow().await;
         Ok(Self { client, config, members, time_limit, operator })
     }
 
     pub(super) async fn respond(&self, head: &Parts, body: Incoming) -> Response<Body> {
         let result = match head.uri.path() {
-            "/v3/doctor/report" => self.report().await,
+            "/v3/doctor/report" => self.report().await.map_err(Failure::Error),
             // The page then shows the user, and offers no login.
             "/v3/auth/status" => {
                 let status = timeout(self.time_limit, self.client.auth_status()).await;
@@ -96,16 +100,23 @@ impl Calls {
             CALL_WITHOUT_TIMEOUT => self.forward(head, body).await,
             _ => timeout(self.time_limit, self.forward(head, body))
                 .await
-                .unwrap_or(Err(Error::Refused(EtcdError::Timeout))),
+                .unwrap_or(Err(Error::Refused(EtcdError::Timeout).into())),
         };
-        match result {
-            Ok(body) => response(StatusCode::OK, "application/json", body),
-            Err(error) => response(
-                StatusCode::BAD_GATEWAY,
-                "application/json",
-                whole(error_json(&error).to_string()),
-            ),
-        }
+        let (status, body) = match result {
+            Ok(body) => (StatusCode::OK, body),
+            Err(Failure::Error(error)) => {
+                (StatusCode::BAD_GATEWAY, whole(error_json(&error).to_string()))
+            }
+            Err(Failure::Unconfirmed(urls)) => {
+                let message = format!(
+                    "Nothing was changed. The endpoints of `quoratectl console` cannot serve this change, and {} may belong to another store.",
+                    urls.join(", ")
+                );
+                let error = json!({"code": Code::FailedPrecondition as i32, "message": message, "urls": urls});
+                (StatusCode::PRECONDITION_REQUIRED, whole(error.to_string()))
+            }
+        };
+        response(status, "application/json", body)
     }
 
     async fn report(&self) -> client::Result<Body> {
@@ -116,7 +127,7 @@ impl Calls {
         Ok(whole(report.to_string()))
     }
 
-    async fn forward(&self, head: &Parts, body: Incoming) -> client::Result<Body> {
+    async fn forward(&self, head: &Parts, body: Incoming) -> Result<Body, Failure> {
         let method = transcode::routes::find(head.uri.path()).ok_or_else(|| Error::Other {
             code: Code::Unimplemented,
             message: "Not Found".to_owned(),
@@ -125,17 +136,17 @@ impl Calls {
             Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(invalid)?.to_bytes();
         let (request, _) =
             transcode::from_json(&MESSAGES[method.request], &body).map_err(invalid)?;
-        let client = match head.headers.get("x-quorate-member") {
-            Some(id) => {
-                self.members
-                    .client_of(id.to_str().map_err(invalid)?.parse().map_err(invalid)?)
-                    .await?
-            }
-            None => self.client.clone(),
-        };
+        let field =
+            |name| head.headers.get(name).map(HeaderValue::to_str).transpose().map_err(invalid);
+        for url in field(CONFIRMED_URLS)?.unwrap_or_default().split(',') {
+            self.members.confirm(url);
+        }
+        let member = field("x-quorate-member")?.map(str::parse).transpose().map_err(invalid)?;
+        let return_to_given = self.members.return_to_given();
+        let client = self.members.client(member, is_change(head.uri.path(), &request)).await?;
         let path = &PATHS[method.name];
         if !STREAMS.contains(&head.uri.path()) {
-            return to_json(method, &client.call_encoded(path, &request).await?).map(whole);
+            return Ok(whole(to_json(method, &client.call_encoded(path, &request).await?)?));
         }
         // A watch reports an expired token in a response, so another call must renew it.
         drop(client.member_list(false).await);
@@ -159,6 +170,10 @@ impl Calls {
                 Some((Ok(Frame::data(line.into())), rest))
             },
         );
+        if head.uri.path() == "/v3/watch" {
+            // The page then starts the watch again, at the given endpoints.
+            return Ok(StreamBody::new(lines.take_until(return_to_given)).boxed_unsync());
+        }
         Ok(StreamBody::new(lines).boxed_unsync())
     }
 }
