@@ -103,6 +103,11 @@ impl Source {
     }
 }
 
+/// Returns the last revision in a snapshot file, or `None` if this program cannot read it.
+pub(crate) fn snapshot_revision(path: &Path) -> Option<i64> {
+    Snapshot::open(path, b"", b"", None).ok().map(|(_, revision)| revision)
+}
+
 impl OldState {
     pub(crate) fn warn_if_unchecked(&self, io: &mut crate::Io) {
         if matches!(&self.keys, Keys::File(snapshot) if !snapshot.has_hash) {

@@ -2,22 +2,28 @@
 
 use super::any_member::{at_any_member, responds};
 use super::key_note::{KeyNote, LEASE_ENDED};
+use super::pages::Pages;
+use super::restored_objects::RestoredObjects;
 use super::times::{requested_time, revision_at};
 use super::undo_from::undo_from;
 use super::{one_argument, utf8_name};
-use crate::backups::Selection;
+use crate::backups::{Selection, reject_flags};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::old_state::Source;
-use crate::output::{EntryList, UndoneChanges};
-use crate::values::TERMINATING;
+use crate::output::{EntryList, Format, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
     FullUndoRequest, FullUndoResponse, ListRequest, ListResponse, SearchRequest, SearchResponse,
 };
 use bytes::Bytes;
 use client::{Client, Error, prefix_end};
+use futures_util::{StreamExt as _, stream};
+use std::time::Duration;
 use tokio::time::timeout;
+
+/// The number of restored values that `undo` reads at the same time.
+const CONCURRENT_READS: usize = 16;
 
 pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
     let prefix = match &call.args[..] {
@@ -100,6 +106,12 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         unchanged_since: 0,
     };
     let mut config = call.prepare_config()?;
+    let diff = call.switch("diff");
+    if !diff {
+        reject_flags(call, &["show-secrets"], "requires --diff")?;
+    } else if !dry_run || !call.is_format(Format::Simple) {
+        return Err(Exit::bad_args("--diff requires --dry-run and `--write-out=simple`"));
+    }
     if !call.is_set("command-timeout") {
         // An undo of many keys takes long and is not atomic: after a timeout, only some keys would be restored.
         config = config.timeout(None);
@@ -109,7 +121,6 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     if !responds(&client, time_limit).await {
         return Err(Exit::bad_connection("context deadline exceeded"));
     }
-    let mut terminating = KeyNote::default();
     let response = if let Some(source) = source {
         // Every user who may undo this key may read it.
         let header = client.get(&request.key[..]).count_only().await?.header;
@@ -128,30 +139,38 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
             ));
         }
         request.revision = old.revision;
-        undo_from(&client, time_limit, Some(old), &request, only_deleted, &mut terminating).await?
+        undo_from(call, &client, Some(old), &request).await?
     } else {
         request.revision = revision_at(call, &client, time).await?.unwrap_or(revision);
-        if only_deleted {
-            undo_from(&client, time_limit, None, &request, only_deleted, &mut terminating).await?
+        if only_deleted || diff {
+            undo_from(call, &client, None, &request).await?
         } else {
             let send = async |client: &Client| client.undo_with(&request).await;
             let response =
                 at_any_member(&client, time_limit, "`revert` restores a single key", send).await?;
-            drop(
-                timeout(
-                    time_limit,
-                    find_terminating(&client, request.revision, &response, &mut terminating),
-                )
-                .await,
-            );
+            let mut restored = RestoredObjects::default();
+            if find_restored(&client, time_limit, &request, &response, &mut restored)
+                .await
+                .is_none()
+            {
+                call.io.print_error(
+                    "Note: could not check whether the restored values are encrypted or terminating objects of Kubernetes",
+                );
+            }
+            restored.print(&mut call.io);
             response
         }
     };
     let revision = request.revision;
-    if only_deleted && response.puts == 0 && call.is_format(crate::output::Format::Simple) {
+    if only_deleted && response.puts == 0 && call.is_format(Format::Simple) {
         call.io.print(format!("There is no deleted key of revision {revision} to bring back\n"))?;
     } else {
-        call.show(&UndoneChanges { response: response.clone(), revision, dry_run })?;
+        call.show(&UndoneChanges {
+            response: response.clone(),
+            revision,
+            dry_run,
+            lists_keys: !diff,
+        })?;
     }
     // The undo has succeeded, so a failure of these reads is no error.
     if request.range_end.is_empty()
@@ -160,7 +179,6 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     {
         call.io.print_error(note);
     }
-    terminating.print(&mut call.io, TERMINATING);
     let is_incomplete = response.busy.is_some() && !dry_run;
     for (keys, text) in [
         (response.expired, "left out, because their leases have ended"),
@@ -177,21 +195,41 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The member does not send the restored values. So this reads those in the usual folder of Kubernetes.
-async fn find_terminating(
+/// Reads the restored values, which the member does not send. Returns `None` if a read fails.
+async fn find_restored(
     client: &Client,
-    revision: i64,
+    time_limit: Duration,
+    request: &FullUndoRequest,
     response: &FullUndoResponse,
-    note: &mut KeyNote,
-) -> Result<(), Error> {
-    for change in response
-        .changes
-        .iter()
-        .filter(|change| !change.deleted && change.key.starts_with(b"/registry/"))
-    {
-        note.add_if_terminating(client.get(&change.key).revision(revision).await?.kvs.first());
+    restored: &mut RestoredObjects,
+) -> Option<()> {
+    let read = async |key: &[u8], revision| {
+        Some(timeout(time_limit, client.get(key).revision(revision)).await.ok()?.ok()?.kvs.pop())
+    };
+    let listed = response.changes.iter().filter(|change| !change.deleted);
+    let mut values = stream::iter(listed.clone())
+        .map(|change| read(&change.key, request.revision))
+        .buffered(CONCURRENT_READS);
+    while let Some(old) = values.next().await {
+        old?.inspect(|kv| restored.add(&kv.key, &kv.value));
     }
-    Ok(())
+    if i64::try_from(listed.count()).ok()? >= response.puts {
+        return Some(());
+    }
+    // The response lists only the first changes. Of the later keys, the undo concerns those with a newer revision.
+    let next = response.changes.last().map(|last| [&last.key[..], &[0]].concat().into());
+    let start = next.unwrap_or_else(|| request.key.clone());
+    let mut pages = Pages::of_range(client, start, request.range_end.clone(), request.revision);
+    while let Some(page) = timeout(time_limit, pages.next()).await.ok()?.ok()? {
+        for old in page {
+            if restored.would_add(&old.value)
+                && read(&old.key, 0).await?.is_none_or(|kv| kv.mod_revision != old.mod_revision)
+            {
+                restored.add(&old.key, &old.value);
+            }
+        }
+    }
+    Some(())
 }
 
 /// Returns a note if the undo of a single key makes it permanent, or if the user has probably meant a prefix.

@@ -5,6 +5,7 @@ use super::pages::Pages;
 use super::{no_arguments, one_argument};
 use crate::command::Call;
 use crate::exit::Exit;
+use crate::io::Io;
 use crate::old_state::Source;
 use crate::stop::Stop;
 use crate::subprocess;
@@ -17,8 +18,10 @@ use base64::engine::general_purpose::STANDARD;
 use client::{Client, Compare, Get, Kv as _, Put};
 use go::io_error_text;
 use serde_json::{Map, Value};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 /// Reads all keys with a prefix in several requests, and passes the keys of each response to `on_page`. All keys are
 /// read at the same revision, which is the latest one if `revision` is 0.
@@ -44,7 +47,55 @@ fn insert_bytes(line: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     };
 }
 
+/// The last line of a failed export. It is not valid JSON, so that no reader takes the output for complete.
+const INCOMPLETE: &str = "ERROR: the export has failed, so this output is incomplete";
+
+/// Time for which an interrupted export waits until a full pipe accepts [`INCOMPLETE`].
+const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(crate) async fn export(call: &mut Call) -> Result<(), Exit> {
+    // The end of the latest line is written only with the next line, or at the end. So the output is also invalid if the
+    // process is killed while it waits for keys.
+    let mut line_end = "";
+    let exported = export_pages(call, |io, lines| {
+        let Some(lines) = lines.strip_suffix("}\n") else { return Ok(()) };
+        io.print([std::mem::replace(&mut line_end, "}\n"), lines].concat())
+    })
+    .await;
+    match exported {
+        Ok(()) => call.io.print(line_end),
+        Err(_) => exported.and(call.io.print(format!("{line_end}{INCOMPLETE}\n"))),
+    }
+}
+
+/// Makes SIGINT and SIGTERM write [`INCOMPLETE`] before they end the process. A task does this, because the command can
+/// be blocked on a file or a pipe.
+fn handle_signals() -> Result<(), Exit> {
+    let stop = Stop::new()?;
+    tokio::spawn(async move {
+        let signal = stop.wait().await;
+        let (sender, written) = std::sync::mpsc::sync_channel(1);
+        std::thread::spawn(move || {
+            let mut output = std::io::stdout().lock();
+            drop(sender.send(writeln!(output, "\n{INCOMPLETE}").and_then(|()| output.flush())));
+            // Keep the lock until the process ends, so that no further key follows.
+            loop {
+                std::thread::park();
+            }
+        });
+        // This blocks, because an `await` would let the end of the command cancel the task.
+        drop(written.recv_timeout(INCOMPLETE_TIMEOUT));
+        #[expect(clippy::exit, reason = "the command can be blocked, and then never returns")]
+        std::process::exit(Stop::exit_by_signal(signal).code.into());
+    });
+    Ok(())
+}
+
+/// Passes the lines of each page of keys to `print`.
+async fn export_pages(
+    call: &mut Call,
+    mut print: impl FnMut(&mut Io, String) -> Result<(), Exit>,
+) -> Result<(), Exit> {
     no_arguments(call, "export accepts no arguments: use --prefix to select keys")?;
     let (prefix, revision) = (call.text("prefix").to_owned(), call.number("rev"));
     let skips_leased = call.switch("skip-leased");
@@ -64,14 +115,19 @@ pub(crate) async fn export(call: &mut Call) -> Result<(), Exit> {
     };
     let goal = if revision > 0 { Goal::Revision(revision) } else { Goal::Newest };
     let Some(source) = Source::of_flags(call, goal)? else {
-        let client = call.connect().await?;
-        return read_pages(&client, &prefix, revision, |kvs| call.io.print(lines(&kvs))).await;
+        // A password prompt has its own handler for signals, which must restore the terminal.
+        let config = call.prepare_config()?;
+        handle_signals()?;
+        let client = call.connect_prepared(config).await?;
+        return read_pages(&client, &prefix, revision, |kvs| print(&mut call.io, lines(&kvs)))
+            .await;
     };
+    handle_signals()?;
     let range = Get::new(prefix).prefix().into_request();
     let mut old = source.open(range.key, range.range_end, None).await?;
     old.warn_if_unchecked(&mut call.io);
     while let page @ [_, ..] = &old.next_page()?[..] {
-        call.io.print(lines(page))?;
+        print(&mut call.io, lines(page))?;
     }
     Ok(())
 }
@@ -90,9 +146,7 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     let _stop = Stop::new()?;
     let file = create_temporary_file(&std::env::temp_dir(), &draft.file())?;
     let failed = |why: String| Exit::error(format!("{why}; your text is in {}", file.display()));
-    // `VISUAL` and `EDITOR` can include arguments, as in `code --wait`.
-    let mut words: Vec<Vec<u8>> =
-        editor.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
+    let mut words = editor_command(&editor);
     words.push(file.as_os_str().as_encoded_bytes().to_vec());
     subprocess::run(&words, Vec::new(), Stdio::inherit())
         .await
@@ -127,9 +181,19 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     call.io.print(message)
 }
 
+/// Returns the program and the arguments in `VISUAL` or `EDITOR`, such as `code --wait`. A shell runs a command that quotes
+/// or escapes spaces, as for git. Other commands need no shell, so they can contain its special characters.
+fn editor_command(editor: &str) -> Vec<Vec<u8>> {
+    let mut words = Vec::from_iter(editor.split_whitespace());
+    let script = format!("exec {} \"$@\"", editor.trim());
+    if words.iter().any(|word| word.starts_with(['"', '\'']) || word.ends_with('\\')) {
+        words = vec!["sh", "-c", &script, "sh"];
+    }
+    words.into_iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
 /// Creates a temporary file with the value, readable only by this user.
 fn create_temporary_file(folder: &Path, value: &[u8]) -> Result<PathBuf, Exit> {
-    use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;
     for nth in 0..100 {
         let path = folder.join(format!("quoratectl-{}-{nth}", std::process::id()));

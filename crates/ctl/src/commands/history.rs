@@ -1,95 +1,24 @@
 //! `history` and `revert`: earlier values of a key.
 
+mod changes;
 mod printer;
 
-use super::key_note::{KeyNote, LEASE_ENDED};
+use super::key_note::LEASE_ENDED;
 use super::one_argument;
-use super::pages::PAGE_BYTES;
+use super::restored_objects::RestoredObjects;
 use super::times::{requested_time, revision_at, times_of};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::{Format, KeyHistory};
-use crate::values::{TERMINATING, is_terminal, is_terminating};
-use api::etcdserverpb::{ResponseHeader, WatchResponse};
+use crate::values::{is_terminal, is_terminating};
+use api::etcdserverpb::{RangeResponse, WatchResponse};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
+use changes::{Changes, revision};
 use client::{Client, Compare, Delete, Error, EtcdError, Kv as _, Put};
 use go::parse_int;
 use printer::Printer;
 use std::time::Duration;
-use tokio::time::interval;
-
-/// Time between two progress requests on the watch that reads a key's history. The server responds to one only
-/// after it has sent all events, so the response shows that the history is complete.
-const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Returns all changes of a key that are not compacted, oldest first, up to the revision in the returned header. If the
-/// key existed at the last compaction, the list starts with its value at that time.
-///
-/// Whenever the list has grown by a page, `shorten` can take events from it.
-async fn key_history(
-    client: &Client,
-    key: &[u8],
-    mut shorten: impl AsyncFnMut(&mut Vec<Event>),
-) -> Result<(ResponseHeader, Vec<Event>), Exit> {
-    let header = client.get(key).await?.header.unwrap_or_default();
-    let (mut first, mut can_restart) = (1, true);
-    loop {
-        let shorten = async |events: &mut Vec<Event>| {
-            shorten(events).await;
-            can_restart &= !events.is_empty();
-        };
-        match changes_between(client, key, first, header.revision, shorten).await {
-            // The watch started before the compacted revision. Start again at that revision, which is the oldest one
-            // that can still be read.
-            Err(Error::Compacted(revision)) if revision > first && can_restart => first = revision,
-            // The next watch reports the revision of this new compaction.
-            Err(Error::Refused(EtcdError::Compacted)) if first > 1 && can_restart => first = 1,
-            events => return Ok((header, events?)),
-        }
-    }
-}
-
-/// Returns the value of a key before revision `first`, if it still had it then, and its changes up to `last`.
-async fn changes_between(
-    client: &Client,
-    key: &[u8],
-    first: i64,
-    last: i64,
-    mut shorten: impl AsyncFnMut(&mut Vec<Event>),
-) -> client::Result<Vec<Event>> {
-    let before = if first > 1 { client.get(key).revision(first).await?.kvs } else { Vec::new() };
-    let before = before.into_iter().filter(|kv| kv.mod_revision < first);
-    let mut events: Vec<Event> =
-        before.map(|kv| Event { kv: Some(kv), ..Event::default() }).collect();
-    let (mut watcher, mut new_bytes) = (client.watch(key).revision(first).await?, 0);
-    let mut progress = interval(HISTORY_PROGRESS_INTERVAL);
-    loop {
-        let response = tokio::select! {
-            response = watcher.next() => response?,
-            _ = progress.tick() => {
-                watcher.request_progress();
-                continue;
-            }
-        };
-        let response_revision = response.header.unwrap_or_default().revision;
-        // A response without events reports that all events up to its revision were sent.
-        let is_progress = response.events.is_empty();
-        new_bytes += prost::Message::encoded_len(&response);
-        events.extend(response.events.into_iter().filter(|event| revision(event) <= last));
-        if new_bytes >= PAGE_BYTES.get() {
-            new_bytes = 0;
-            shorten(&mut events).await;
-        }
-        if is_progress && response_revision >= last {
-            return Ok(events);
-        }
-    }
-}
-
-fn revision(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
-}
 
 pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let key = one_argument(call, "history requires one key")?.clone();
@@ -107,6 +36,7 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     let last = revision_at(call, &client, time).await?.unwrap_or(i64::MAX);
     let mut printer = Printer::new(call, is_terminal(call));
     let mut printed = Ok(());
+    let (present, time_limit) = (client.get(&key[..]).await?, call.duration("command-timeout"));
     let shorten = async |events: &mut Vec<Event>| {
         events.retain(|event| revision(event) <= last);
         if limit > 0 {
@@ -119,7 +49,9 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
             }
         }
     };
-    let (header, mut events) = key_history(&client, &key, shorten).await?;
+    let mut events = Vec::new();
+    let changes = Changes { client: &client, key: &key, present: &present, time_limit };
+    let read = changes.read(&mut events, shorten).await;
     printed?;
     events.retain(|event| revision(event) <= last);
     let omitted = if limit > 0 { events.len().saturating_sub(limit) } else { 0 };
@@ -127,11 +59,13 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
         printer.skip(&base);
     }
     if is_simple {
-        return print_page(call, &client, &mut printer, events).await;
+        // Even an incomplete history has revisions that `revert` accepts.
+        return read.and(print_page(call, &client, &mut printer, events).await);
     }
+    read?;
     // The other formats are one message.
     call.show(&KeyHistory(&WatchResponse {
-        header: Some(header),
+        header: present.header,
         events,
         ..WatchResponse::default()
     }))
@@ -162,6 +96,36 @@ fn before_termination(events: &[Event]) -> Option<usize> {
         .rposition(|event| !event.kv.as_ref().is_some_and(|kv| is_terminating(&kv.value)))
 }
 
+/// Returns a key as it was before its last change, or `None` if it did not exist. `present` is the response to its read.
+async fn before_last_change(
+    client: &Client,
+    key: &[u8],
+    present: &RangeResponse,
+    time_limit: Duration,
+) -> Result<Option<KeyValue>, Exit> {
+    let unavailable = || Exit::error("no earlier value of the key is available");
+    match present.kvs.first() {
+        // The last change has created the key.
+        Some(KeyValue { version: 1, .. }) => Ok(None),
+        Some(current) => match client.get(key).revision(current.mod_revision - 1).await {
+            Err(Error::Refused(EtcdError::Compacted)) => Err(unavailable()),
+            before => before?.kvs.pop().map(Some).ok_or_else(unavailable),
+        },
+        // Only the history has the revision of a deletion.
+        None => {
+            let shorten = async |events: &mut Vec<Event>| {
+                drop(events.drain(..before_termination(events).unwrap_or(0)))
+            };
+            let mut events = Vec::new();
+            Changes { client, key, present, time_limit }.read(&mut events, shorten).await?;
+            let intact = before_termination(&events).map(|position| &events[position]);
+            let mut candidates = intact.into_iter().chain(events.iter().nth_back(1));
+            let put = candidates.find(|event| event.r#type() == EventType::Put);
+            put.map(|event| event.kv.clone()).ok_or_else(unavailable)
+        }
+    }
+}
+
 /// Restores the value that a key had at the given revision, or by default before its last change. Deletes the key if it
 /// did not exist then. Fails if another client changes the key concurrently.
 pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
@@ -176,36 +140,22 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         );
     }
     let client = call.connect().await?;
-    let current = client.get(&key[..]).await?.kvs.into_iter().next();
+    let present = client.get(&key[..]).await?;
+    let current = present.kvs.first();
     // The value to restore, or `None` if the key must be deleted.
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
         None => {
-            let shorten = async |events: &mut Vec<Event>| {
-                drop(events.drain(..before_termination(events).unwrap_or(0)))
-            };
-            let (_, events) = key_history(&client, &key, shorten).await?;
-            let intact = before_termination(&events).map(|position| &events[position]);
-            match &events[..] {
-                _ if current.is_none()
-                    && let Some(put) = intact.filter(|event| event.r#type() == EventType::Put) =>
-                {
-                    put.kv.clone()
-                }
-                [.., before, _] => before.kv.clone().filter(|_| before.r#type() == EventType::Put),
-                // The only change created the key, so the key did not exist before.
-                [Event { kv: Some(first), .. }] if first.version == 1 => None,
-                _ => return Err(Exit::error("no earlier value of the key is available")),
-            }
+            before_last_change(&client, &key, &present, call.duration("command-timeout")).await?
         }
     };
-    let current_revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
+    let current_revision = current.map_or(0, |kv| kv.mod_revision);
     let is_unchanged = Compare::mod_revision(&key[..]).equal(current_revision);
     let mut loses_lease = false;
-    let mut terminating = KeyNote::default();
-    terminating.add_if_terminating(target.as_ref());
+    let mut restored = RestoredObjects::default();
     let (txn, success_message) = match target {
         Some(target) => {
+            restored.add(&key, &target.value);
             let mut put = Put::new(&key[..], &target.value[..]);
             if current.is_some() {
                 // The key keeps its current lease.
@@ -237,7 +187,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
             "another client has changed the key at the same time, so nothing was restored",
         ));
     }
-    terminating.print(&mut call.io, TERMINATING);
+    restored.print(&mut call.io);
     if loses_lease {
         call.io.print_error(LEASE_ENDED);
     }

@@ -8,6 +8,7 @@ mod reconcile;
 use super::key_note::KeyNote;
 use super::no_arguments;
 use super::put_batch::{KEYS_MAX, PutBatch};
+use super::restored_objects::RestoredObjects;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::progress::Progress;
@@ -45,18 +46,20 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         existing_leases: HashMap::new(),
         locks: KeyNote::default(),
         missing_leases: KeyNote::default(),
+        restored: RestoredObjects::default(),
     };
     let input = std::mem::replace(&mut call.io.input, Box::new(std::io::empty()));
     let result = match options {
         Some(options) => reconcile::run(&mut import, &mut call.io, options, input).await,
         None => import.run(parse(input)).await.map(|()| format!("{} keys set", import.count)),
     };
-    let Import { progress, batch, locks, missing_leases, has_consul_keys, .. } = import;
+    let Import { progress, batch, locks, missing_leases, has_consul_keys, restored, .. } = import;
     // Remove the progress from the terminal before the result is printed.
     drop(progress);
     if has_consul_keys {
         call.io.print_error("Note: the input is from `consul kv export`, so its values are base64, and its flags are left out");
     }
+    restored.print(&mut call.io);
     locks.print(&mut call.io, "left out, because they are locks (see --include-locks)");
     missing_leases.print(
         &mut call.io,
@@ -87,6 +90,7 @@ struct Import {
     locks: KeyNote,
     /// The keys whose lease does not exist.
     missing_leases: KeyNote,
+    restored: RestoredObjects,
 }
 
 impl Import {
@@ -159,6 +163,7 @@ impl Import {
         if value.is_none() {
             self.check_has_no_value(line, &key).await?;
         }
+        self.restored.add(&key, value.as_deref().unwrap_or_default());
         self.batch.add(Put::new(key, value.unwrap_or_default()).lease(lease));
         self.batch_lines.push(line);
         Ok(())

@@ -2,8 +2,6 @@
 
 use crate::io::Io;
 use crate::key_text::key_text;
-use crate::values::is_terminating;
-use api::mvccpb::KeyValue;
 use api::quoratepb::SkippedKeys;
 
 /// Maximum number of keys that a note names.
@@ -24,10 +22,6 @@ impl KeyNote {
         } else {
             self.others += 1;
         }
-    }
-
-    pub(super) fn add_if_terminating(&mut self, restored: Option<&KeyValue>) {
-        restored.filter(|kv| is_terminating(&kv.value)).inspect(|kv| self.add(&kv.key));
     }
 
     pub(super) fn is_empty(&self) -> bool {

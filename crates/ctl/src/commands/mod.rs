@@ -22,6 +22,7 @@ pub(crate) mod mirror;
 mod pages;
 mod put_batch;
 pub(crate) mod rehearse;
+mod restored_objects;
 pub(crate) mod roles;
 pub(crate) mod scale_down;
 pub(crate) mod snapshot;

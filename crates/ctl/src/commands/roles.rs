@@ -4,8 +4,8 @@ use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::{Confirmation, RoleList, RolePermissions};
-use api::authpb::permission;
-use client::prefix_end;
+use api::authpb::{Permission, permission};
+use client::{Client, prefix_end};
 
 /// The end of a range without an upper bound.
 const NO_END: &[u8] = b"\0";
@@ -79,9 +79,36 @@ pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let kind = permission::Type::from_str_name(&given.to_uppercase());
     let kind = kind.ok_or_else(|| Exit::bad_args(format!("invalid permission type: {given}")))?;
     let (key, end) = range(call, keys)?;
-    let response = call.connect().await?.role_grant_permission(&role, kind, key, end).await?;
+    let client = call.connect().await?;
+    let response = client.role_grant_permission(&role, kind, key.clone(), end.clone()).await?;
     let header = response.header;
-    call.show(&Confirmation { text: format!("Role {role} updated"), response, header })
+    call.show(&Confirmation { text: format!("Role {role} updated"), response, header })?;
+    if kind != permission::Type::Readwrite {
+        let granted = Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() };
+        if let Some(warning) = remaining_permission(&client, &role, &granted).await {
+            call.io.print_error(&format!("Warning: {warning}"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a warning if a grant has not replaced the earlier permission for its range. Compat: if several permissions of a
+/// role start at the same key, members replace only the first of them.
+async fn remaining_permission(client: &Client, role: &str, granted: &Permission) -> Option<String> {
+    let Ok(response) = client.role_get(role).await else {
+        return Some(
+            "could not check whether an earlier permission remains: see `role get`".to_owned(),
+        );
+    };
+    let earlier = response.perm.iter().find(|other| {
+        (&other.key, &other.range_end) == (&granted.key, &granted.range_end)
+            && other.perm_type != granted.perm_type
+    })?;
+    Some(format!(
+        "the role still has its earlier permission {} for these keys. Run `role revoke-permission` for the same keys, and \
+         then repeat this command",
+        earlier.perm_type().as_str_name().to_lowercase()
+    ))
 }
 
 /// The error message for a wrong number of arguments to `role grant-permission`.

@@ -8,6 +8,9 @@
 //! restart. So the surplus members are removed only if none of them accepts a connection for some time, while a
 //! remaining member of the set does accept one.
 //!
+//! At the end of a tunnel, the same peer URLs can lead to another cluster. So a member is not removed either if the cluster
+//! at the endpoints reports that it runs.
+//!
 //! A member on a lost node does not respond at all. It is removed after a longer time, although it may still run
 //! behind a broken network. This does not endanger the cluster: with `--strict-reconfig-check`, which is the default,
 //! the servers reject a removal that would cost the cluster its quorum.
@@ -16,7 +19,8 @@ use crate::command::Call;
 use crate::commands::utf8_name;
 use crate::exit::Exit;
 use api::etcdserverpb::Member;
-use client::Code;
+use api::quoratepb::{FactsRequest, FactsResponse};
+use client::{Client, Code};
 use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
 use go::io_error_text;
 use std::io::{Error, ErrorKind};
@@ -61,6 +65,11 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let stop_timeout = if has_timeout { call.duration("command-timeout") } else { STOP_TIMEOUT };
     let deadline = Instant::now() + stop_timeout;
     let members = client.members().await.map_err(with_remedy)?.members;
+    if members.iter().all(|member| member.peer_urls.is_empty()) {
+        return Err(Exit::error(
+            "the endpoint is a gRPC proxy, which lists itself instead of the members: specify the endpoint of a member",
+        ));
+    }
     let (mut surplus, mut remaining) = (Vec::new(), Vec::new());
     for member in &members {
         match pod_number(&set, pod_name(member)) {
@@ -78,12 +87,29 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         )));
     }
     wait_until_stopped(&surplus, &remaining, deadline).await?;
+    let running = running_members(&client).await;
+    if let Some(member) = surplus.iter().find(|member| running.contains(&member.id)) {
+        return Err(Exit::error(format!(
+            "the cluster still reaches {}, although this computer does not: run this command in a pod of its StatefulSet",
+            pod_name(member)
+        )));
+    }
     for member in surplus {
         client.member_remove(member.id).await?;
         let (id, name) = (member.id, pod_name(member));
         call.io.print(format!("Member {id:x} ({name}) removed\n"))?;
     }
     Ok(())
+}
+
+/// Returns the ids of the members that run according to the cluster. etcd reveals only the responding member and its leader.
+async fn running_members(client: &Client) -> Vec<u64> {
+    let request = FactsRequest::default();
+    let facts = client.call::<_, FactsResponse>("/quoratepb.Doctor/Facts", &request);
+    let (status, facts) = tokio::join!(client.status(), facts);
+    let (status, links) = (status.unwrap_or_default(), facts.unwrap_or_default().links);
+    let known = [status.header.unwrap_or_default().member_id, status.leader];
+    links.iter().map(|link| link.member).chain(known).collect()
 }
 
 /// Adds advice for the user to an error that can mean that too few pods remain for a quorum.

@@ -35,12 +35,11 @@ pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
     save_as(call, &file).await.map(drop)
 }
 
-/// The state of the member that has sent a snapshot.
-#[derive(PartialEq, Eq)]
+/// The result of a linearizable read before a snapshot.
 enum Source {
-    /// It had all acknowledged writes.
-    Current,
-    /// Its data can be older than earlier backups.
+    /// All acknowledged writes were at this revision or earlier ones.
+    Current(i64),
+    /// The read has failed, so the snapshot can be older than earlier backups.
     Unconfirmed,
 }
 
@@ -92,8 +91,8 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
     let version_line =
         if version.is_empty() { version } else { format!("Server version {version}\n") };
     call.io.print(format!("Snapshot saved at {name}\n{version_line}"))?;
-    if matches!(read, Ok(Ok(_))) {
-        return Ok(Source::Current);
+    if let Ok(Ok(response)) = read {
+        return Ok(Source::Current(response.header.unwrap_or_default().revision));
     }
     call.io.print_error(
         "Warning: this member did not serve a linearizable read, so other members can have newer data. Compare their \

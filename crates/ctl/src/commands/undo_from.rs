@@ -1,13 +1,15 @@
-//! `undo --from` and `--only-deleted`: compares an old state with the cluster, and sends the differences. The server
+//! `undo --from`, `--only-deleted` and `--diff`: compares an old state with the cluster, and sends the differences. The server
 //! treats locks, leases and busy keys as in any other undo.
 
 use super::any_member::at_any_member;
-use super::key_note::KeyNote;
 use super::pages::Pages;
-use crate::Exit;
+use super::restored_objects::RestoredObjects;
 use crate::old_state::OldState;
+use crate::values::Decoder;
+use crate::{Call, Exit, Io};
 use api::mvccpb::KeyValue;
 use api::quoratepb::{FullUndoRequest, FullUndoResponse, RestoreRequest, RestoredKey};
+use bytes::Bytes;
 use client::Client;
 use prost::Message as _;
 use std::collections::VecDeque;
@@ -18,14 +20,15 @@ const REQUEST_BYTES: usize = 128 << 10;
 /// The number of keys that each list of the result names.
 const LISTED_KEYS_MAX: usize = 1000;
 
+/// The number of keys in a request for `--diff`, whose response must list all changes.
+const DIFF_KEYS_MAX: usize = 16;
+
 /// Without a backup, the old state is the cluster's own at the requested revision.
 pub(super) async fn undo_from(
+    call: &mut Call,
     client: &Client,
-    time_limit: Duration,
     backup: Option<OldState>,
     undo: &FullUndoRequest,
-    only_deleted: bool,
-    terminating: &mut KeyNote,
 ) -> Result<FullUndoResponse, Exit> {
     let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, revision, .. } =
         undo.clone();
@@ -39,13 +42,21 @@ pub(super) async fn undo_from(
     };
     let mut undo = Undo {
         client,
-        time_limit,
-        only_deleted,
+        time_limit: call.duration("command-timeout"),
+        only_deleted: call.switch("only-deleted"),
+        decoder: call.switch("diff").then(|| Decoder::new(call.switch("show-secrets"))),
+        io: &mut call.io,
         request,
+        present_values: Vec::new(),
+        restored: RestoredObjects::default(),
         bytes: 0,
         total: FullUndoResponse::default(),
     };
-    match (undo.run(backup, revision, terminating).await, undo.total.puts + undo.total.deletes) {
+    let result = undo.run(backup, revision).await;
+    if result.is_ok() || undo.total.puts > 0 {
+        undo.restored.print(undo.io);
+    }
+    match (result, undo.total.puts + undo.total.deletes) {
         (Err(error), count @ 1..) if !dry_run => Err(error.map_text(|text| {
             format!("repeat the command, which has restored at least {count} keys: {text}")
         })),
@@ -57,18 +68,19 @@ struct Undo<'a> {
     client: &'a Client,
     time_limit: Duration,
     only_deleted: bool,
+    /// Only with `--diff`.
+    decoder: Option<Decoder>,
+    io: &'a mut Io,
     request: RestoreRequest,
+    /// With `--diff`, the present value of each key in `request`.
+    present_values: Vec<Option<Bytes>>,
+    restored: RestoredObjects,
     bytes: usize,
     total: FullUndoResponse,
 }
 
 impl Undo<'_> {
-    async fn run(
-        &mut self,
-        mut backup: Option<OldState>,
-        revision: i64,
-        terminating: &mut KeyNote,
-    ) -> Result<(), Exit> {
+    async fn run(&mut self, mut backup: Option<OldState>, revision: i64) -> Result<(), Exit> {
         let (start, end) = (self.request.key.clone(), self.request.range_end.clone());
         let mut pages = Pages::of_range(self.client, start.clone(), end.clone(), 0);
         let mut old_pages = Pages::of_range(self.client, start, end, revision);
@@ -95,17 +107,36 @@ impl Undo<'_> {
             let is_kept = self.only_deleted && present.is_some();
             if !is_kept && old.as_ref().map(|kv| &kv.value) != present.as_ref().map(|kv| &kv.value)
             {
-                terminating.add_if_terminating(old.as_ref());
+                old.as_ref().inspect(|kv| self.restored.add(&kv.key, &kv.value));
                 let old = old.or(Some(KeyValue { key, ..KeyValue::default() }));
-                let change =
-                    RestoredKey { old, present_revision: present.map_or(0, |kv| kv.mod_revision) };
-                if self.bytes > 0 && self.bytes + change.encoded_len() > REQUEST_BYTES {
+                let change = RestoredKey {
+                    old,
+                    present_revision: present.as_ref().map_or(0, |kv| kv.mod_revision),
+                };
+                let is_full = self.bytes > 0 && self.bytes + change.encoded_len() > REQUEST_BYTES;
+                if is_full || self.present_values.len() == DIFF_KEYS_MAX {
                     self.send().await?;
                 }
                 self.bytes += change.encoded_len();
                 self.request.keys.push(change);
+                if self.decoder.is_some() {
+                    self.present_values.push(present.map(|kv| kv.value));
+                }
             }
         }
+    }
+
+    /// Prints the changes of the request, except those that the server leaves out.
+    fn print_differences(&mut self, response: &FullUndoResponse) -> Result<(), Exit> {
+        let Some(decoder) = &mut self.decoder else { return Ok(()) };
+        let old_keys = self.request.keys.iter().filter_map(|change| change.old.as_ref());
+        for (old, present) in old_keys.zip(self.present_values.drain(..)) {
+            if let Some(change) = response.changes.iter().find(|change| change.key == old.key) {
+                let restored = (!change.deleted).then_some(&old.value[..]);
+                self.io.print(decoder.change(&old.key, present.as_deref(), restored))?;
+            }
+        }
+        Ok(())
     }
 
     async fn send(&mut self) -> Result<(), Exit> {
@@ -117,6 +148,7 @@ impl Undo<'_> {
             send,
         )
         .await?;
+        self.print_differences(&response)?;
         (self.request.keys, self.bytes) = (Vec::new(), 0);
 
         let total = &mut self.total;

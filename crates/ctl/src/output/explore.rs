@@ -70,18 +70,20 @@ pub(crate) struct UndoneChanges {
     pub(crate) revision: i64,
     /// Whether the changes were only computed, and not applied.
     pub(crate) dry_run: bool,
+    /// False if the command has printed the differences already.
+    pub(crate) lists_keys: bool,
 }
 
 impl Printable for UndoneChanges {
     fn simple(&self, out: &mut TextOutput) {
         let FullUndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
-        for change in changes {
+        for change in changes.iter().filter(|_| self.lists_keys) {
             let action = if change.deleted { "DELETE" } else { "PUT" };
             out.line(format_args!("{action:<7} {}", key_text(&change.key)));
         }
         // The server limits the list of changes, but `puts` and `deletes` count all of them.
         let unlisted = puts + deletes - i64::try_from(changes.len()).unwrap_or(i64::MAX);
-        if unlisted > 0 {
+        if unlisted > 0 && self.lists_keys {
             out.line(format_args!("... and {unlisted} more keys"));
         }
         let revision = self.revision;

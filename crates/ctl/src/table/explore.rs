@@ -75,5 +75,7 @@ pub(super) static UNDO: Command = Command::leaf(
     Flag::switch("include-busy", "also overwrites keys that another client changes at the same time"),
     Flag::switch("include-locks", "also restores and deletes locks; two clients can then hold one"),
     Flag::switch("dry-run", "prints the changes without making them"),
+    Flag::switch("diff", "with --dry-run, also prints the lines that would change"),
+    super::requests::SHOW_SECRETS,
 ])
 .only_in_quorate();

@@ -1,6 +1,7 @@
 //! Converts between a value and the file in an editor. What the user has not changed keeps its bytes.
 
-use super::{DIFF_TIMEOUT, ENCRYPTED, is_object};
+use super::stored_form::binary_form;
+use super::{DIFF_TIMEOUT, is_object};
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
@@ -11,11 +12,12 @@ pub(crate) struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// A person edits a binary value as hexadecimal numbers. A script gets the bytes.
-    pub(crate) fn new(value: &'a [u8], is_for_person: bool) -> Result<Self, &'static str> {
-        if value.starts_with(b"k8s\0") || value.starts_with(ENCRYPTED) {
-            return Err(
-                "Kubernetes has to check changes of its objects: use `kubectl edit`. `get --decode` shows this one",
-            );
+    pub(crate) fn new(value: &'a [u8], is_for_person: bool) -> Result<Self, String> {
+        if let Some(form) = binary_form(value) {
+            let hint = if is_object(value) { ". `get --decode` shows this one" } else { "" };
+            return Err(format!(
+                "the value is {form}, and Kubernetes has to check changes of its objects: use `kubectl edit`{hint}"
+            ));
         }
         Ok(Self {
             value,

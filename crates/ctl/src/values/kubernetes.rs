@@ -1,10 +1,12 @@
 //! Decodes the objects that Kubernetes stores, with the console's table of fields. The header of
 //! `crates/console/static/kubernetes-fields.js` describes the table.
 
+use super::stored_form::{ENCRYPTED, PROTOBUF, decompress};
 use super::yaml::to_yaml;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chrono::{DateTime, SecondsFormat};
+use go::quote;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -26,14 +28,31 @@ fn table(name: &str) -> Vec<&'static str> {
     rest.split('`').next().unwrap_or_default().lines().skip(1).collect()
 }
 
-/// Returns an object in protobuf, or one in JSON, as custom resources are stored.
+/// Returns an object in protobuf, or one in JSON, as custom resources are stored. Both can be compressed.
 pub(super) fn parse(value: &[u8]) -> Option<Value> {
-    match value.strip_prefix(b"k8s\0") {
+    let plain = decompress(value);
+    let value = plain.as_deref().unwrap_or(value);
+    match value.strip_prefix(PROTOBUF) {
         Some(envelope) => object(Wire::Bytes(envelope)),
         None => serde_json::from_slice(value)
             .ok()
             .filter(|json: &Value| json["apiVersion"].is_string() && json["kind"].is_string()),
     }
+}
+
+/// Returns the name of the key with which the API server has encrypted a value.
+pub(crate) fn encryption_key(value: &[u8]) -> Option<String> {
+    let mut parts = value.strip_prefix(ENCRYPTED)?.splitn(4, |byte| *byte == b':');
+    let [provider, version, name, data] = [(); 4].map(|()| parts.next().unwrap_or_default());
+    Some(match (provider, version, kms_key_id(data)) {
+        (b"kms", b"v2", Some(id)) => format!("{} of the KMS {}", quote(id), quote(name)),
+        _ => format!("{} of {}", quote(name), provider.escape_ascii()),
+    })
+}
+
+/// Returns the field `keyID` of the message `EncryptedObject`, in which version 2 of the KMS provider stores an object.
+fn kms_key_id(message: &[u8]) -> Option<&[u8]> {
+    Wire::Bytes(message).field(2)?.bytes()
 }
 
 /// Converts objects to YAML.

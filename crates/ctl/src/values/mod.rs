@@ -3,11 +3,12 @@
 
 pub(crate) mod editing;
 mod kubernetes;
+mod stored_form;
 #[cfg(test)]
 mod tests;
 mod yaml;
 
-pub(crate) use kubernetes::Decoder;
+pub(crate) use kubernetes::{Decoder, encryption_key};
 
 use crate::Call;
 use crate::key_text::key_text;
@@ -18,12 +19,6 @@ use std::time::Duration;
 
 /// After this time, a comparison returns a difference that is longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Starts a value that the API server has encrypted.
-const ENCRYPTED: &[u8] = b"k8s:enc:";
-
-/// The note for keys for which [`is_terminating`] holds.
-pub(crate) const TERMINATING: &str = "Kubernetes will delete these objects again, because they have a deletionTimestamp. Restore an earlier revision";
 
 pub(crate) fn is_terminal(call: &Call) -> bool {
     Size::of_terminal().is_some() && !call.variable("TERM").is_empty()
@@ -79,11 +74,13 @@ impl Decoder {
 
     /// Returns any value as a document of YAML.
     pub(crate) fn document(&mut self, key: &[u8], value: &[u8]) -> String {
-        let content = self.decode(value).unwrap_or_else(|| match std::str::from_utf8(value) {
+        let object = self.decode(value);
+        let form = stored_form::binary_form(value).filter(|_| object.is_none());
+        let note = form.map(|form| format!(" ({form} by the API server)")).unwrap_or_default();
+        let content = object.unwrap_or_else(|| match std::str::from_utf8(value) {
             Ok(text) => yaml::to_yaml(&text.into(), "  ") + "\n",
             Err(_) => format!("!!binary {}\n", BASE64_STANDARD.encode(value)),
         });
-        let note = if value.starts_with(ENCRYPTED) { " (encrypted by the API server)" } else { "" };
         format!("---\n# {}{note}\n{content}", key_text(key))
     }
 

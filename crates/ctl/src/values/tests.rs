@@ -1,9 +1,11 @@
 //! The commands show and change values alike.
 
 use super::editing::Draft;
+use super::{Decoder, is_terminating};
 use crate::testing::TestServer;
 use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::json;
+use std::io::Write as _;
 
 #[test]
 fn decoded_objects_are_yaml_with_the_stored_texts() {
@@ -100,5 +102,53 @@ fn an_edit_keeps_what_the_user_has_not_changed() {
         assert_eq!(draft.value_of(draft.file()).unwrap(), old);
         assert_eq!(draft.value_of(saved.into()).ok().as_deref(), new, "{saved:?}");
     }
-    assert!(Draft::new(b"k8s\0", false).is_err() && Draft::new(b"k8s:enc:aescbc:", false).is_err());
+}
+
+#[test]
+fn no_binary_form_of_kubernetes_can_be_edited() {
+    for (value, form) in [
+        (&b"k8s\0\xff"[..], "encoded as protobuf"),
+        (b"\xd9\xd9\xf7\xa0", "encoded as CBOR"),
+        (b"k8s:enc:aescbc:", "encrypted"),
+        (b"\0k8s\x01", "compressed"),
+    ] {
+        assert!(Draft::new(value, false).is_err_and(|error| error.contains(form)), "{form}");
+        let document = Decoder::new(false).document(b"a", value);
+        assert!(document.contains(&format!("# a ({form} by the API server)\n")), "{document}");
+    }
+}
+
+#[test]
+fn a_compressed_object_is_decoded() {
+    let compress = |plain: &[u8]| {
+        let mut value = b"\0k8s\x01....".to_vec();
+        prost::encoding::encode_varint(plain.len() as u64, &mut value);
+        let mut encoder = flate2::write::DeflateEncoder::new(value, flate2::Compression::fast());
+        encoder.write_all(plain).unwrap();
+        encoder.finish().unwrap()
+    };
+    let plain = br#"{"apiVersion":"v1","kind":"A","metadata":{"deletionTimestamp":"now"}}"#;
+    let (value, mut decoder) = (compress(plain), Decoder::new(false));
+    assert!(is_terminating(&value));
+    for stored in [&value[..], &[b"\0k8s\0....", &plain[..]].concat()] {
+        assert_eq!(decoder.document(b"a", stored), decoder.document(b"a", plain));
+    }
+    assert_eq!(decoder.decode(&compress(&[&plain[..], &vec![b' '; 4 << 20]].concat())), None);
+    let mut rng = testkit::Rng::new(1);
+    let positions = Vec::from_iter(0..value.len());
+    for _ in 0..5000 {
+        let mut damaged = value.clone();
+        damaged[rng.pick(&positions)] ^= rng.pick(&[1, 2, 4, 8, 16, 32, 64, 128, 255]);
+        damaged.truncate(rng.pick(&positions) * 2);
+        assert!(decoder.decode(&damaged).is_none_or(|text| text.contains("kind:")));
+    }
+}
+
+#[test]
+fn decoded_numbers_keep_their_values() {
+    let numbers = Vec::from_iter((1..200).map(|divisor| 1.0 / f64::from(divisor)));
+    let object = json!({"apiVersion": "v1", "kind": "A", "weights": numbers}).to_string();
+    let text = Decoder::new(false).decode(object.as_bytes()).unwrap();
+    let shown = text.lines().filter_map(|line| line.strip_prefix("- ")?.parse::<f64>().ok());
+    assert_eq!(Vec::from_iter(shown), numbers);
 }

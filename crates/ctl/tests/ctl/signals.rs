@@ -165,3 +165,28 @@ fn an_interrupted_observer_of_an_election_succeeds() {
     server.put("k/1", "the leader");
     interrupt(address, &["elect", "-l", "k"], "INT", || {});
 }
+
+#[test]
+fn the_output_of_an_interrupted_export_is_invalid() {
+    for (signal, number, pages) in [("INT", 2, 0), ("TERM", 15, 1), ("KILL", 9, 1)] {
+        let (_runtime, server, address) = start_server();
+        for key in 0..20 {
+            server.put(&key.to_string(), "");
+        }
+        (0..pages).for_each(|_| server.queue_outcome("Range", Outcome::Delay(Duration::ZERO)));
+        server.queue_outcome("Range", Outcome::Ignore);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
+        command
+            .args(["export", "--command-timeout=60s"])
+            .env("ETCDCTL_ENDPOINTS", address.to_string());
+        let child = command.stdout(Stdio::piped()).spawn().expect("the command starts");
+        testkit::until("the command waits for keys", || server.times("Range").len() > pages);
+        send_signal(&child, signal);
+        let output = child.wait_with_output().expect("it can be waited for");
+        assert_eq!(output.status.signal(), Some(number));
+        let text = String::from_utf8(output.stdout).expect("the output is text");
+        let last = text.lines().last().expect("the output is not empty");
+        assert!(serde_json::from_str::<serde_json::Value>(last).is_err(), "{signal}: {text}");
+        assert_eq!(last.contains("incomplete"), signal != "KILL", "{signal}: {text}");
+    }
+}

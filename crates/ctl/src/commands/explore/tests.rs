@@ -144,6 +144,8 @@ fn a_search_joins_its_arguments_and_sends_its_flags() {
 #[test]
 fn the_changes_of_an_undo_are_printed() {
     let test_server = TestServer::start();
+    // The command reads the restored values at revision 7.
+    (0..6).for_each(|_| _ = test_server.server.put("other", ""));
     let changes = vec![key(b"/a", 3, 1), deleted(b"/\xff", 0)];
     // The response counts three changes, but lists only two.
     let undone = FullUndoResponse { changes, puts: 2, deletes: 1, ..FullUndoResponse::default() };
@@ -169,6 +171,7 @@ fn the_changes_of_an_undo_are_printed() {
 #[test]
 fn the_response_of_an_undo_is_printed_as_json() {
     let test_server = TestServer::start();
+    (0..6).for_each(|_| _ = test_server.server.put("other", ""));
     let undone = FullUndoResponse { puts: 2, ..FullUndoResponse::default() };
     test_server.server.queue_outcome("Undo", Outcome::message(&undone));
     let output = test_server.succeed(&["undo", "a", "--revision", "7", "-w", "json"], "");
@@ -275,6 +278,11 @@ fn server_errors_and_invalid_arguments_are_reported() {
         (&["ls", "--limit", "-1"], 4, "--limit must not be negative"),
         (&["search"], 128, "search requires a search term"),
         (&["undo", "a", "--revision", "0"], 4, "--revision must be at least 1"),
+        (
+            &["undo", "a", "--rev=1", "--diff"],
+            128,
+            "--diff requires --dry-run and `--write-out=simple`",
+        ),
         (&["undo", "--revision", "1"], 128, "undo requires one key"),
     ] {
         let result = test_server.run(words, "");

@@ -1,8 +1,8 @@
 //! Tests of `export`, `import`, `tree`, `diff` and `edit`, and of the completion of keys.
 
-use super::create_temporary_file;
+use super::{INCOMPLETE, create_temporary_file};
 use crate::commands::pages::{PAGE_BYTES, PAGE_KEYS};
-use crate::testing::{CommandResult, TestServer};
+use crate::testing::{CommandResult, TestServer, millis};
 use api::etcdserverpb::{RangeRequest, TxnResponse};
 use cli::completion::COMPLETION_TIMEOUT;
 use client::EtcdError;
@@ -260,4 +260,63 @@ fn each_revision_of_a_comparison_belongs_to_its_cluster() {
     // In each cluster, revision 2 has the first value, and revision 0 (the latest) has the second one.
     assert_eq!(diff(["2", "0"]), "- \"a\" \"1\"\n+ \"a\" \"4\"\n");
     assert_eq!(diff(["0", "2"]), "- \"a\" \"2\"\n+ \"a\" \"3\"\n");
+}
+
+#[test]
+fn nothing_is_pruned_after_a_failed_export() {
+    let _limit = PAGE_KEYS.set(2);
+    let test_server = TestServer::start();
+    for key in ["k/1", "k/2", "k/3"] {
+        test_server.server.put(key, "");
+    }
+    let complete = test_server.succeed(&["export"], "");
+    let mut failed = Vec::from(
+        ["k/", "--from=/no/such/file"].map(|word| test_server.run(&["export", word], "")),
+    );
+    for pages in 0..2 {
+        (0..pages)
+            .for_each(|_| test_server.server.queue_outcome("Range", Outcome::Delay(millis(0))));
+        test_server.server.queue_outcome("Range", Outcome::Fail(EtcdError::Compacted));
+        let result = test_server.run(&["export"], "");
+        let keys = String::from_iter(complete.split_inclusive('\n').take(2 * pages));
+        assert_eq!(result.output, format!("{keys}{INCOMPLETE}\n"));
+        failed.push(result);
+    }
+    for export in failed {
+        let prune = ["import", "--prefix=k/", "--prune", "--allow-empty"];
+        let import = test_server.run(&prune, &export.output);
+        assert!(export.code != 0 && import.code == 3, "{export:?} {import:?}");
+        assert_eq!(test_server.succeed(&["export"], ""), complete);
+    }
+}
+
+#[test]
+fn the_path_of_an_editor_can_have_quoted_spaces() {
+    let mut test_server = TestServer::start();
+    let folder = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("/bin/sh", folder.path().join("my sh")).unwrap();
+    let folder = folder.path().display();
+    for editor in [
+        format!(r#""{folder}/my sh" -c 'echo new >"$0"'"#),
+        format!(r"{folder}/my\ sh -c echo\ new\>\$0"),
+        r#"sed -i s/"*\(old\)/new/;s/$x//"#.to_owned(),
+    ] {
+        test_server.server.put("a", "old");
+        test_server.env = vec![("EDITOR".to_owned(), editor.clone())];
+        assert_eq!(test_server.succeed(&["edit", "a"], ""), "Saved\n", "{editor}");
+        assert_eq!(test_server.succeed(&["get", "a"], ""), "a\nnew\n", "{editor}");
+    }
+}
+
+#[test]
+fn the_dry_run_of_an_import_names_equal_values() {
+    let test_server = TestServer::start();
+    test_server.server.put("same", "1");
+    let result = test_server
+        .run(&["import", "--dry-run"], r#"{"key":"same","value":"1"} {"key":"b","value":""}"#);
+    assert_eq!(result.output, "CREATE  b\nWould set 2 and delete 0 keys, 0 unchanged\n");
+    assert!(
+        result.errors.contains("equal") && result.errors.ends_with(":\n  same\n"),
+        "{result:?}"
+    );
 }

@@ -1,10 +1,12 @@
 //! Tests of the commands `history` and `revert`. An empty server is at revision 1, so the first change has revision 2.
 
-use super::{HISTORY_PROGRESS_INTERVAL, Printer, changes_between};
+use super::Printer;
+use super::changes::{Changes, PROGRESS_INTERVAL};
 use crate::testing::{TestServer, call, connect, millis};
 use crate::values::Decoder;
-use api::etcdserverpb::{TxnResponse, WatchResponse};
+use api::etcdserverpb::{StatusResponse, TxnResponse, WatchResponse};
 use api::mvccpb::Event;
+use api::version::has_early_progress;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use client::EtcdError;
@@ -154,23 +156,62 @@ fn the_history_has_the_formats_and_errors_of_a_watch() {
     assert_eq!(result.errors, "Error: etcdserver: permission denied\n");
 }
 
-/// The history is complete only when the server responds to a progress request. Here, it ignores the requests at 0, 70
-/// and 140 ms, and responds to the one at 210 ms.
+/// The history of a missing key is complete only when the server responds to a progress request. Here, it ignores the
+/// first three requests.
 #[tokio::test(start_paused = true)]
 async fn progress_requests_are_repeated() {
     let server = FakeServer::default();
-    for value in ["1", "2"] {
-        server.put("a", value);
-    }
-    let last_revision = server.put("b", "1");
+    server.put("a", "1");
+    server.delete("a");
     for _ in 0..3 {
         server.queue_outcome("Progress", Outcome::Ignore);
     }
-    let start = Instant::now();
-    let events = changes_between(&connect(&server), b"a", 1, last_revision, async |_| {})
-        .await
-        .expect("the server responds");
-    assert_eq!((events.len(), start.elapsed()), (2, HISTORY_PROGRESS_INTERVAL * 3));
+    let (client, start, mut events) = (connect(&server), Instant::now(), Vec::new());
+    let present = client.get("a").await.unwrap();
+    let changes =
+        Changes { client: &client, key: b"a", present: &present, time_limit: millis(5000) };
+    changes.read(&mut events, async |_| {}).await.expect("the server responds");
+    assert_eq!((events.len(), start.elapsed()), (2, PROGRESS_INTERVAL * 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_progress_response_of_an_old_etcd_proves_nothing() {
+    // The first status decides on the requests. The second one is that of the member that serves the watch.
+    for (version, is_complete) in [("3.5.12", false), ("3.5.13", true)] {
+        let server = FakeServer::default();
+        for version in ["3.6.0".to_owned(), version.to_owned()] {
+            let status = StatusResponse { version, ..StatusResponse::default() };
+            server.queue_outcome("Status", Outcome::message(&status));
+        }
+        let client = connect(&server);
+        let present = client.get("a").await.unwrap();
+        let changes =
+            Changes { client: &client, key: b"a", present: &present, time_limit: millis(5000) };
+        assert_eq!(
+            changes.read(&mut Vec::new(), async |_| {}).await.is_ok(),
+            is_complete,
+            "{version}"
+        );
+    }
+    assert!(["3.3.27", "3.4.30", "3.5.0-beta.4", "3.5.1"].into_iter().all(has_early_progress));
+    assert!(!["3.4.31", "3.6.0", "3.10.1", "4.0.0"].into_iter().any(has_early_progress));
+}
+
+#[test]
+fn a_history_without_a_confirmation_is_an_error_and_reverts_nothing() {
+    let test_server = TestServer::start();
+    let server = &test_server.server;
+    for _ in 0..10_000 {
+        server.queue_outcome("Progress", Outcome::Ignore);
+    }
+    server.put("a", "1");
+    // A key that exists needs no confirmation.
+    assert_eq!(test_server.succeed(&["history", "a"], ""), "2        PUT     \"1\"\n");
+    server.delete("a");
+    for command in ["history", "revert"] {
+        assert_eq!(test_server.run(&[command, "a", "--command-timeout=300ms"], "").code, 1);
+    }
+    assert_eq!(test_server.succeed(&["get", "a"], ""), "");
 }
 
 #[test]

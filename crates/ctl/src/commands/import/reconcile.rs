@@ -11,7 +11,7 @@ use crate::commands::key_note::KeyNote;
 use crate::commands::pages::Pages;
 use crate::commands::put_batch::{BYTES_MAX, KEYS_MAX};
 use crate::key_text::key_text;
-use crate::values::{Decoder, TERMINATING, is_terminating};
+use crate::values::Decoder;
 use crate::{Call, Exit, Io};
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
@@ -74,7 +74,8 @@ struct Reconciler<'a> {
     deleted: u64,
     equal: u64,
     busy: KeyNote,
-    terminating: KeyNote,
+    /// The keys of a dry run that would be written with the value that they have.
+    rewritten: KeyNote,
     /// The permanent keys that get a lease.
     expiring: KeyNote,
     /// The revision before the first write of an import that prunes.
@@ -97,7 +98,7 @@ pub(super) async fn run(
         deleted: 0,
         equal: 0,
         busy: KeyNote::default(),
-        terminating: KeyNote::default(),
+        rewritten: KeyNote::default(),
         expiring: KeyNote::default(),
         start: None,
     };
@@ -110,12 +111,13 @@ pub(super) async fn run(
         deleted,
         equal,
         busy,
-        terminating,
+        rewritten,
         expiring,
         start,
     } = work;
     progress.clear();
-    terminating.print(io, TERMINATING);
+    rewritten
+        .print(io, "these keys have equal values, and would be written again (see --skip-equal)");
     expiring.print(io, "these permanent keys get the lease in the input, and end with it");
     if let Some(revision) = start.filter(|_| deleted > 0 && options.preview.is_none()) {
         io.print_error(&format!(
@@ -224,9 +226,7 @@ impl Reconciler<'_> {
             if self.options.skips_equal && present.as_ref().is_some_and(|kv| kv.value == value) {
                 self.equal += 1;
             } else if let Some(lease) = self.import.choose_lease(&key, lease).await? {
-                if is_terminating(&value) {
-                    self.terminating.add(&key);
-                }
+                self.import.restored.add(&key, &value);
                 if present.as_ref().is_some_and(|kv| ![0, lease].contains(&kv.lease)) {
                     self.import.batch.kept_leases.add(&key);
                 }
@@ -287,9 +287,11 @@ impl Reconciler<'_> {
         self.deleted += u64::from(new.is_none());
         let old = present.as_ref().map(|kv| &kv.value[..]);
         let new = new.as_ref().map(|(_, value)| &value[..]);
-        let Some(decoder) = self.options.preview.as_mut().filter(|_| old != new) else {
+        let Some(decoder) = &mut self.options.preview else { return Ok(()) };
+        if old == new {
+            self.rewritten.add(key);
             return Ok(());
-        };
+        }
         self.import.progress.clear();
         self.io.print(decoder.change(key, old, new))
     }

@@ -4,7 +4,10 @@ use super::{
     POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, pod_name, probe_peer_port, wait_until_stopped,
 };
 use crate::testing::{TestServer, millis};
-use api::etcdserverpb::{Member, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse};
+use api::etcdserverpb::{
+    Member, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse, StatusResponse,
+};
+use api::quoratepb::{FactsResponse, Link};
 use client::EtcdError;
 use fake_server::Outcome;
 use std::time::Duration;
@@ -63,6 +66,26 @@ fn only_members_of_surplus_pods_are_removed() {
     set_members(&test_server, &members[..1]);
     let output = test_server.succeed(&["member", "scale-down", "db", "1"], "");
     assert_eq!(output, "No member has a name from db-1 on\n");
+}
+
+/// Through a tunnel, the peer URLs lead to a cluster that has fewer pods.
+#[test]
+fn a_member_that_the_cluster_reaches_is_not_removed() {
+    let _limit = POD_STOPPED_TIME.set(millis(1));
+    let test_server = TestServer::start();
+    let open = format!("http://{}", test_server.address);
+    let facts =
+        FactsResponse { links: vec![Link { member: 2, ..Link::default() }], ..<_>::default() };
+    let status = StatusResponse { leader: 2, ..StatusResponse::default() };
+    for (method, outcome) in
+        [("Facts", Outcome::message(&facts)), ("Status", Outcome::message(&status))]
+    {
+        set_members(&test_server, &[(1, "db-0", &open), (2, "db-1", NO_HOST)]);
+        test_server.server.queue_outcome(method, outcome);
+        let result = test_server.run(&["member", "scale-down", "db", "1"], "");
+        assert!(result.errors.contains("still reaches db-1"), "{result:?}");
+    }
+    assert!(test_server.server.times("MemberRemove").is_empty());
 }
 
 #[test]

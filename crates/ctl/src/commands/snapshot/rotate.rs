@@ -5,6 +5,7 @@ use super::{Source, save_as};
 use crate::command::{Call, path};
 use crate::commands::one_argument;
 use crate::exit::Exit;
+use crate::old_state::snapshot_revision;
 use chrono::{NaiveDateTime, Utc};
 use go::io_error_text;
 use std::fs::File;
@@ -30,7 +31,16 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
     // With this order, the backup that is completed last always remains.
     let surplus = surplus_backups(&folder, &new, keep);
-    if save_as(call, &folder.join(&new)).await? == Source::Unconfirmed {
+    let file = folder.join(&new);
+    let may_be_old = match save_as(call, &file).await? {
+        // A gRPC proxy can send the read and the request for the snapshot to different members.
+        Source::Current(read) => {
+            surplus.as_ref().is_ok_and(|files| !files.is_empty())
+                && snapshot_revision(&file).is_some_and(|saved| saved < read)
+        }
+        Source::Unconfirmed => true,
+    };
+    if may_be_old {
         return call.io.print("Deleted no backup, because earlier ones can have newer data\n");
     }
     let failed = |error: io::Error| {
@@ -227,6 +237,38 @@ mod tests {
                 (0, read_fails),
                 "{ended:?}"
             );
+            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), backups);
+        }
+    }
+
+    /// A database at revision 1.
+    struct NoKeys;
+
+    impl bolt::Source for NoKeys {
+        fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
+            Ok(vec![b"key".to_vec()])
+        }
+
+        fn visit(&mut self, _: &[u8], _: &mut bolt::ItemCallback<'_>) -> bolt::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_backup_from_a_lagging_member_behind_a_proxy_replaces_no_other() {
+        let mut image = Vec::new();
+        bolt::write_image(&mut NoKeys, bolt::PageBytes::new(4096).unwrap(), &mut image).unwrap();
+        let blob = [&image[..], digest(&SHA256, &image).as_ref()].concat().into();
+        let response = SnapshotResponse { blob, ..Default::default() };
+        for (lags, backups) in [(true, 2), (false, 1)] {
+            let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
+            fs::write(folder.path().join("2026-01-01T000000Z.db"), "").unwrap();
+            if lags {
+                test_server.server.put("a", "newer");
+            }
+            test_server.server.queue_outcome("Snapshot", Outcome::message(&response));
+            test_server
+                .succeed(&["snapshot", "rotate", folder.path().to_str().unwrap(), "--keep=1"], "");
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), backups);
         }
     }

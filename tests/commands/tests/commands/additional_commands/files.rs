@@ -169,3 +169,30 @@ fn keys_come_back_from_a_snapshot_file() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_undo_from_a_file_shows_differences_and_names_encryption_keys() {
+    let server = Server::start(&subject(), Options::without_sync());
+    let (client, file) = (connect(&server), server.folder().join("old.db").display().to_string());
+    let encrypted = "k8s:enc:aescbc:v1:retired:data";
+    for (key, value) in [("a/text", "1\n2"), ("s/1", encrypted), ("s/2", encrypted)] {
+        client.put(key, value).await.unwrap();
+    }
+    assert_eq!(run_command(&server, &["snapshot", "save", &file], "").1, Some(0));
+    client.delete("s/").prefix().await.unwrap();
+    client.put("a/text", "1\n3").await.unwrap();
+    client.put("a/new", "4").await.unwrap();
+    client.put("a/lock", "").lease(client.grant(600).await.unwrap().id).await.unwrap();
+    let differences = "DELETE  a/new\n    @@ -1 +0,0 @@\n    -4\n\
+        CHANGE  a/text\n    @@ -1,2 +1,2 @@\n     1\n    -3\n    +2\nWould put 1 and delete 1 keys\n";
+    for source in [&format!("--from={file}"), "--revision=4"] {
+        let preview =
+            command(&server, &["undo", "a/", "--prefix", source, "--dry-run", "--diff"]).output();
+        assert_eq!(String::from_utf8(preview.unwrap().stdout).unwrap(), differences);
+    }
+    for flag in ["--dry-run=true", "--dry-run=false"] {
+        let (text, code) =
+            run_command(&server, &["undo", "s/", "--prefix", "--from", &file, flag], "");
+        assert_eq!((text.matches("\"retired\"").count(), code), (1, Some(0)), "{text}");
+    }
+}

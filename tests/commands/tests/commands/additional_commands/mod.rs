@@ -2,6 +2,7 @@
 
 mod busy;
 mod files;
+mod routes;
 
 use process::{Options, Program, Run, Server, subject};
 use std::io::Write as _;
@@ -103,6 +104,28 @@ fn keys_are_exported_edited_and_imported() {
         (true, Some(3)),
         "{output}"
     );
+}
+
+#[test]
+fn a_grant_warns_if_the_wider_permission_remains() {
+    let server = Server::start(&subject(), Options::without_sync());
+    check_output(&server, "role add r", "Role r created\n");
+    for line in ["readwrite a", "read a", "readwrite a --prefix"] {
+        check_output(&server, &format!("role grant-permission r {line}"), "Role r updated\n");
+    }
+    let narrow = ["role", "grant-permission", "r", "read", "a", "--prefix"];
+    let (output, code) = run_command(&server, &narrow, "");
+    assert!(
+        code == Some(0) && output.contains("still has its earlier permission readwrite"),
+        "{output}"
+    );
+    // The remedy of the warning.
+    assert_eq!(
+        run_command(&server, &["role", "revoke-permission", "r", "a", "--prefix"], "").1,
+        Some(0)
+    );
+    check_output(&server, &narrow.join(" "), "Role r updated\n");
+    assert!(run_command(&server, &["role", "get", "r"], "").0.ends_with("KV Write:\n"));
 }
 
 #[test]
