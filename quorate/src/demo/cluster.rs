@@ -19,7 +19,8 @@ pub(super) const COMMANDS: &str =
   deafen M   blocks the data to it        mute M     blocks the data from it
   damage M   overwrites bytes in a file   slow M 50  delays its data by 50 ms
   log M      prints its last log lines    show, help, quit
-M is a name such as m1, or leader, follower or all. Try: kill leader";
+M is a name such as m1, or leader, follower or all. Try: kill leader
+get, put, del, ls, history, doctor and others run quoratectl. Try: ls /shop/";
 
 pub(super) struct Cluster {
     members: Vec<Member>,

@@ -1,6 +1,7 @@
-//! The demo's sample keys, and its writes. Each write has its own key, so a missing key is a lost write.
+//! The demo's sample keys, its lock, and its writes. Each write has its own key, so a missing key is a lost write.
 
 use client::Client;
+use client::concurrency::{self, Session};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,6 +13,9 @@ pub(super) const VALUE: &str = "a write of the demo";
 const PREFIX: &str = "/demo/writes/";
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
+
+const LOCK: &str = "/demo/locks/writer";
+const LOCK_SECONDS: i64 = 10;
 
 /// Older writes are deleted after a last check, so that the demo can run for days.
 const KEPT_WRITES: usize = 10_000;
@@ -63,6 +67,30 @@ pub(super) async fn write(client: Client, writes: Arc<Mutex<Writes>>) {
             waits_since = Some(started);
         }
     }
+}
+
+/// Holds a lock, and acquires it again after its loss.
+pub(super) async fn hold_lock(client: Client) {
+    loop {
+        if let Ok(session) = Session::new(&client, LOCK_SECONDS).await {
+            // After any error, the next session tries again.
+            drop(hold_until_lost(&client, &session).await);
+            drop(session.close().await);
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+}
+
+async fn hold_until_lost(client: &Client, session: &Session) -> concurrency::Result<()> {
+    let lock = session.lock(LOCK).await?;
+    // The key is deleted with the lease, or by a user.
+    let mut deletions =
+        client.watch(lock.key().to_vec()).revision(lock.revision()).no_put().await?;
+    tokio::select! {
+        deletion = deletions.next() => drop(deletion?),
+        _ = lock.lost() => {}
+    }
+    Ok(())
 }
 
 pub(super) async fn check(client: Client, writes: Arc<Mutex<Writes>>) {

@@ -6,6 +6,8 @@ mod cluster;
 mod link;
 mod load;
 mod member;
+mod quoratectl;
+mod terminal;
 
 pub use member::exit_with_parent;
 
@@ -13,11 +15,11 @@ use anyhow::{Context as _, Result, ensure};
 use cluster::{COMMANDS, Cluster};
 use ctl::{Call, Command, CommandLine, Exit, Flag, Io, QUORATECTL, block_on};
 use parking_lot::Mutex;
-use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
-use std::os::fd::AsFd as _;
-use std::os::unix::fs::FileTypeExt as _;
+use quoratectl::Quoratectl;
+use std::io::{BufRead as _, BufReader, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
+use terminal::{is_in_background, print, typed_lines};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -73,65 +75,60 @@ async fn demo(call: &Call) -> Result<()> {
     let writes = Arc::<Mutex<load::Writes>>::default();
     tokio::spawn(load::write(cluster.client.clone(), Arc::clone(&writes)));
     tokio::spawn(load::check(cluster.client.clone(), Arc::clone(&writes)));
+    tokio::spawn(load::hold_lock(cluster.client.clone()));
+    let quoratectl = Quoratectl::new(&cluster.endpoints, folder.path())?;
     print(&format!(
         "Console:  {}\nClients:  export ETCDCTL_ENDPOINTS={}\nFiles:    {} (deleted at the end)\n\n{COMMANDS}\n\n",
         start_console(&cluster.endpoints)?,
         cluster.endpoints,
         folder.path().display()
     ))?;
-    interact(&mut cluster, &writes).await
+    interact(&mut cluster, &quoratectl, &writes).await
 }
 
-async fn interact(cluster: &mut Cluster, writes: &Mutex<load::Writes>) -> Result<()> {
+async fn interact(
+    cluster: &mut Cluster,
+    quoratectl: &Quoratectl,
+    writes: &Mutex<load::Writes>,
+) -> Result<()> {
     let is_terminal = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
     let period = Duration::from_millis(if is_terminal { 200 } else { 2000 });
     let mut lines = typed_lines()?;
     let mut line = String::new();
     loop {
-        let words = Vec::from_iter(line.split_whitespace());
-        match words[..] {
+        let lowercase = line.to_lowercase();
+        let words = Vec::from_iter(lowercase.split_whitespace());
+        let result = match words[..] {
             ["quit" | "exit" | "q"] => return Ok(()),
-            [verb, _, ..] if verb != "log" => writes.lock().longest_wait = Duration::ZERO,
-            _ => {}
-        }
-        let output =
-            cluster.execute(&words).await.unwrap_or_else(|error| format!("Error: {error:#}"));
-        print(&format!("{output}\n{}\n{}", writes.lock(), if is_terminal { "> " } else { "" }))?;
-        line = loop {
-            match tokio::time::timeout(period, lines.recv()).await {
-                Ok(Some(line)) => break line.to_lowercase(),
-                Ok(None) => return Ok(()),
-                // Replaces the line above the prompt, and returns to the cursor.
-                Err(_) if is_terminal => {
-                    print(&format!("\x1b7\x1b[A\r\x1b[K{}\x1b8", writes.lock()))?
+            _ if Quoratectl::accepts(&line) => quoratectl.execute(&line).await,
+            _ => {
+                if matches!(words[..], [verb, _, ..] if verb != "log") {
+                    writes.lock().longest_wait = Duration::ZERO;
                 }
-                Err(_) => print(&format!("{}\n", writes.lock()))?,
+                cluster.execute(&words).await
+            }
+        };
+        let output = result.unwrap_or_else(|error| format!("Error: {error:#}"));
+        print(&format!("{output}\n"))?;
+        let mut has_prompt = false;
+        line = loop {
+            if is_in_background(std::io::stdout()) {
+                // The last lines of the terminal belong to the shell.
+                has_prompt = false;
+            } else if has_prompt {
+                // Replaces the line above the prompt, and returns to the cursor.
+                print(&format!("\x1b7\x1b[A\r\x1b[K{}\x1b8", writes.lock()))?;
+            } else {
+                print(&format!("{}\n{}", writes.lock(), if is_terminal { "> " } else { "" }))?;
+                has_prompt = is_terminal;
+            }
+            match tokio::time::timeout(period, lines.recv()).await {
+                Ok(Some(line)) => break line,
+                Ok(None) => return Ok(()),
+                Err(_) => {}
             }
         };
     }
-}
-
-fn print(text: &str) -> std::io::Result<()> {
-    let mut output = std::io::stdout();
-    output.write_all(text.as_bytes())?;
-    output.flush()
-}
-
-/// The channel closes at the end of the input, unless that is `/dev/null`, as in a container or in the background.
-fn typed_lines() -> Result<mpsc::Receiver<String>> {
-    let input = std::fs::File::from(std::io::stdin().as_fd().try_clone_to_owned()?);
-    let (sender, lines) = mpsc::channel(1);
-    if input.metadata()?.file_type().is_char_device() && !input.is_terminal() {
-        tokio::spawn(async move { sender.closed().await });
-    } else {
-        let mut typed = BufReader::new(input).split(b'\n').map_while(Result::ok);
-        std::thread::spawn(move || {
-            typed.try_for_each(|line| {
-                sender.blocking_send(String::from_utf8_lossy(&line).into_owned())
-            })
-        });
-    }
-    Ok(lines)
 }
 
 /// Runs `quoratectl console` on a thread, and returns its URL.

@@ -20,11 +20,18 @@ impl Demo {
     /// Starts it, and does not wait.
     #[must_use]
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// Starts it with further environment variables.
+    #[must_use]
+    pub fn start_with(env: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("the folder can be created");
         let output = NamedTempFile::new().expect("the file can be created");
         let mut command = Command::new(subject().path);
         command
             .arg("demo")
+            .envs(env.iter().copied())
             .current_dir(&folder)
             .env("TMPDIR", folder.path())
             .env("ETCD_WAL_DIR", folder.path().join("foreign"));
