@@ -71,6 +71,7 @@ class ControlPlane:
         add_kubernetes(site.system)
         self.site = site
         self.page = Page("kubeadm.md")
+        self.recovery = Page("recovery.md", "kubeadm")
         self.operator = site.operator()
         section = self.page.block("The configuration") + f"      - {{name: AWS_ENDPOINT_URL, value: '{BUCKET_URL}'}}\n"
         self.operator.write("quorate.yaml", section)
@@ -169,11 +170,11 @@ class ControlPlane:
         self.nodes[0].run(self.page.block("Save the keys of the control plane"))
         self.nodes[0].send("authorities.tar kubeadm.yaml before.yaml", self.operator)
         lost_at = self.writer.lose(self.nodes)
-        self.operator.run(self.page.block("All nodes are lost"))
+        self.operator.run(self.recovery.block("All hosts are lost"))
         self.nodes = [self.install(number) for number in (1, 2, 3)]
         first, *others = self.nodes
         self.operator.send("backup.db authorities.tar", first)
-        first.run(self.page.block("All nodes are lost", 1))
+        first.run(self.recovery.block("All hosts are lost", 1))
         first.run("kubectl delete node m2 m3")
         for node in others:
             self.join(node)
@@ -195,6 +196,7 @@ def follow(site: Site) -> None:
     plane.lose_all_nodes()
     plane.go_back()
     plane.page.assert_all_used("Remove a node")
+    plane.recovery.assert_all_used()
 
 
 def joins(site: Site) -> None:

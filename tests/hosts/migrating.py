@@ -42,6 +42,7 @@ class Migration:
     def __init__(self, site: Site) -> None:
         self.site = site
         self.page = Page("migrating.md")
+        self.recovery = Page("recovery.md", "systemd after a move")
         self.operator = site.operator()
         self.operator.run(CERTIFICATES)
         self.operator.variables += "".join(re.findall(r"export .*\n", self.page.block("Prepare")))
@@ -127,7 +128,7 @@ class Migration:
 
     def lose_all_hosts(self) -> None:
         lost_at = self.writer.lose(self.hosts)
-        self.operator.run(self.page.block("All hosts are lost"))
+        self.operator.run(self.recovery.block("All hosts are lost"))
         self.hosts = [self.install(number) for number in (1, 2, 3)]
         for host in self.hosts:
             self.replace_program(host)
@@ -137,7 +138,7 @@ class Migration:
         for host in self.hosts:
             self.operator.send("backup.db", host)
             values = {"name m1": f"name {host.name}", " https://10.0.0.1": f" https://{host.address}"}
-            host.run(self.page.block("All hosts are lost", 1, {"/var/lib/etcd": DATA, **values}))
+            host.run(self.recovery.block("All hosts are lost", 1, {"/var/lib/etcd": DATA, **values}))
         for host in self.hosts:
             host.run("systemctl start --no-block etcd")
         self.check_backup("all hosts lost", lost_at)
@@ -158,5 +159,5 @@ def follow(site: Site) -> None:
     migration.lose_disk()
     migration.lose_all_hosts()
     migration.go_back()
-    # tests/interop creates the state that this section needs.
-    migration.page.assert_all_used("Members that disagree")
+    migration.page.assert_all_used()
+    migration.recovery.assert_all_used()

@@ -6,11 +6,15 @@ from hosts import PROJECT
 
 
 class Page:
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, variant: str | None = None) -> None:
+        """Reads a page. With `variant`, it reads only the subsections whose headings end with ": <variant>"."""
         self.name = name
         self.blocks: dict[tuple[str, int], str] = {}
         for section in (PROJECT / "docs" / name).read_text().split("\n## "):
             heading = section.partition("\n")[0]
+            if variant:
+                subsections = section.split("\n### ")[1:]
+                section = "\n".join(text for text in subsections if text.partition("\n")[0].endswith(f": {variant}"))
             blocks = re.findall(r"^ *```(?:sh no_run|yaml)\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)
             self.blocks.update({(heading, number): block for number, block in enumerate(blocks)})
         self.unused = set(self.blocks)

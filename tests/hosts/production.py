@@ -1,4 +1,4 @@
-"""Follows docs/production.md, and pastes the printed lines as one block."""
+"""Follows docs/production.md and docs/recovery.md, and pastes the printed lines as one block."""
 
 import os
 import shutil
@@ -18,6 +18,7 @@ class Production:
     def __init__(self, site: Site, package: str = "/srv/quorate_*.deb") -> None:
         self.site, self.package = site, package
         self.page = Page("production.md")
+        self.recovery = Page("recovery.md", "a prepared cluster")
         self.operator = site.operator()
         self.operator.run(f"dpkg --install {package}")
         self.hosts: dict[int, Host] = {}
@@ -113,19 +114,19 @@ class Production:
         self.hosts[2].power_on()
         self.check("a lost disk")
         self.lose(3)
-        self.follow(self.page.block("Replace a host", 0, self.id_of("m3")))
+        self.follow(self.recovery.block("A member is lost", 0, self.id_of("m3")))
         self.operator.run("rm -r cluster/m3 cluster/m5")
         self.check("a lost host")
         lost_at = self.lose(2, 4)
         self.install(4, 5)
-        self.follow(self.page.block("Most hosts are lost", 0, {"doctor": "doctor | grep '1 of 1'"}))
+        self.follow(self.recovery.block("The quorum is lost", 0, {"doctor": "doctor | grep '1 of 1'"}))
         self.check("most hosts lost", lost_at)
         self.operator.run("rm -r cluster\n" + self.page.block("The folder is lost"))
         self.check("the folder lost")
         lost_at = self.lose(1, 4, 5)
         self.install(1, 2, 3, network="10.0.1")
         with self.only_ssh("drop"):
-            self.follow(self.page.block("All hosts are lost"))
+            self.follow(self.recovery.block("All hosts are lost"))
         self.check("all hosts lost", lost_at)
 
 
@@ -136,6 +137,7 @@ def follow(site: Site) -> None:
     production.losses()
     # tests/kubernetes/on-real-node installs the chart with a key.
     production.page.assert_all_used("Kubernetes")
+    production.recovery.assert_all_used()
 
 
 def upgrade(site: Site) -> None:

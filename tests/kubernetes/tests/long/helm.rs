@@ -1,4 +1,5 @@
-//! The real Helm and the real controllers install and change the chart, with the commands of `docs/kubernetes.md`.
+//! The real Helm and the real controllers install and change the chart, with the commands of `docs/kubernetes.md`
+//! and `docs/recovery.md`.
 
 use process::subject;
 use quorate_kubernetes::{ControlPlane, Kubelet, error_of, name, output, wait_until};
@@ -156,10 +157,15 @@ struct Manual {
 
 impl Manual {
     fn read() -> Self {
-        let page = std::fs::read_to_string(Path::new(ROOT).join("docs/kubernetes.md"))
-            .expect("the page exists");
-        let (section, _) = page.split_once("\n## kubeadm").expect("the chart is described first");
-        let blocks = section.split("```").filter_map(|block| block.strip_prefix("sh no_run\n"));
+        let read =
+            |page| std::fs::read_to_string(Path::new(ROOT).join(page)).expect("the page exists");
+        let (page, recovery) = (read("docs/kubernetes.md"), read("docs/recovery.md"));
+        let (chart, _) = page.split_once("\n## kubeadm").expect("the chart is described first");
+        let procedures = recovery.split("\n##").filter(|section| {
+            section.lines().next().is_some_and(|heading| heading.ends_with(": the Helm chart"))
+        });
+        let parts = [chart].into_iter().chain(procedures).flat_map(|section| section.split("```"));
+        let blocks = parts.filter_map(|block| block.strip_prefix("sh no_run\n"));
         let blocks = blocks.filter(|block| !block.starts_with("sudo ctr"));
         Self { blocks: blocks.map(|block| block.replace("\\\n", "")).collect() }
     }

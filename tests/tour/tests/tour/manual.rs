@@ -13,10 +13,11 @@ use std::process::Command;
 use testkit::figures;
 use testkit::ports::free_address;
 
-const PAGES: [&str; 18] = [
+const PAGES: [&str; 20] = [
     "README.md",
     "docs/audit-log.md",
     "docs/backups.md",
+    "docs/concepts.md",
     "docs/console.md",
     "docs/continuous-backup.md",
     "docs/doctor.md",
@@ -27,6 +28,7 @@ const PAGES: [&str; 18] = [
     "docs/monitoring.md",
     "docs/proxies.md",
     "docs/quorateutl.md",
+    "docs/recovery.md",
     "docs/running.md",
     "docs/settings.md",
     "docs/testing-programs.md",
@@ -244,6 +246,11 @@ fn migrating_with_quoratectl() {
 }
 
 #[test]
+fn concepts() {
+    check("docs/concepts.md");
+}
+
+#[test]
 fn console() {
     check("docs/console.md");
 }
@@ -286,6 +293,16 @@ fn monitoring() {
 #[test]
 fn proxies() {
     check("docs/proxies.md");
+}
+
+#[test]
+fn recovery() {
+    check("docs/recovery.md");
+}
+
+#[test]
+fn recovery_with_quorateutl() {
+    check_page("docs/recovery.md", true);
 }
 
 #[test]
