@@ -8,9 +8,33 @@ use std::sync::Arc;
 
 /// Replaces the text of a TLS error by Go's text. Other errors remain unchanged.
 pub(crate) fn to_go_error(error: io::Error) -> io::Error {
-    match rustls_error(&error).map(text) {
-        Some(text) => io::Error::new(error.kind(), text),
+    match rustls_error(&error) {
+        Some(cause) => io::Error::new(error.kind(), WithGoText(cause.clone())),
         None => error,
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{}", text(.0))]
+struct WithGoText(Error);
+
+/// Returns true if a handshake has failed because one side has rejected the other's certificate.
+#[must_use]
+pub fn is_certificate_error(error: &io::Error) -> bool {
+    use AlertDescription as Alert;
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(WithGoText(Error::InvalidCertificate(_))) => true,
+        Some(WithGoText(Error::AlertReceived(alert))) => matches!(
+            alert,
+            Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA
+        ),
+        _ => false,
     }
 }
 

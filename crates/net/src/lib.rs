@@ -58,6 +58,8 @@ pub use dialer::Dialer;
 pub use dns::{Service, services};
 pub use error::Error;
 pub use gather::Gather;
+#[doc(hidden)]
+pub use go_errors::is_certificate_error;
 pub use listener::{ACCEPT_PAUSE, Incoming, Listener, Security, SocketOptions};
 #[doc(hidden)]
 pub use member_key::MemberKey;

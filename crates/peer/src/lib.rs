@@ -52,6 +52,8 @@ pub use serve::{
     open_files_max,
 };
 pub use settings::{Settings, TIMEOUT_MIN};
+#[doc(hidden)]
+pub use standalone_request::rejects_certificate;
 pub use standalone_request::{GetError, MemberResponse, download, get, request_once};
 #[doc(hidden)]
 pub use stream_thread::use_processors;

@@ -1,7 +1,7 @@
 //! Requests to a member's peer port without a [`Transport`](crate::Transport). A starting member uses them before it
 //! has a transport, to request the members of the cluster, their versions and hashes of their data.
 
-use crate::connection::dial;
+use crate::connection::{ConnectionError, dial};
 use crate::local::CLUSTER_ID;
 use crate::peer_request::{PeerRequest, PeerResponse};
 use crate::raft::SnapshotBody;
@@ -143,16 +143,33 @@ async fn start(
     let failed = |error: &dyn std::error::Error| GetError::Failed(error_text(error));
     headers.insert(header::HOST, url.host_header());
     let request = request.to_http(headers).map_err(GetError::Failed)?;
-    let settings = Settings {
-        dial_timeout: timeout,
-        dialer: dialer.clone(),
-        // This only fills the remaining fields, which `dial` does not use. `dialer` determines the TLS settings.
-        ..Settings::plain(Duration::ZERO)
-    };
-    let (mut sender, connection) =
-        dial(&settings, url, <_>::default()).await.map_err(|error| failed(&error))?;
+    let (mut sender, connection) = dial(&settings(dialer, timeout), url, <_>::default())
+        .await
+        .map_err(|error| failed(&error))?;
     let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
     Ok((response, (sender, connection)))
+}
+
+fn settings(dialer: &Dialer, dial_timeout: Duration) -> Settings {
+    // `plain` only fills the remaining fields, which `dial` does not use. `dialer` determines the TLS settings.
+    Settings { dial_timeout, dialer: dialer.clone(), ..Settings::plain(Duration::ZERO) }
+}
+
+/// Returns true if a member runs at an `https` URL, but one side rejects the other's certificate. `GetError` has only a text.
+pub async fn rejects_certificate(dialer: &Dialer, url: &PeerUrl, timeout: Duration) -> bool {
+    let headers = HeaderMap::from_iter([(header::HOST, url.host_header())]);
+    let request = PeerRequest::get("/version", 0).to_http(headers);
+    let (true, Ok(request)) = (url.address().secure, request) else { return false };
+    let settings = settings(dialer, timeout);
+    match tokio::time::timeout(timeout, crate::connection::send(&settings, url, request)).await {
+        Ok(Err(ConnectionError::Connect(error))) => {
+            net::is_certificate_error(&error) || error.kind() == std::io::ErrorKind::ConnectionReset
+        }
+        // With TLS 1.3, the server checks our certificate after our handshake has ended. etcd also closes the connection
+        // then if the certificate lacks our address.
+        Ok(Err(ConnectionError::Http(error))) => !error.is_parse(),
+        Ok(Ok(_)) | Err(_) => false,
+    }
 }
 
 #[cfg(test)]
@@ -203,6 +220,28 @@ mod tests {
             response.expect_err("the peer never responds").to_string(),
             "no response within 20s"
         );
+    }
+
+    #[tokio::test]
+    async fn only_a_certificate_error_is_a_rejection() {
+        let dialer = Dialer::new(&net::TlsOptions::default()).unwrap();
+        // The records of the alerts `bad_certificate` and `protocol_version`, and a server without TLS.
+        for (reply, is_rejection) in [
+            (&[21, 3, 3, 0, 2, 2, 42][..], true),
+            (&[21, 3, 3, 0, 2, 2, 70], false),
+            (b"HTTP/1.1 400 certificate\r\n\r\n", false),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url =
+                PeerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
+            let serve = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                tokio::io::AsyncWriteExt::write_all(&mut stream, reply).await.unwrap();
+                stream
+            };
+            let (found, _) = tokio::join!(rejects_certificate(&dialer, &url, TIMEOUT), serve);
+            assert_eq!(found, is_rejection, "{reply:?}");
+        }
     }
 
     #[tokio::test]

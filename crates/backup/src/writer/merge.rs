@@ -28,7 +28,10 @@ pub(super) fn merge(
         bytes += catalog.bytes([part.name]);
         let follows = (part.name.run, part.end.index) == (next.name.run, next.name.after);
         let joins = follows && is_small(part) && is_small(next) && bytes < bytes_max;
-        bytes *= u64::from(joins);
+        if !joins {
+            // The next part starts a new group.
+            bytes = 0;
+        }
         joins
     });
     let mut groups = groups.flat_map(|group| group.chunks(GROUP_PARTS_MAX)).peekable();
@@ -74,6 +77,7 @@ fn concurrently<T: Send>(
     })
 }
 
+/// Writes consecutive parts as one object. The parts stay until the next round.
 fn concatenate(target: &dyn Target, parts: &[Part]) -> Result<()> {
     debug_assert!(
         parts.is_sorted_by(|part, next| part.end.index == next.name.after),
@@ -89,6 +93,7 @@ fn concatenate(target: &dyn Target, parts: &[Part]) -> Result<()> {
     target.put(&name.to_string(), content.into())
 }
 
+/// Deletes the parts that a merged object of an earlier round has replaced.
 fn delete_originals(target: &dyn Target, catalog: &Catalog, merged: Name) -> Result<()> {
     let later =
         catalog.sizes.range(Name { end: Position::default(), ..merged }..).map(|(name, _)| *name);

@@ -1,4 +1,10 @@
 //! [`Comparison`]: the differences between a folder and its hosts.
+//!
+//! A deployment copies files from the folder to each host, and restarts its member. If the folder is outdated, or describes
+//! another cluster, that copy can cut off a member or start a second cluster. Each rule `of_*` detects one such case before
+//! the copy.
+//!
+//! Invariant: a host's key or setting may be replaced only if the folder's journal shows that it came from this folder.
 
 use super::journal::PUBLIC_KEYS;
 use super::{Folder, Host, Journal, Running, State, TOKEN_SETTING, observe_all};
@@ -124,6 +130,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Applies all rules. If a host serves other data, its key and its settings are not compared.
     #[must_use]
     pub fn differences(&self) -> Vec<Difference> {
         let mut all =
@@ -156,6 +163,7 @@ impl<'a> Comparison<'a> {
         all
     }
 
+    /// Prevents a copy to a server that cannot be examined, and a second cluster beside hosts that the folder no longer lists.
     fn of_state(&self, url: &str, state: &State) -> Option<Difference> {
         let is_alone = self.running().next().is_none();
         // A new key at the others can cut off a host whose key is unknown.
@@ -206,6 +214,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Prevents a copy to a member of another cluster or recovery, whose data the folder does not describe.
     fn of_identity(&self, host: &Host, running: &Running) -> Option<Difference> {
         let Host { name, url, .. } = host;
         let differs = |key| {
@@ -250,6 +259,8 @@ impl<'a> Comparison<'a> {
         Some(Difference::new(Kind::OtherCluster, text, evidence, remedy))
     }
 
+    /// Prevents a copy after which members would reject each other's certificates: one that brings back a retired key, or skips
+    /// a round of the key's replacement.
     fn of_key(&self, host: &Host, running: &Running) -> Option<Difference> {
         let Host { name, generations: wanted, newest_generation, .. } = host;
         let present = &running.generations;
@@ -289,6 +300,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Prevents a copy that would undo a setting from a newer folder, or from an edit on the host.
     fn of_settings(&self, host: &Host, running: &Running) -> Option<Difference> {
         let Host { name, url, settings: wanted, .. } = host;
         let present = Some(&running.settings).filter(|settings| !settings.is_empty())?;
@@ -314,6 +326,7 @@ impl<'a> Comparison<'a> {
         Some(Difference::new(Kind::Harmful, text, unknown.join(", "), remedy).of(host))
     }
 
+    /// Compares the folder's hosts with the cluster's newest member list, so that a member is not forgotten in a deployment.
     fn of_members(&self) -> Vec<Difference> {
         let lists = self
             .running()

@@ -170,6 +170,7 @@ impl Checks<'_> {
         status != Status::Obstacle
     }
 
+    /// Reads the data directory as a start would, and returns the role in which this member would start.
     fn directory(&mut self) -> Result<Role, Fatal> {
         let data_dir = self.config.data_dir.display();
         if self.dirs.has_store() || self.dirs.exists(&self.dirs.history)? {
@@ -223,6 +224,7 @@ impl Checks<'_> {
         Ok(Role::Member(metadata, cluster))
     }
 
+    /// Checks a directory without a log. It is harmless only for a new member: any other start would lose data.
     fn without_log(&mut self) -> Result<Role, Fatal> {
         let config = self.config;
         without_log::check_directories(config, &self.dirs)?;
@@ -274,6 +276,7 @@ impl Checks<'_> {
         Ok(Role::Joining)
     }
 
+    /// Reports the size and the alarms of the data, and whether the disk has space for its conversion.
     fn content(&mut self, database: &EtcdDatabase, machine: &StateMachine) -> Result<(), Fatal> {
         let megabytes = database.reader.used_bytes().div_ceil(1_000_000);
         self.report.add(
@@ -304,6 +307,7 @@ impl Checks<'_> {
         Ok(())
     }
 
+    /// Checks that Quorate can join a cluster of this version, and that etcd could return afterwards.
     fn version(&mut self, version: Option<Version>) {
         let version = version.filter(is_decided);
         self.origin.releases = vec![version.unwrap_or(OLDEST_VERSION)];
@@ -326,6 +330,7 @@ impl Checks<'_> {
         self.report.add(status, "version", format!("the cluster has version {version}{remark}"));
     }
 
+    /// Checks for keys of the v2 API, which Quorate does not serve.
     fn v2_keys(&mut self, store: &member::V2Store) {
         let (status, text) =
             match (v2_keys::check_unused(store, self.options), store.keys().count()) {
@@ -347,11 +352,18 @@ impl Checks<'_> {
         let own_list = describe(cluster.members());
         self.report.add(Status::Passed, "members", names(cluster.members()));
         let replies = cluster.members().map(async |member| {
-            (member, first_reply(dialer, Vec::from_iter(&member.peer_urls)).await)
+            let urls = &member.peer_urls;
+            (
+                member,
+                tokio::join!(
+                    first_reply(dialer, Vec::from_iter(urls)),
+                    is_tls_rejected(dialer, urls)
+                ),
+            )
         });
         let mut other_voters = 0;
         let mut responding_urls = Vec::new();
-        for (member, reply) in join_all_small(replies).await {
+        for (member, (reply, is_tls_rejected)) in join_all_small(replies).await {
             let name = names([member]);
             let is_own = member.id == metadata.node_id();
             let (status, text) = match reply {
@@ -375,7 +387,7 @@ impl Checks<'_> {
                     (Status::Warning, text)
                 }
                 Err(_) if is_own => continue,
-                Err(error) if is_tls_rejection(&error) => (
+                Err(error) if is_tls_rejected => (
                     Status::Obstacle,
                     format!(
                         "no TLS connection to {name}: {error}. Correct the certificates of the peer ports; the log of {name} can have the cause"
@@ -397,6 +409,7 @@ impl Checks<'_> {
         }
     }
 
+    /// Checks that a new member reaches its cluster, and that the cluster expects it.
     async fn join(&mut self, dialer: &Dialer) {
         let start = Start { config: self.config };
         let urls = start.other_members().flat_map(|(_, urls)| urls).collect();
@@ -456,12 +469,14 @@ fn enables_authentication(entry: &raftpb::Entry) -> bool {
     })
 }
 
-/// etcd closes the connection after the handshake if a certificate lacks the caller's address.
-fn is_tls_rejection(error: &str) -> bool {
-    error.contains("https://")
-        && ["certificate", "alert", "closed", "reset"]
-            .iter()
-            .any(|word| error.to_lowercase().contains(word))
+/// Returns true if a certificate prevents the connection to one of these peer URLs.
+async fn is_tls_rejected(dialer: &Dialer, urls: &[String]) -> bool {
+    for url in urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
+        if peer::rejects_certificate(dialer, &url, PEER_TIMEOUT).await {
+            return true;
+        }
+    }
+    false
 }
 
 /// Lists the ids and roles, in a form that can be compared.

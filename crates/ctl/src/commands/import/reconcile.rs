@@ -176,6 +176,7 @@ impl Reconciler<'_> {
         }
     }
 
+    /// Sets the keys of the input in requests of limited size, and then deletes the others if the import prunes.
     async fn reconcile(&mut self, input: &Checked) -> Result<(), Exit> {
         let client = self.import.client.clone();
         let destination = self.options.destination.clone();
@@ -192,7 +193,10 @@ impl Reconciler<'_> {
         let groups = input.items.chunk_by(|item, next| {
             bytes += 2 * item.key.len() + item.value_bytes as usize;
             let fits = bytes + next.value_bytes as usize <= BYTES_MAX;
-            bytes *= usize::from(fits);
+            if !fits {
+                // The next item starts a new request.
+                bytes = 0;
+            }
             fits
         });
         for items in groups.flat_map(|group| group.chunks(KEYS_MAX)) {
@@ -218,6 +222,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
+    /// Writes those items that differ from the cluster.
     async fn set(&mut self, input: &Checked, items: &[Item]) -> Result<(), Exit> {
         let mut changes = Vec::new();
         for (item, present) in items.iter().zip(self.read(items).await?) {
@@ -239,6 +244,7 @@ impl Reconciler<'_> {
         self.apply(changes).await
     }
 
+    /// Returns the present state of each item's key.
     async fn read(&self, items: &[Item]) -> client::Result<Vec<Option<KeyValue>>> {
         let client = &self.import.client;
         let mut found = Vec::new();
@@ -282,6 +288,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
+    /// Counts a change, and prints it in a dry run.
     fn record(&mut self, Change { key, present, new }: &Change) -> Result<(), Exit> {
         self.import.count += u64::from(new.is_some());
         self.deleted += u64::from(new.is_none());
