@@ -11,11 +11,13 @@
 mod contents;
 mod debian;
 mod image;
+mod manual;
 mod platform;
 
 use crate::{root, shell};
 use anyhow::{Context, Result, ensure};
 use contents::{included_packages, libc_notice, licences, sbom};
+pub use manual::write_manual;
 pub use platform::{Platform, Profile};
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -71,6 +73,7 @@ impl Files {
         quorate["version"] = version.as_str().into();
         let folder = home.join(format!("quorate-v{version}-linux-{}", platform.arch));
         create_tree(&folder, platform, program)?;
+        write_manual(&folder)?;
         let libc = platform::is_static(program)?.then(|| platform.libc_version()).transpose()?;
         let sbom = serde_json::to_string_pretty(&sbom(&included_packages, libc.as_deref()))?;
         fs::write(folder.join(SBOM), sbom + "\n")?;
@@ -121,10 +124,6 @@ impl Files {
 pub const SBOM: &str = "share/doc/quorate/sbom.cdx.json";
 pub const LICENCES: &str = "share/doc/quorate/licences.txt";
 
-/// The paths of the pages that a user needs for an upgrade.
-pub const CHANGELOG: &str = "share/doc/quorate/CHANGELOG.md";
-pub const UPGRADING: &str = "share/doc/quorate/upgrading.md";
-
 pub fn commit_time() -> Result<String> {
     shell::read(shell::command("git", &["log", "-1", "--format=%ct"]))
 }
@@ -150,8 +149,6 @@ fn create_tree(tree: &Path, platform: Platform, program: &Path) -> Result<()> {
     for (from, to) in [
         ("LICENSE", "LICENSE"),
         ("packaging/README.md", "README.md"),
-        ("CHANGELOG.md", CHANGELOG),
-        ("docs/upgrading.md", UPGRADING),
         ("packaging/quorate.service", "lib/systemd/system/quorate.service"),
         ("packaging/monitoring/alerts.yaml", "share/quorate/monitoring/alerts.yaml"),
         ("packaging/monitoring/dashboard.json", "share/quorate/monitoring/dashboard.json"),

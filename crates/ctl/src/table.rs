@@ -75,6 +75,7 @@ pub static ROOT: Command = {
         ],
     );
     root.flags = GLOBAL;
+    root.details = cli::help::MANUAL;
     root.topics = TOPICS;
     root
 };

@@ -51,6 +51,7 @@ pub(crate) static ROOT: Command = {
         ],
     );
     root.flags = GLOBAL;
+    root.details = cli::help::MANUAL;
     root.topics = &[
         ("Backups", &["snapshot"]),
         ("Data directories", &["defrag", "migrate", "hashkv"]),

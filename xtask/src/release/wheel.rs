@@ -3,7 +3,7 @@
 //! A wheel cannot contain links. So `etcd` is the program, and the other names are entry points that start it. Unlike
 //! scripts, entry points work in an environment whose path has a space.
 
-use crate::package::{CHANGELOG, Files, LICENCES, SBOM, UPGRADING, homepage_field};
+use crate::package::{Files, LICENCES, SBOM, homepage_field, write_manual};
 use crate::{root, shell};
 use anyhow::{Context, Result};
 use std::fs;
@@ -48,12 +48,7 @@ pub fn build(files: &Files, out: &Path) -> Result<PathBuf> {
     fs::copy(root().join("LICENSE"), info.join("licenses/LICENSE"))?;
     fs::copy(files.folder.join(LICENCES), info.join("licenses/libraries.txt"))?;
     fs::copy(files.folder.join(SBOM), info.join("sboms/quorate.cdx.json"))?;
-    let data = scripts.with_file_name("data");
-    for page in [CHANGELOG, UPGRADING] {
-        let copy = data.join(page);
-        fs::create_dir_all(copy.parent().context("the path has no parent directory")?)?;
-        fs::copy(files.folder.join(page), copy)?;
-    }
+    write_manual(&scripts.with_file_name("data"))?;
 
     let mut pack = shell::command("python3", &["-m", "wheel", "pack", "--dest-dir"]);
     pack.arg(out).arg(&folder).env("PYTHONPATH", install_tool(home)?);

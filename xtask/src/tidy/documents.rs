@@ -168,7 +168,7 @@ fn normalize(path: &Path) -> PathBuf {
 }
 
 /// Returns the headings in the form that links use.
-fn headings(page: &str) -> impl Iterator<Item = String> {
+pub(super) fn headings(page: &str) -> impl Iterator<Item = String> {
     let headings = page.lines().filter(|line| line.starts_with('#'));
     headings.map(|line| {
         let text = line.trim_start_matches('#').trim().to_ascii_lowercase();

@@ -9,6 +9,7 @@ use std::fmt;
 use std::fs;
 use std::path::Path;
 
+mod citations;
 mod cycles;
 mod dependencies;
 mod documents;
@@ -83,6 +84,7 @@ fn violations() -> Result<Vec<Violation>> {
             found.extend(documents::check_text(file));
         }
     }
+    found.extend(citations::check(&root())?);
     found.extend(sources::orphans(&files));
     found.extend(manifests::unused_tests(&files));
     found.extend(cycles::check(&files));
