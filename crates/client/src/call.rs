@@ -237,6 +237,8 @@ impl Caller {
                 let connection = self.pool.connection().await;
                 // Only the login in `headers_with_token` is needed, not the headers.
                 let Err(error) = self.headers_with_token(&connection).await else {
+                    // This member works and has the token. One that was just cut off would wait for the login until the timeout.
+                    self.pool.repeat_turn(&connection);
                     return Ok(());
                 };
                 if matches!(error, Error::Lost { .. }) {

@@ -69,7 +69,7 @@ export function lostQuorum({ members, leader }) {
   const voters = members.filter((member) => !member.isLearner);
   const missing = voters.filter((member) => member.error).map((member) => member.name);
   if (leader || !missing.length || missing.length * 2 < voters.length) return "";
-  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them on their data, and check the network. Only if their data is lost for good, see "Recover from a lost quorum" in docs/backups.md.`;
+  return `The cluster has lost its quorum: no response from ${missing.join(", ")}. It serves no requests until more than half of its members are connected. Start them on their data, and check the network. Only if their data is lost for good, see "The quorum is lost" in docs/recovery.md.`;
 }
 
 /**

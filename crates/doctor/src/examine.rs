@@ -14,7 +14,9 @@ use api::quoratepb::{
 use bytes::Bytes;
 use client::{Client, Error, EtcdError};
 use futures_util::FutureExt as _;
+use futures_util::StreamExt as _;
 use futures_util::future::{join_all, maybe_done, select_ok};
+use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{Request, Response};
 use net::{Address, Dialer};
@@ -94,6 +96,12 @@ fn seconds(time: SystemTime) -> f64 {
 
 fn clock(facts: &FactsResponse, sent: f64) -> RangeInclusive<f64> {
     facts.end_time as f64 / 1e3 - seconds(SystemTime::now())..=facts.start_time as f64 / 1e3 - sent
+}
+
+/// Returns true if the operator must specify another user, whatever the state of the cluster is.
+fn is_about_user(error: &Error) -> bool {
+    use EtcdError::{AuthFailed, InvalidAuthToken, PermissionDenied, UserEmpty};
+    matches!(error, Error::Refused(AuthFailed | UserEmpty | PermissionDenied | InvalidAuthToken))
 }
 
 impl Observation {
@@ -313,33 +321,40 @@ impl Access {
         timeout(LIST_TIMEOUT + MEMBER_TIMEOUT, collected).await.ok()?.ok()
     }
 
-    /// Returns the id of a cluster, and its members.
-    async fn members(&self) -> client::Result<(u64, Vec<pb::Member>)> {
-        let list = |url: &str, linearizable| {
-            let client = self.client(url, LIST_TIMEOUT);
-            Box::pin(async move {
-                // A member that is cut off can have an old list, so the others get a head start.
-                sleep(if linearizable { Duration::ZERO } else { LIST_TIMEOUT / 6 }).await;
-                client?.member_list(linearizable).await
-            })
+    /// Returns the id of a cluster and its members, or the last error of each endpoint.
+    async fn members(&self) -> Result<(u64, Vec<pb::Member>), BTreeMap<&str, Error>> {
+        let list = async |url, linearizable| {
+            // A member that is cut off can have an old list, so the others get a head start.
+            sleep(if linearizable { Duration::ZERO } else { LIST_TIMEOUT / 6 }).await;
+            let list = async { self.client(url, LIST_TIMEOUT)?.member_list(linearizable).await };
+            (url, list.await)
         };
-        let lists = self.endpoints.iter().flat_map(|url| [list(url, true), list(url, false)]);
-        let (list, _) = select_ok(lists).await?;
-        Ok((list.header.unwrap_or_default().cluster_id, list.members))
+        let lists = self.endpoints.iter().flat_map(|url| [list(&**url, true), list(&**url, false)]);
+        let (mut lists, mut errors) = (FuturesUnordered::from_iter(lists), BTreeMap::new());
+        while let Some((url, list)) = lists.next().await {
+            match list {
+                Ok(list) => return Ok((list.header.unwrap_or_default().cluster_id, list.members)),
+                Err(error) => drop(errors.insert(url, error)),
+            }
+        }
+        Err(errors)
     }
 
     /// Describes a cluster that has sent no list. A login needs a quorum, but the metrics do not.
-    async fn without_members(&self, error: Error) -> Cluster {
-        let failures = vec![format!("{}: {}", self.endpoints.join(", "), reason(error))];
+    async fn without_members(&self, failures: Vec<String>) -> Cluster {
         let mut cluster = Cluster { failures, ..Cluster::default() };
         let pages = self.endpoints.iter().map(async |url| {
             let (page, _) = timeout(MEMBER_TIMEOUT, self.metrics(url)).await.ok()??;
             Some((url.clone(), page))
         });
-        for (url, page) in join_all(pages).await.into_iter().flatten() {
+        let pages = Vec::from_iter(join_all(pages).await.into_iter().flatten());
+        // One member without a leader does not prove that the others have none.
+        let has_leader =
+            pages.iter().any(|(_, page)| page.value("etcd_server_has_leader") == Some(1.0));
+        for (url, page) in pages {
             if page.value(r#"quorate_damage{part="promises"}"#) == Some(1.0) {
                 cluster.withdrawn.push(url);
-            } else if page.value("etcd_server_has_leader") == Some(0.0) {
+            } else if !has_leader && page.value("etcd_server_has_leader") == Some(0.0) {
                 cluster.without_leader.push((url, page.missing_peers()));
             }
         }
@@ -352,22 +367,19 @@ impl Access {
         let (mut id, mut members) = match self.members().await {
             // Compat: a gRPC proxy lists itself as the only member, without an id.
             Ok((_, members)) if members.iter().any(|member| member.id == 0) => {
-                return Ok(self
-                    .without_members(Error::Invalid(
-                        "this is a gRPC proxy, which hides the members".into(),
-                    ))
-                    .await);
+                let endpoints = self.endpoints.join(", ");
+                let failure = format!("{endpoints}: this is a gRPC proxy, which hides the members");
+                return Ok(self.without_members(vec![failure]).await);
             }
             Ok(list) => list,
-            Err(
-                error @ Error::Refused(
-                    EtcdError::AuthFailed
-                    | EtcdError::UserEmpty
-                    | EtcdError::PermissionDenied
-                    | EtcdError::InvalidAuthToken,
-                ),
-            ) => return Err(error),
-            Err(error) => return Ok(self.without_members(error).await),
+            Err(errors) => {
+                if let Some(error) = errors.values().find(|error| is_about_user(error)) {
+                    return Err(error.clone());
+                }
+                let failures =
+                    errors.into_iter().map(|(url, error)| format!("{url}: {}", reason(error)));
+                return Ok(self.without_members(failures.collect()).await);
+            }
         };
         let observed = self.observe_all((id, &members), deadline, request).await;
         let at =

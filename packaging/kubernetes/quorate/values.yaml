@@ -132,7 +132,7 @@ resources:
 # Resources of the jobs. By default they request 10m and 32Mi, and have the limits of the members.
 jobResources: {}
 
-# Number of the first pod, and whether its member continues alone. See "Lost quorum" in docs/kubernetes.md.
+# Number of the first pod, and whether its member continues alone. See "The quorum is lost" in docs/recovery.md.
 firstPod: 0
 forceNewCluster: false
 

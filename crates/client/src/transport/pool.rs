@@ -192,6 +192,14 @@ impl Pool {
         self.update(connection, |state| state.avoided_until = Some(end));
     }
 
+    /// Makes the next call start its search at the endpoint of this connection.
+    pub(crate) fn repeat_turn(&self, connection: &Connection) {
+        let is_its = |endpoint: &Arc<Endpoint>| endpoint.url == *connection.endpoint();
+        if let Some(index) = self.endpoints().iter().position(is_its) {
+            self.0.next.store(index, Ordering::Relaxed);
+        }
+    }
+
     /// Changes the state of the endpoint that has this connection.
     fn update(&self, connection: &Connection, change: impl Fn(&mut State)) {
         for endpoint in self.endpoints().iter() {

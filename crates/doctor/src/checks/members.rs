@@ -6,7 +6,8 @@ use crate::{Cluster, Member, texts};
 use api::etcdserverpb::AlarmType;
 
 const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. \
-    Before you stop a member, read its log and save a snapshot from it. Only if the others' data is lost for good, see";
+    Before you stop a member, read its log and save a snapshot from it. A password needs a quorum, so with one, copy the \
+    stopped member's data directory instead. Only if the others' data is lost for good, see \"The quorum is lost\" in docs/recovery.md.";
 
 impl Member {
     pub(crate) fn has_deleted_log(&self) -> bool {
@@ -80,7 +81,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
         checks
             .problem("unreachable", "No member responds.")
             .evidence(absent)
-            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. A member that waits for a restore or for its peers says so in its log.");
+            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. The endpoints must be those of members, not of a gRPC proxy. A member that waits for a restore or for its peers says so in its log.");
     } else if !cluster.has_quorum() && cluster.members.iter().any(Member::has_deleted_log) {
         checks
             .problem("quorum", "The cluster accepts no writes, and running members may have the last copy of its data.")
@@ -99,13 +100,7 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             } else {
                 absent
             })
-            .remedy(format!(
-                "{doubt}{QUORUM_REMEDY} {}",
-                cluster.if_prepared(
-                    "\"Most hosts are lost\" in docs/production.md.",
-                    "\"Recover from a lost quorum\" in docs/backups.md."
-                )
-            ));
+            .remedy(format!("{doubt}{QUORUM_REMEDY}"));
     } else if voters < 3 || voters % 2 == 0 {
         checks
             .advice(
@@ -201,8 +196,7 @@ pub(super) fn absent(checks: &mut Checks<'_>) {
                     .problem("member-down", format!("{name} does not respond."))
                     .evidence(reason)
                     .remedy(
-                        cluster.if_prepared("Run `systemctl restart quorate` on its host, and check its clock, its cluster.pem and `journalctl -u quorate`. If the host is lost, see \"Replace a host\" in docs/production.md.", "Start it again on its data. If that is lost, see \"Replace a member \
-                     whose disk is lost\" in docs/backups.md."),
+                        cluster.if_prepared("Run `systemctl restart quorate` on its host, and check its clock, its cluster.pem and `journalctl -u quorate`. If the host is lost, see \"A member is lost\" in docs/recovery.md.", "Start it again on its data. If it still runs, check its network, and whether it hangs. If its data is lost, see \"A member is lost\" in docs/recovery.md."),
                     );
             }
             Ok(found) if found.complete_facts().is_none() => {

@@ -5,7 +5,7 @@ use crate::{Cluster, Member};
 use api::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SECTION: &str = "\"Members that disagree\" in docs/migrating.md";
+const SECTION: &str = "\"Members that disagree\" in docs/upgrading.md";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {

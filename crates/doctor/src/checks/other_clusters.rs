@@ -2,7 +2,7 @@
 
 use super::Checks;
 
-const REPLACEMENT: &str = "stop it, move its data directory away, and see \"Replace a member whose disk is lost\" in docs/backups.md";
+const REPLACEMENT: &str = "stop it, move its data directory away, and see \"A member is lost\" in docs/recovery.md";
 
 pub(super) fn strays(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;

@@ -110,12 +110,10 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
     {
         checks
             .advice("backup", "No recent backup is known.")
-            .evidence(
-                snapshot_age.map_or(
-                    "no snapshot was requested since the members started".to_owned(),
-                    |age| format!("the last snapshot is {} old", duration(age)),
-                ),
-            )
+            .evidence(snapshot_age.map_or(
+                "no running member has sent a snapshot since its start".to_owned(),
+                |age| format!("the last snapshot is {} old", duration(age)),
+            ))
             .remedy(format!(
                 "Set {} (docs/continuous-backup.md), or save snapshots regularly.",
                 cluster.setting("backup-to")

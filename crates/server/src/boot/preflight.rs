@@ -382,7 +382,7 @@ impl Checks<'_> {
                     }
                     let text = format!(
                         "{name} lists {list}, but raft's records have {own_list}. Unless the members are changing \
-                         now, see \"Members that disagree\" in docs/migrating.md"
+                         now, see \"Members that disagree\" in docs/upgrading.md"
                     );
                     (Status::Warning, text)
                 }

@@ -320,7 +320,7 @@ fn match_by_urls<'a>(
 ) -> Result<Vec<(&'a str, u64)>, Fatal> {
     if initial.urls.len() != members.len() {
         return Err(initial_cluster_error(format!(
-            "error validating peerURLs: member count is unequal: {} are listed and the cluster has {}; list every member of `etcdctl member list`",
+            "error validating peerURLs: member count is unequal: {} are listed and the cluster has {}; list every member of `etcdctl member list`. If that lacks this member, run `etcdctl member add` first",
             initial.urls.len(),
             members.len()
         )));

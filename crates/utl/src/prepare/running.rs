@@ -30,7 +30,7 @@ pub(super) fn check_is_down(call: &Call, states: Vec<(String, State)>) -> Result
         State::Running(running) => {
             let alternative = match running.status.leader {
                 _ if call.switch("cancel") => "It has the data of this recovery",
-                0 => "To continue with its data, see \"Most hosts are lost\" in docs/production.md",
+                0 => "To continue with its data, see \"The quorum is lost\" in docs/recovery.md",
                 _ => "To bring back some keys, use `quoratectl undo --from`",
             };
             Err(Exit::error(format!(

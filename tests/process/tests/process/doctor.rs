@@ -501,3 +501,26 @@ async fn a_generated_peer_certificate_needs_no_operator() {
     let metrics = crate::http::client::get(member.client_address(), "/metrics");
     assert!(metrics.contains(r#"timestamp_seconds{holder="member"} +Inf"#), "{metrics}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_user_a_member_that_is_cut_off_is_no_lost_quorum() {
+    let mut patient = Patient::of_quorate(Options::without_sync().flag("--bcrypt-cost=4")).await;
+    patient.cluster.transfer_leadership(0).await;
+    let addresses =
+        patient.cluster.members.iter().map(|member| member.client_address().to_string());
+    let addresses = Vec::from_iter(addresses);
+    let init = format!(
+        "quoratectl auth init --user root:pw --command-timeout=60s --endpoints {}",
+        addresses[0]
+    );
+    assert!(patient.shell(&init).0);
+    let cut = patient.cluster.members[2].client_address();
+    let metrics = || crate::http::client::get(cut, "/metrics");
+    patient.cluster.set_fault(2, Some(MemberFault::Blocked));
+    block_in_place(|| {
+        testkit::until("m2 has no leader", || metrics().contains("\netcd_server_has_leader 0"))
+    });
+    let doctor = format!("quoratectl doctor --endpoints {} 2>&1", addresses.join(","));
+    let (_, output) = patient.shell(&doctor);
+    assert!(!output.contains("no quorum"), "{output}");
+}

@@ -336,3 +336,14 @@ async fn a_member_that_has_sent_a_call_on_is_avoided_while_another_one_is_connec
     client.get("a").await.expect("the avoided member responds");
     assert!(start.elapsed() < AVOIDANCE_TIME.get() / 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_call_after_a_login_goes_to_the_same_member() {
+    let servers = [(); 3].map(|()| FakeServer::default());
+    servers.iter().for_each(|server| server.require_login("ann", "secret"));
+    let (client, _) = client_of(&servers, |config| config.user("ann", "secret"));
+    client.log_in().await.expect("the password is right");
+    sleep(millis(1)).await;
+    let logins = servers.each_ref().map(|server| server.times("Authenticate").len());
+    assert_eq!(read(&client, &servers, 1).await, logins);
+}
