@@ -12,7 +12,7 @@ use api::etcdserverpb::{
 use backend::{Location, Revision};
 use bytes::Bytes;
 use mvcc::index::{Index, Item, KeyRange};
-use mvcc::{Mvcc, RestoredMvcc, Views, restore};
+use mvcc::{Mvcc, Read as _, RestoredMvcc, Views, restore};
 use prost::Message as _;
 use raft::{Config, MemoryStorage, RawNode};
 use raftpb::{ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata};
@@ -23,6 +23,7 @@ use std::hint::black_box;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use testkit::Rng;
 use usage::{Sender, Usage};
 use vfs::OsFs;
@@ -32,13 +33,14 @@ use wal::Wal;
 type Run = fn(&Path) -> u64;
 
 /// All paths, with their names in the budget file.
-pub const PATHS: [(&str, Run); 18] = [
+pub const PATHS: [(&str, Run); 19] = [
     ("raft-step", raft_step),
     ("wal-append", wal_append),
     ("index-put", index_put),
     ("index-range", index_range),
     ("mvcc-put", mvcc_put),
     ("watch-notify", watch_notify),
+    ("watch-catch-up", watch_catch_up),
     ("usage", usage),
     ("audit-put", audit_put),
     ("three-members", three_members),
@@ -204,6 +206,34 @@ fn watch_notify(folder: &Path) -> u64 {
     STREAMS * WATCHERS * CHANGES
 }
 
+/// Sends the past events of a prefix, with their previous values, to a watcher that lags by one update of each key.
+fn watch_catch_up(folder: &Path) -> u64 {
+    let mut keys = Keys::open(folder);
+    for number in (0..KEYS).chain(shuffled()) {
+        keys.put(number);
+        keys.commit();
+    }
+    // A lagging watcher reads from the files, because a member keeps only its latest writes in memory.
+    keys.flusher
+        .step(std::time::Duration::from_secs(3600), keys.index)
+        .expect("the store is written");
+    assert!(!keys.flusher.has_unwritten(), "the store is written");
+    let view = keys.views.latest();
+    let options = WatchOptions {
+        key: key(0).into(),
+        range_end: key(KEYS).into(),
+        start_revision: view.revision() + 1 - KEYS.cast_signed(),
+        prev_kv: true,
+        ..WatchOptions::default()
+    };
+    let (mut stage, events) = (WatchStage::new(view.revision()), Arc::<AtomicU64>::default());
+    stage.open(0, Box::new(EventCounter(Arc::clone(&events))));
+    stage.create(0, options);
+    measured(&mut || stage.catch_up(&view));
+    assert_eq!(events.load(Ordering::Relaxed), KEYS, "the watcher has received all events");
+    KEYS
+}
+
 /// Counts reads by client, prefix and user. The prefix changes with each read, which is the most expensive case.
 fn usage(_: &Path) -> u64 {
     const PREFIXES: u64 = 1000;
@@ -263,14 +293,30 @@ impl WatchOutbox for Sink {
     }
 }
 
-/// A store with the history of its keys, in a directory. Its flusher does not run, because a member runs it in another
-/// thread, which is not counted here.
+/// Accepts all items, and counts their events.
+struct EventCounter(Arc<AtomicU64>);
+
+impl WatchOutbox for EventCounter {
+    fn has_room(&self) -> bool {
+        true
+    }
+
+    fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
+        if let WatchItem::Events { events, .. } = item {
+            self.0.fetch_add(events.list().len() as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// A store with the history of its keys, in a directory. Its flusher is never measured, because a member runs it in
+/// another thread.
 struct Keys {
     store: backend::Store,
     mvcc: Mvcc,
     views: Views,
     index: u64,
-    _flusher: backend::Flusher,
+    flusher: backend::Flusher,
 }
 
 impl Keys {
@@ -280,7 +326,7 @@ impl Keys {
         let store = opened.store;
         let started = restore(opened.restored, opened.reader, store.buckets());
         let RestoredMvcc { mvcc, views, .. } = started.expect("the store can be read");
-        Self { store, mvcc, views, index: 0, _flusher: opened.flusher }
+        Self { store, mvcc, views, index: 0, flusher: opened.flusher }
     }
 
     fn put(&mut self, number: u64) -> Option<mvcc::Changes> {

@@ -24,13 +24,14 @@ const GLIBC_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX2,-AVX512F,-AVX512VL,-AVX_Fas
                      glibc.cpu.x86_non_temporal_threshold=0x4000000";
 
 /// The operations, which the program `quorate-budget` runs.
-const PATHS: [&str; 18] = [
+const PATHS: [&str; 19] = [
     "raft-step",
     "wal-append",
     "index-put",
     "index-range",
     "mvcc-put",
     "watch-notify",
+    "watch-catch-up",
     "usage",
     "audit-put",
     "three-members",

@@ -28,6 +28,12 @@ impl WatchStage {
     pub fn changed(&mut self, changes: &Changes, view: &View) {
         self.0.changed(changes, view);
     }
+
+    /// Sends past events to the lagging watchers, until each has all events or a full outbox.
+    #[doc(hidden)]
+    pub fn catch_up(&mut self, view: &View) {
+        while self.0.catch_up(view) {}
+    }
 }
 
 impl std::fmt::Debug for WatchStage {
