@@ -65,6 +65,7 @@ async fn typed_commands_reach_only_the_demo_and_its_load_holds_a_lock() {
     let mut demo = Demo::start_with(&[
         ("ETCDCTL_ENDPOINTS", &address),
         ("ETCDCTL_USER", "without-password"),
+        ("ETCDCTL_WRITE_OUT", "json"),
         ("QUORATE_FOLDER", other.folder().to_str().unwrap()),
     ]);
     let client = client::Client::connect([demo.after("ETCDCTL_ENDPOINTS=")]).unwrap();
