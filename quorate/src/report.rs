@@ -156,7 +156,7 @@ pub fn log_data_directory(raw: &RawSettings, settings: &ServerSettings) {
         let filename = entry.file_name().to_string_lossy().into_owned();
         if entry.path() == Layout::new(folder, None).member {
             has_member = true;
-        } else if !filename.starts_with("member.removed") {
+        } else if !filename.starts_with("member.removed") && filename != "member.joining" {
             tracing::warn!(filename, data_dir, "found invalid file under data directory");
         }
     }

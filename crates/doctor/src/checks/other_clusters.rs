@@ -2,7 +2,8 @@
 
 use super::Checks;
 
-const REPLACEMENT: &str = "stop it, move its data directory away, and see \"A member is lost\" in docs/recovery.md";
+const REPLACEMENT: &str =
+    "stop it, move its data directory away, and see \"A member is lost\" in docs/recovery.md";
 
 pub(super) fn strays(checks: &mut Checks<'_>) {
     let cluster = checks.cluster;

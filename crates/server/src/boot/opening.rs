@@ -3,6 +3,7 @@
 //!
 //! This file has no clock and no network of its own, so the simulator runs it too.
 
+use super::auto_join::joining_file;
 use super::auto_join::search::{self, Obstacle as SearchObstacle};
 use super::bootstrap;
 use super::bootstrap::Files;
@@ -221,6 +222,9 @@ impl Opening {
     fn join(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
         let joined = self.joined.take().map_or_else(|| neighbours.own_entry(), Ok)?;
         let booted = bootstrap::join(&self.disk.config, &self.disk.dirs, &joined)?;
+        if self.search.as_mut().is_some_and(|findings| findings.joining.take().is_some()) {
+            joining_file::remove(&self.disk.dirs)?;
+        }
         self.finish(booted, joined.version)
     }
 
@@ -260,6 +264,11 @@ impl Opening {
             Some(findings) => findings,
             none => none.insert(Findings {
                 has_snapshot: self.founding.snapshot.is_some(),
+                joining: if (Start { config }).other_members().next().is_none() {
+                    joining_file::read(dirs)?
+                } else {
+                    None
+                },
                 removed_id: if intent.stays_removed {
                     search::removed_id(config, dirs)?
                 } else {
@@ -269,7 +278,7 @@ impl Opening {
             }),
         };
         findings.listened = time.waited;
-        match search::round(Start { config }, findings, neighbours)? {
+        match search::round(Start { config }, dirs, findings, neighbours)? {
             Ok(None) => {
                 if let Some(reason) = self.founding.obstacle()? {
                     return Ok(Some(Progress::Searching(SearchObstacle::NeedsRestore(reason))));

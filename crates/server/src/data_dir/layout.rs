@@ -120,6 +120,11 @@ impl Layout {
         self.member.join("v2-store")
     }
 
+    /// Returns the file that names the cluster from which a member without data has requested its admission.
+    pub(crate) fn joining(&self) -> PathBuf {
+        self.member.with_added_extension("joining")
+    }
+
     /// Returns the paths of the data that was set aside last.
     pub(crate) fn set_aside(&self) -> Self {
         Self::inside(set_aside_path(&self.member))

@@ -5,6 +5,7 @@
 //! because a proxy or an outdated record can produce it.
 
 use crate::data_dir::Layout;
+use crate::membership::callers::Caller;
 use crate::membership::join::was_active;
 use crate::{Config, Fatal};
 use lineage::{Exit, History, Record, Relation};
@@ -27,6 +28,8 @@ pub struct Findings {
     pub listed: Vec<(String, Reply)>,
     /// The URLs and replies of further members that have tried to connect to this one.
     pub callers: Vec<(String, Reply)>,
+    /// The cluster from which this member has requested its admission, if it lists only itself.
+    pub(crate) joining: Option<Caller>,
     /// The time for which this member has listened for such members.
     pub listened: Duration,
     /// Whether the data directory contains data that was set aside.
@@ -157,8 +160,9 @@ impl Start<'_> {
         let has_token =
             cluster.identity.as_ref().is_some_and(|identity| identity.token == self.token());
         Some(cluster.id) == findings.new_cluster_id
+            || findings.joining.as_ref().is_some_and(|joining| joining.cluster_id == cluster.id)
             // The cluster that a snapshot replaces can still run with the same names and URLs.
-|| (!findings.has_snapshot && cluster.members.iter().any(is_listed))
+            || (!findings.has_snapshot && cluster.members.iter().any(is_listed))
             || (has_token && is_token_enough)
     }
 
@@ -184,6 +188,15 @@ impl Start<'_> {
             _ => None,
         });
         let (names, details): (Vec<_>, Vec<_>) = failures.unzip();
+        if let Some(joining) = &findings.joining {
+            let reason = format!(
+                "no reply from the cluster at {}, which this member has started to join. If it is gone for good, delete {} \
+                 and restart this member, which then creates an empty cluster",
+                joining.urls.join(", "),
+                Layout::of(self.config).joining().display()
+            );
+            return Decision::Wait { reason, details: details.join("; ") };
+        }
         if !names.is_empty() {
             let reason = format!("no reply from {}, which may have data", names.join(", "));
             return Decision::Wait { reason, details: details.join("; ") };

@@ -22,6 +22,7 @@ pub(crate) mod admission;
 pub(crate) mod applicant;
 mod client_api;
 mod empty_member;
+pub(crate) mod joining_file;
 pub(crate) mod replies;
 pub(crate) mod search;
 pub(crate) mod waiting;

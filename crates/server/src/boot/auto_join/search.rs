@@ -1,7 +1,9 @@
 //! One round of `--initial-cluster-state auto`: a member without data collects the states of the other members, and lets
 //! `decisions.rs` evaluate them.
 
+use super::joining_file;
 use crate::data_dir::{Dirs, Layout, history_file, removed_data};
+use crate::membership::callers::Caller;
 use crate::membership::decisions::{Decision, Findings, Reply, Start};
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::join::JoinedCluster;
@@ -41,13 +43,18 @@ pub(crate) fn removed_id(config: &Config, dirs: &Dirs) -> Result<Option<u64>, Fa
 /// cluster, or `None` if this member must start as an initial member, from its flags. Fails for a member that stays removed.
 pub(crate) fn round(
     start: Start<'_>,
+    dirs: &Dirs,
     findings: &mut Findings,
     neighbours: &mut dyn Neighbours,
 ) -> Result<Result<Option<JoinedCluster>, Obstacle>, Fatal> {
     let (names, listed): (Vec<_>, Vec<_>) =
         start.other_members().map(|(name, urls)| (name.clone(), urls.clone())).unzip();
     findings.listed = names.into_iter().zip(neighbours.states(&listed)).collect();
-    let callers = neighbours.callers().into_iter().filter(|caller| !listed.contains(&caller.urls));
+    let callers = neighbours
+        .callers()
+        .into_iter()
+        .chain(findings.joining.clone())
+        .filter(|caller| !listed.contains(&caller.urls));
     let (ids, urls): (Vec<_>, Vec<_>) =
         callers.map(|caller| (caller.cluster_id, caller.urls)).unzip();
     let replies = urls.iter().map(|urls| urls.join(",")).zip(neighbours.states(&urls));
@@ -67,6 +74,13 @@ pub(crate) fn round(
     // Only the first reports count, because an admission itself can remove this member's entry.
     if let Some(id) = findings.removed_id.take() {
         start.check_return(id, &reports)?;
+    }
+    if listed.is_empty() && findings.joining.is_none() {
+        let others = reports[0].members.iter().filter(|member| !start.is_own(member));
+        let urls = others.flat_map(|member| member.peer_urls.clone()).collect();
+        let cluster = Caller { cluster_id: reports[0].id, urls };
+        joining_file::write(dirs, &cluster)?;
+        findings.joining = Some(cluster);
     }
     Ok(match neighbours.admit(&reports, never_started) {
         Ok(joined) => Ok(Some(joined)),

@@ -66,7 +66,13 @@ async fn search_as(
         (config(others), Findings { new_cluster_id, ..Findings::default() });
     let (_start, mut network) = Network::new(&config, &Dialer::plain(), None, Arc::default());
     tokio::task::spawn_blocking(move || {
-        round(Start { config: &config }, &mut findings, &mut network).unwrap()
+        round(
+            Start { config: &config },
+            &Dirs::new(&config, &Arc::default()),
+            &mut findings,
+            &mut network,
+        )
+        .unwrap()
     })
     .await
     .unwrap()

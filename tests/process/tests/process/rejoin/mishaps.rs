@@ -124,6 +124,35 @@ async fn a_grown_cluster_survives_the_flags_of_its_first_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_admission_founds_no_empty_cluster() {
+    let mut members = cluster().await;
+    // As after `kubeadm upgrade`, the flags describe another cluster, with only this member.
+    let only_itself = initial_cluster(&members[..1]);
+    members[0].add_flag(&only_itself);
+    let old_id = wait_for_status(&members[0]).await.header.unwrap().member_id;
+    stop(&mut members[2]);
+    lose_data(&mut members[0]);
+    members[0].spawn();
+    wait_for_log(&members[0], "the cluster has no leader").await;
+    members[0].kill();
+
+    // This is the first half of an admission. Afterwards, no member connects to the first one.
+    start(&mut members[2..]);
+    let operator = client(&members[1..]);
+    testkit::eventually("the old entry is removed", async || {
+        drop(operator.member_remove(old_id).await);
+        operator.members().await.is_ok_and(|list| list.members.len() == 2)
+    })
+    .await;
+    members[1..].iter_mut().for_each(stop);
+    members[0].spawn();
+    wait_for_log(&members[0], "which this member has started to join").await;
+    start(&mut members[1..]);
+    wait_for_voters(&members).await;
+    assert!(!members[0].data_dir().join("member.joining").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_member_that_never_received_an_entry_learns_of_its_removal() {
     let mut members = prepare(3, 2);
     start(&mut members[..2]);
