@@ -10,8 +10,8 @@ use std::fmt::Write as _;
 
 /// The text that tells where the manual is, for the root command of a program.
 #[doc(hidden)]
-pub const MANUAL: &str = "The manual starts at share/doc/quorate/docs/README.md in the installation, which is /usr for the\n\
-    Debian package. Messages cite its pages, such as docs/tls.md.";
+pub const MANUAL: &str = "The manual starts at share/doc/quorate/README.md in the installation, which is /usr for the\n\
+    Debian package. Messages cite its page tls.md as docs/tls.md.";
 
 fn push(page: &mut String, text: std::fmt::Arguments<'_>) {
     page.write_fmt(text).expect("writing to a string does not fail");

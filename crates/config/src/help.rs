@@ -29,8 +29,8 @@ also be set as a variable: --data-dir is ETCD_DATA_DIR. A configuration file
 replaces flags and variables. Durations are written like 100ms, 5s or 1h30m.
 Defaults are in brackets.
 
-The manual starts at share/doc/quorate/docs/README.md in the installation, which
-is /usr for the Debian package. Messages cite its pages, such as docs/tls.md.
+The manual starts at share/doc/quorate/README.md in the installation, which is
+/usr for the Debian package. Messages cite its page tls.md as docs/tls.md.
 ";
 
 /// Maximum length in bytes of a default that the help shows. A longer default is omitted, to keep the line short.

@@ -1,7 +1,7 @@
-//! Copies the manual into a package. The pages keep their paths below `share/doc/quorate`, because messages cite those.
+//! Copies the manual into a package. All its files are in one folder, beside the changelog and the licences.
 
 use crate::root;
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
@@ -16,49 +16,52 @@ const FIGURES: [&str; 3] = ["docs/benchmarks.md", "docs/benchmarks.json", "docs/
 /// Writes the manual to its folder below `prefix`.
 pub fn write_manual(prefix: &Path) -> Result<()> {
     let folder = prefix.join(FOLDER);
-    for part in PARTS {
-        copy(Path::new(part), &folder)?;
-    }
-    // Scripts and earlier notes name this path.
-    let upgrading = adapt_page(Path::new("docs/upgrading.md"), "docs/")?;
-    Ok(fs::write(folder.join("upgrading.md"), upgrading)?)
+    fs::create_dir_all(&folder)?;
+    PARTS.iter().try_for_each(|part| copy(Path::new(part), &folder))
 }
 
-fn is_shipped(path: &Path) -> bool {
-    PARTS.iter().any(|part| path.starts_with(part))
-        && !FIGURES.iter().any(|file| path == Path::new(file))
+/// Returns the name that a file of the repository has in a package, or `None` if no package has it.
+/// `docs/formats/wal.md` becomes `formats-wal.md`.
+fn packaged_name(path: &Path) -> Option<String> {
+    let text = path.to_str()?;
+    let is_shipped = PARTS.iter().any(|part| path.starts_with(part))
+        && !FIGURES.contains(&text)
+        && root().join(path).is_file();
+    is_shipped.then(|| text.trim_start_matches("docs/").replace('/', "-"))
 }
 
-/// Copies a file or folder of the repository to the same path below `folder`.
+/// Copies a file of the repository, or all files below a folder, to `folder`.
 fn copy(path: &Path, folder: &Path) -> Result<()> {
-    let (from, to) = (root().join(path), folder.join(path));
+    let from = root().join(path);
     if from.is_dir() {
         for entry in fs::read_dir(from)? {
             copy(&path.join(entry?.file_name()), folder)?;
         }
-    } else if is_shipped(path) {
-        fs::create_dir_all(to.parent().context("the path has no parent directory")?)?;
+    } else if let Some(name) = packaged_name(path) {
         let is_page = path.extension().is_some_and(|extension| extension == "md");
-        fs::write(to, if is_page { adapt_page(path, "")?.into_bytes() } else { fs::read(from)? })?;
+        let content = if is_page { adapt_page(path)?.into_bytes() } else { fs::read(from)? };
+        fs::write(folder.join(name), content)?;
     }
     Ok(())
 }
 
-/// Returns a page in which each link to a file outside the package is replaced by that file's path. The other links to
-/// files get `link_prefix`, which leads from the copy to the page's own folder.
-fn adapt_page(path: &Path, link_prefix: &str) -> Result<String> {
+/// Returns a page whose links have the names in the package. A link to another file becomes that file's path, as text.
+fn adapt_page(path: &Path) -> Result<String> {
     let page = fs::read_to_string(root().join(path))?;
     let mut parts = page.split("](");
     let mut adapted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (target, rest) = part.split_once(')').unwrap_or_default();
-        match (linked_file(path, target), adapted.rfind('[')) {
-            (Some(file), _) if is_shipped(&file) => adapted += &format!("]({link_prefix}{part}"),
-            (Some(file), Some(start)) => {
-                adapted.remove(start);
-                adapted += &format!(" (`{}` in the sources){rest}", file.display());
-            }
-            _ => adapted += &format!("]({part}"),
+        let (target, after_target) = part.split_at(part.find(['#', ')']).unwrap_or(0));
+        let (Some(file), Some(start)) = (linked_file(path, target), adapted.rfind('[')) else {
+            adapted += &format!("]({part}");
+            continue;
+        };
+        if let Some(name) = packaged_name(&file) {
+            adapted += &format!("]({name}{after_target}");
+        } else {
+            let (_, rest) = after_target.split_once(')').unwrap_or_default();
+            adapted.remove(start);
+            adapted += &format!(" (`{}` in the sources){rest}", file.display());
         }
     }
     Ok(adapted)
@@ -66,15 +69,14 @@ fn adapt_page(path: &Path, link_prefix: &str) -> Result<String> {
 
 /// Returns the path in the repository to which a link of a page leads, unless it is a URL or stays in the page.
 fn linked_file(page: &Path, target: &str) -> Option<PathBuf> {
-    let relative = target.split('#').next().filter(|path| !path.is_empty())?;
     let mut file = page.parent()?.to_owned();
-    for part in Path::new(relative).components() {
+    for part in Path::new(target).components() {
         match part {
             Component::ParentDir => drop(file.pop()),
             part => file.push(part),
         }
     }
-    root().join(&file).exists().then_some(file)
+    (!target.is_empty() && root().join(&file).exists()).then_some(file)
 }
 
 #[cfg(test)]
@@ -82,29 +84,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_packaged_manual_has_no_figures_and_no_broken_link() {
+    fn the_packaged_manual_has_an_index_no_figures_and_no_broken_link() {
         let prefix = tempfile::tempdir().unwrap();
         write_manual(prefix.path()).unwrap();
         let folder = prefix.path().join(FOLDER);
-        assert!(FIGURES.iter().all(|file| !folder.join(file).exists()));
-        let index = fs::read_to_string(folder.join("docs/README.md")).unwrap();
+        let index = fs::read_to_string(folder.join("README.md")).unwrap();
         assert!(index.contains("(`docs/benchmarks.md` in the sources)"), "{index}");
-        for home in ["", "docs", "docs/formats", "docs/decisions"].map(|home| folder.join(home)) {
-            for path in fs::read_dir(&home).unwrap().map(|entry| entry.unwrap().path()) {
-                let name = path.file_name().unwrap().to_str().unwrap();
-                if !name.ends_with(".md") {
-                    continue;
-                }
-                if home.ends_with("docs") && name != "README.md" {
-                    assert!(index.contains(&format!("]({name}")), "the index lacks {name}");
-                }
-                for link in fs::read_to_string(&path).unwrap().split("](").skip(1) {
-                    let target = link.split([')', '#']).next().unwrap();
-                    assert!(
-                        target.contains("://") || home.join(target).exists(),
-                        "{name}: {target}"
-                    );
-                }
+        for path in fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()) {
+            let name = path.file_name().unwrap().to_str().unwrap();
+            assert!(!name.starts_with("benchmarks"));
+            if !name.ends_with(".md") {
+                continue;
+            }
+            if name != "README.md" && !name.starts_with("decisions-") {
+                assert!(index.contains(&format!("]({name}")), "the index lacks {name}");
+            }
+            for link in fs::read_to_string(&path).unwrap().split("](").skip(1) {
+                let target = link.split([')', '#']).next().unwrap();
+                assert!(target.contains("://") || folder.join(target).exists(), "{name}: {target}");
             }
         }
     }

@@ -105,7 +105,7 @@ fn the_wheel_installs_all_programs_into_an_environment() {
             install --quiet --no-index --root-user-action=ignore WHEEL
         test -s env/share/doc/quorate/CHANGELOG.md
         test -s env/share/doc/quorate/upgrading.md
-        test -s env/share/doc/quorate/docs/README.md
+        test -s env/share/doc/quorate/README.md
         env/bin/etcd >log 2>&1 &
         env/bin/etcdctl put greeting hello
         ln -s env/bin/quoratectl linked
@@ -213,8 +213,8 @@ fn packages_follow_the_conventions_of_debian_and_of_image_tools() {
         dpkg-deb --field *.deb Version | grep -x '1.2.3+[0-9]*'
         dpkg-deb --extract *.deb root
         test -s root/usr/share/doc/quorate/upgrading.md
-        test -s root/usr/share/doc/quorate/docs/README.md
-        tar tf quorate-*-linux-*.tar.gz | grep /share/doc/quorate/docs/README.md
+        test -s root/usr/share/doc/quorate/README.md
+        tar tf quorate-*-linux-*.tar.gz | grep /share/doc/quorate/README.md
         zgrep '^ -- .*>  ..., .* +0000$' root/usr/share/doc/quorate/changelog.gz
         grep '^glibc .*LGPL' root/usr/share/doc/quorate/copyright";
     run(check, home.path());
