@@ -38,7 +38,7 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
     let location = location.ok_or_else(|| {
         Exit::bad_args("the cluster has no backup-to: name the backup with --from")
     })?;
-    if std::path::Path::new(&location).is_file() {
+    if Path::new(&location).is_file() {
         return Err(Exit::bad_args(format!(
             "--from: {location} is a file, not a continuous backup. For a snapshot, see \"All hosts are lost\" in docs/recovery.md"
         )));
