@@ -160,10 +160,11 @@ async fn a_renewal_waits_until_the_lease_is_granted() {
         Arc::new(BlockingWaker { until: Mutex::new(released), is_blocked: AtomicBool::new(false) });
     let waker = Waker::from(Arc::clone(&blocking_waker));
     // The apply stage blocks when it wakes the task that waits for its response. If it has
-    // responded before the task was waiting, try again.
-    let mut leases = Box::pin(server.leases());
+    // responded before the task was waiting, try again. After many attempts, tokio's
+    // budget would wake this task from its own thread, which would then block forever.
+    let mut leases = Box::pin(tokio::task::unconstrained(server.leases()));
     while leases.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
-        leases = Box::pin(server.leases());
+        leases = Box::pin(tokio::task::unconstrained(server.leases()));
     }
     let deadline = Instant::now() + Duration::from_secs(20);
     while !blocking_waker.is_blocked.load(Ordering::SeqCst) {
