@@ -205,7 +205,9 @@ impl Scene {
                 });
                 "--endpoints=https://$CLIENT0 --cacert=keyed/ca.crt --cert=keyed/root.crt --key=keyed/root.key".clone_into(&mut self.doctor_flags);
             }
-            ["add-learner"] => self.cluster.add_learner(&subject(), options(&[])).await,
+            ["add-learner", flags @ ..] => {
+                self.cluster.add_learner(&subject(), options(flags)).await
+            }
             ["promote", index] => self.cluster.promote(number(index)).await,
             ["replace", index] => self.cluster.replace_member(number(index)).await,
             ["lead", index] => self.cluster.transfer_leadership(number(index)).await,

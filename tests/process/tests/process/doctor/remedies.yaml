@@ -3,7 +3,8 @@
 # A `variant` is a further remedy of a finding. `elsewhere` names a test that does the same with a larger setup.
 #
 #   start N|PROGRAMS FLAGS, start-with-key N     N members m0, m1, ...; or a list such as `quorate,3.5.1`
-#   add-learner, promote M, replace M, lead M    M is the number of a member
+#   add-learner FLAGS, promote M, replace M      M is the number of a member
+#   lead M                                       moves the leadership, which prevents a handover for ten minutes
 #   cut M, delay M, lower-mtu M, heal            the network between the members
 #   kill M, stop M, spawn M FLAGS, restart M FLAGS    only `restart` waits until the member is ready
 #   unset M FLAG, wrap M COMMAND, upgrade M      for the next start
@@ -140,9 +141,9 @@
 - check: handover
   text: another member should lead
   trouble: |
-    start 3
-    lead 0
-    restart 1 --leader-priority=1
+    start 1
+    add-learner --leader-priority=1
+    promote 1
   remedy: restart 0 --leader-priority=1
 
 - check: unexamined
