@@ -38,7 +38,7 @@ struct Inner {
     keys: RwLock<BTreeMap<Bytes, KeyValue>>,
     /// The revision up to which the copy has all changes, or the error that interrupted the updates.
     state: watch::Sender<Result<i64>>,
-    wanted: Arc<Wanted>,
+    catch_up: Arc<CatchUpRequests>,
     /// Dropping this sender stops the task `follow`.
     _task_guard: oneshot::Sender<()>,
 }
@@ -46,7 +46,7 @@ struct Inner {
 /// Notifies the task `follow` that a caller waits for a revision. If that revision changed none of the copied keys, no
 /// event shows that the copy has reached it.
 #[derive(Debug, Default)]
-struct Wanted {
+struct CatchUpRequests {
     progress: Notify,
     /// A read costs more. It is needed if progress notifications do not help, as at an old etcd, or through etcd's proxy.
     read: Notify,
@@ -75,16 +75,16 @@ impl Cache {
         let (keys, mirror) = copy_keys(&store, &prefix).await?;
         let state = watch::Sender::new(Ok(mirror.revision()));
         let (task_guard, dropped) = oneshot::channel();
-        let wanted = Arc::<Wanted>::default();
+        let catch_up = Arc::<CatchUpRequests>::default();
         let inner = Arc::new(Inner {
             keys: RwLock::new(keys),
             state,
-            wanted: Arc::clone(&wanted),
+            catch_up: Arc::clone(&catch_up),
             _task_guard: task_guard,
         });
         let weak = Arc::downgrade(&inner);
         let guard = FollowGuard(Weak::clone(&weak));
-        let following = boxed(follow(store, prefix, mirror, weak, wanted, dropped));
+        let following = boxed(follow(store, prefix, mirror, weak, catch_up, dropped));
         tokio::spawn(boxed(async move {
             following.await;
             drop(guard);
@@ -130,12 +130,12 @@ impl Cache {
                 reached = state.wait_for(ends_wait) => {
                     return reached.map_or(Ok(()), |state| state.clone().map(drop));
                 }
-                () = sleep(CACHE_PROGRESS_INTERVAL.get()) => self.0.wanted.progress.notify_one(),
+                () = sleep(CACHE_PROGRESS_INTERVAL.get()) => self.0.catch_up.progress.notify_one(),
             }
             if since.elapsed() >= CACHE_READ_INTERVAL.get() {
                 let reached = self.revision()?;
                 if reached == last_revision {
-                    self.0.wanted.read.notify_one();
+                    self.0.catch_up.read.notify_one();
                 }
                 (last_revision, since) = (reached, Instant::now());
             }
@@ -220,7 +220,7 @@ async fn follow<K: Kv>(
     prefix: Vec<u8>,
     initial_mirror: Mirror<K>,
     inner: Weak<Inner>,
-    wanted: Arc<Wanted>,
+    catch_up: Arc<CatchUpRequests>,
     mut dropped: oneshot::Receiver<()>,
 ) {
     let mut mirror = Some(initial_mirror);
@@ -238,14 +238,14 @@ async fn follow<K: Kv>(
             };
             let mut watcher = mirror.changes().await?;
             let confirm = || async {
-                wanted.read.notified().await;
+                catch_up.read.notified().await;
                 confirm_by_read(&store, &prefix, &inner).await
             };
             let mut confirmation = boxed(confirm());
             loop {
                 let response = tokio::select! {
                     next = watcher.next() => next?,
-                    () = wanted.progress.notified() => {
+                    () = catch_up.progress.notified() => {
                         watcher.request_progress();
                         continue;
                     }
