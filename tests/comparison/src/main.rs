@@ -10,6 +10,7 @@ mod cluster;
 mod consistent_lists;
 mod failover;
 mod figures;
+mod packaged;
 mod production;
 mod programs;
 mod publish;
@@ -25,6 +26,7 @@ mod table;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Parser;
+use packaged::Packaged;
 use programs::Programs;
 use results::{Key, Results};
 use rows::{Row, ServerSetup};
@@ -50,7 +52,7 @@ struct Options {
     /// Duration of the measurement in each run, in seconds
     #[arg(long, default_value_t = 5)]
     seconds: u32,
-    /// Measure the group `published`, and write its figures into the README and the manual
+    /// Measure the group `published` with the program of `cargo xtask release`, and write its figures into the README and the manual
     #[arg(long, conflicts_with_all = ["name", "pairs", "quorate", "etcd", "load_generator"])]
     publish: bool,
     /// Continue an earlier run with the same programs
@@ -100,19 +102,20 @@ fn run(options: &Options) -> Result<()> {
         let known: Vec<_> = rows::all().map(|row| format!("{} {}", row.group, row.name)).collect();
         bail!("unknown group or row; the rows are: {}, surroundings", known.join(", "));
     }
-    ensure!(
-        !options.publish || !shell::has_changes()?,
-        "commit your changes first: published figures name their commit"
-    );
-    let commit = shell::read(shell::command("git", &["rev-parse", "--short=12", "HEAD"]))?;
-    let programs = Programs::find(options)?;
-    if options.publish {
-        publish::check_sources(&commit)?;
-    }
+    let mut options = options.clone();
+    let commit = if options.publish {
+        let packaged = Packaged::unpack(&root())?;
+        publish::check_sources(&packaged.commit)?;
+        options.quorate = Some(packaged.program);
+        packaged.commit
+    } else {
+        shell::read(shell::command("git", &["rev-parse", "--short=12", "HEAD"]))?
+    };
+    let programs = Programs::find(&options)?;
     println!("{}\n{}", shell::heading()?, programs.heading()?);
-    let results = measure_all(&rows, &programs, options)?;
+    let results = measure_all(&rows, &programs, &options)?;
     if is_published {
-        publish::write(&results, &commit, &programs, options)?;
+        publish::write(&results, &commit, &programs, &options)?;
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ pub const BUILD: [&str; 6] = ["build", "--release", "-p", "quorate", "-p", "quor
 const ETCD_VERSIONS: [&str; 2] = ["3.7.5", "3.5.1"];
 
 impl Programs {
-    /// Builds Quorate and the load generator, and finds the real etcd.
+    /// Builds Quorate and the load generator, unless they are given, and finds the real etcd.
     pub fn find(options: &Options) -> Result<Self> {
         let release = root().join("target/release");
         let load_generator =
@@ -39,8 +39,10 @@ impl Programs {
                 path.context("etcd is not installed: run cargo xtask peers")?
             }
         };
-        if options.quorate.is_none() || options.load_generator.is_none() {
+        if options.quorate.is_none() {
             shell::run(shell::cargo(&BUILD))?;
+        } else if options.load_generator.is_none() {
+            shell::run(shell::cargo(&["build", "--release", "-p", "quorate-benchmark"]))?;
         }
         Ok(Self {
             hashes: [hash(&quorate)?, hash(&etcd)?, hash(&load_generator)?],

@@ -12,11 +12,14 @@ use std::fs;
 
 const PUBLISHED_FILE: &str = "docs/benchmarks.json";
 
-/// Fails if the sources of the programs differ from `commit`.
+/// Fails if the sources of the server or of the measurement differ from `commit`, which the figures name.
 pub fn check_sources(commit: &str) -> Result<()> {
-    let changed =
-        output(&format!("git diff --name-only {commit} -- crates quorate Cargo.* .cargo"))?;
-    ensure!(changed.is_empty(), "files have changed during the build:\n{changed}");
+    let sources = "crates quorate tests/comparison Cargo.* .cargo";
+    let changed = output(&format!("git diff --name-only {commit} -- {sources}"))?;
+    ensure!(
+        changed.is_empty(),
+        "these files differ from the release {commit}; run `cargo xtask release` again:\n{changed}"
+    );
     Ok(())
 }
 
@@ -31,6 +34,7 @@ pub fn write(
         summarize(comparison, &results[comparison.row]).context(comparison.title)
     });
     let build = match &options.quorate {
+        Some(_) if options.publish => "cargo xtask release".to_owned(),
         Some(path) => path.display().to_string(),
         None => format!("cargo {}", BUILD.join(" ")),
     };
