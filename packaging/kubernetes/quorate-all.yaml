@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -31,9 +31,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
     grafana_dashboard: "1"
 data:
   quorate.json: |
@@ -511,9 +511,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 data:
   initial-cluster: "quorate-0=https://quorate-0.quorate-peers.default.svc:2380,quorate-1=https://quorate-1.quorate-peers.default.svc:2380,quorate-2=https://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -526,9 +526,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
   annotations:
     helm.sh/resource-policy: keep
 spec:
@@ -547,9 +547,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -570,9 +570,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -601,9 +601,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
   annotations:
     checksum/pod: "35e397571e0bcc0f0659be42a2580b1c39e8864f0eba2e69893ddbdd9de02a58"
 spec:
@@ -651,7 +651,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "localhost/quorate:v0.2.0"
+          image: "localhost/quorate:v0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -782,9 +782,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   template:
     metadata:
@@ -806,7 +806,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quoratectl
-          image: "localhost/quorate:v0.2.0"
+          image: "localhost/quorate:v0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -861,9 +861,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   schedule: "0 */6 * * *"
   concurrencyPolicy: Forbid
@@ -891,7 +891,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: quoratectl
-              image: "localhost/quorate:v0.2.0"
+              image: "localhost/quorate:v0.3.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
@@ -949,9 +949,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   isCA: true
   commonName: quorate-ca
@@ -974,9 +974,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   secretName: quorate-tls
   usages: [digital signature, key encipherment, server auth, client auth]
@@ -1004,9 +1004,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   selfSigned: {}
 ---
@@ -1019,9 +1019,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   ca:
     secretName: quorate-ca
@@ -1036,9 +1036,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
     release: prometheus
 spec:
   groups:
@@ -1408,9 +1408,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
     release: prometheus
 spec:
   selector:

@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -32,9 +32,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 data:
   initial-cluster: "quorate-0=http://quorate-0.quorate-peers.default.svc:2380,quorate-1=http://quorate-1.quorate-peers.default.svc:2380,quorate-2=http://quorate-2.quorate-peers.default.svc:2380"
 ---
@@ -48,9 +48,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: quorate
@@ -71,9 +71,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -102,9 +102,9 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "quorate-0.2.0"
+    helm.sh/chart: "quorate-0.3.0"
   annotations:
     checksum/pod: "80205a862399202087681f1f98226c575ec40075ca0037221a514908c4dedfb9"
 spec:
@@ -152,7 +152,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "localhost/quorate:v0.2.0"
+          image: "localhost/quorate:v0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

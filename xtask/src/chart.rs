@@ -1,7 +1,8 @@
 //! `picture`: generates the table, the picture and the README's figures from the saved comparisons with etcd.
 //!
 //! `bench --beside etcd --publish` saves them. A page marks generated text with `<!-- figure NAME -->` and
-//! `<!-- end -->`. The name is `table`, `conditions`, or a row, which stands for its first comparison.
+//! `<!-- end -->`. The name is `table`, `conditions`, or a row, which stands for its first comparison. With
+//! `factor` before the row, it stands for etcd's figure as a multiple of Quorate's.
 
 mod picture;
 
@@ -89,12 +90,16 @@ impl Results {
         match name {
             "table" => self.table(),
             "conditions" => Ok(format!("commit `{commit}` and {etcd} on {machine}")),
-            row => {
-                let comparison = self.comparisons.iter().find(|comparison| comparison.row == row);
-                let comparison = comparison.with_context(|| format!("{row} is not published"))?;
-                Ok(comparison.figures().join(" instead of "))
-            }
+            _ => match name.strip_prefix("factor ") {
+                Some(row) => Ok(self.first_comparison(row)?.factor()),
+                None => Ok(self.first_comparison(name)?.figures().join(" instead of ")),
+            },
         }
+    }
+
+    fn first_comparison(&self, row: &str) -> Result<&Comparison> {
+        let comparison = self.comparisons.iter().find(|comparison| comparison.row == row);
+        comparison.with_context(|| format!("{row} is not published"))
     }
 
     fn table(&self) -> Result<String> {
@@ -132,6 +137,15 @@ struct Comparison {
 impl Comparison {
     fn ratio(&self) -> f64 {
         self.medians[0] / self.medians[1]
+    }
+
+    /// Returns etcd's figure as a multiple of Quorate's. It is rounded down, so that it promises no more than was
+    /// measured.
+    fn factor(&self) -> String {
+        match self.medians[1] / self.medians[0] {
+            factor @ ..10.0 => format!("{:.1} times", (factor * 10.0).floor() / 10.0),
+            factor => format!("{} times", factor.floor()),
+        }
     }
 
     fn figures(&self) -> [String; 2] {
@@ -196,6 +210,18 @@ mod tests {
         for invalid in [String::new(), marked("unknown", ""), page.replacen(END, "", 1)] {
             assert!(results().fill(&invalid).is_err(), "{invalid}");
         }
+    }
+
+    #[test]
+    fn a_factor_is_rounded_down() {
+        let mut results = results();
+        for (medians, text) in
+            [([1.5, 1000.0], "666 times"), ([100.0, 299.0], "2.9 times"), ([5.0, 2.0], "0.4 times")]
+        {
+            results.comparisons[0].medians = medians;
+            assert_eq!(results.fill(&marked("factor a", "")).unwrap(), marked("factor a", text));
+        }
+        assert!(results.fill(&marked("factor unknown", "")).is_err());
     }
 
     #[test]

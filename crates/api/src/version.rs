@@ -10,7 +10,7 @@ pub const MIN_CLUSTER_VERSION: &str = "3.0.0";
 ///
 /// Each release needs its own value, because members compare their whole states only if they have the same one. The
 /// crates keep the version 0.1, because Cargo would reject 0.2 for a program that requires `0.1`.
-pub const QUORATE_VERSION: &str = "0.2.0";
+pub const QUORATE_VERSION: &str = "0.3.0";
 
 /// Returns true if this release of etcd can respond to a progress request before it has sent earlier events.
 #[doc(hidden)]
