@@ -145,6 +145,9 @@ class ControlPlane:
             # kubeadm restarts only a member whose manifest differs from the one that it would write.
             node.run("sed -i 's/^    tier: .*/&\\n    outdated: manifest/' /etc/kubernetes/manifests/etcd.yaml")
             node.wait_for("kubectl -n kube-system wait pod -l outdated --for condition=Ready")
+            # The kubelet starts the new pod only after a call to its API server has timed out. Meanwhile, the node's
+            # lease can expire, and kubeadm refuses to upgrade a node that is not ready.
+            node.wait_for("kubectl wait node --all --for condition=Ready")
             node.run(f"kubeadm upgrade apply {VERSION} --force" if node is self.nodes[0] else "kubeadm upgrade node")
             node.run("! grep outdated /etc/kubernetes/manifests/etcd.yaml")
         self.check_backup("kubeadm upgrade")
