@@ -8,6 +8,8 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use history::Event;
 use process::{Options, Program, Rng, Server, subject};
+use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 use testkit::{figures, scale};
 use tokio::time::sleep;
@@ -95,6 +97,10 @@ fn rename_back(member: &Server) {
     }
 }
 
+fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_import_loses_no_data() {
     let Some(etcd) = Program::etcd("3.7.5") else { return };
@@ -108,6 +114,8 @@ async fn a_killed_import_loses_no_data() {
     let before = state(&member).await;
     member.terminate();
     member.wait_for_exit();
+    let original = member.data_dir().with_extension("original");
+    copy_directory(&member.data_dir(), &original);
     member.set_program(&subject());
     let started = Instant::now();
     member.restart();
@@ -117,16 +125,18 @@ async fn a_killed_import_loses_no_data() {
     for kill in 1.. {
         member.kill();
         // The last step of an import renames the database.
-        if member.data_dir().join("member/snap/db").exists() {
+        let is_unfinished = member.data_dir().join("member/snap/db").exists();
+        if is_unfinished {
             unfinished += 1;
         } else {
-            // Undo the import, so that the next start repeats it. An unfinished import is left unchanged.
-            std::fs::remove_dir_all(member.data_dir().join("member/store")).unwrap();
-            rename_back(&member);
+            // The next start must repeat the import. It is not enough to rename the database back, because Quorate may
+            // have saved a later snapshot in the log.
+            std::fs::remove_dir_all(member.data_dir()).unwrap();
+            copy_directory(&original, &member.data_dir());
         }
-        let is_last = kill >= kills && unfinished > 0;
+        let is_last = is_unfinished && kill >= kills;
         assert!(is_last || kill < 20 * kills, "no kill interrupts the import");
-        if kill % KILLS_BEFORE_ETCD == 0 || is_last {
+        if is_last || (is_unfinished && unfinished % KILLS_BEFORE_ETCD == 0) {
             member.set_program(&etcd);
             member.restart();
             assert_eq!(state(&member).await, before, "after {kill} kills");
