@@ -8,7 +8,9 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use client::{Client, Get, Put};
-use quorate_process::{Cluster, Options, Server, fill, subject, users, wait_for_status};
+use quorate_process::{
+    Cluster, MemberFault, Options, Server, fill, subject, users, wait_for_status,
+};
 use std::slice::from_ref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -90,16 +92,20 @@ async fn greedy_clients_cause_no_election_and_cost_no_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_with_one_and_with_a_hundred_connections_get_equal_shares() {
     let options = Options::default().with_rare_elections().flag("--memory-budget=1GiB");
-    let cluster = three_members(&options.flag("--bcrypt-cost=4"));
-    let server = &cluster.members[0];
+    let options = options.flag("--bcrypt-cost=4");
+    let mut cluster = Cluster::start_with_proxies(&vec![subject(); 3], &options).await;
+    let leader = cluster.leader().await;
+    let server = &cluster.members[leader];
     let (root, mut tokens) = (users::enable(server).await, Vec::new());
     for name in ["one", "hundred"] {
         users::add_user(server, &root, name, "secret").await;
         users::permit(server, &root, name).await;
         tokens.push(users::log_in(server, name, "secret").await.unwrap());
     }
-    // Only a user with waiting requests can get its share. These requests are small, so that one connection delivers them
-    // much faster than the members apply them.
+    // Only a user with waiting requests can get its share. The requests are small and the members far apart, so that one
+    // connection delivers them much faster than even optimized members commit them.
+    cluster.set_fault(leader, Some(MemberFault::Delayed(Duration::from_millis(200))));
+    let server = &cluster.members[leader];
     let puts = (0..60).map(|key| PutRequest { key: format!("/{key}").into(), ..<_>::default() });
     let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
     let txn = TxnRequest { success, ..<_>::default() };
