@@ -139,6 +139,10 @@ fn find(
     };
     let mut new_seed = None;
     if passes(bug, "QUORATE_SEED", saved_seed)? {
+        ensure!(
+            !fs::read_to_string(report.path())?.contains("running 0 tests"),
+            "it has no such test: correct the name in found-by.txt"
+        );
         ensure!(saved_seed.is_some(), "the test passes with the bug");
         passes(bug, "QUORATE_SEEDS", Some(SEEDS))?;
         let report = fs::read_to_string(report.path())?;
