@@ -43,7 +43,12 @@ async fn the_commands_of_the_manual_work() {
     cluster.kubelet.set_broken_pods(&["quorate-0", "quorate-1"]);
     cluster.wait_for_ready_pods(0).await;
     cluster.run("kubectl delete pvc data-quorate-0 data-quorate-1 --wait=false").await;
-    cluster.run("kubectl delete pod quorate-0 quorate-1").await;
+    // With several pods, kubectl 1.34 can miss a deletion, and then waits forever for that of the pod's successor.
+    cluster.run("kubectl delete pod quorate-0 quorate-1 --wait=false").await;
+    wait_until("only one pod remains", async || {
+        cluster.pod_ids().await.iter().filter(|id| pods.contains(id)).count() == 1
+    })
+    .await;
     cluster.kubelet.set_broken_pods(&[]);
     cluster.run(&manual.take("forceNewCluster")).await;
     cluster.assert_members(3).await;
