@@ -605,7 +605,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.3.0"
   annotations:
-    checksum/pod: "35e397571e0bcc0f0659be42a2580b1c39e8864f0eba2e69893ddbdd9de02a58"
+    checksum/pod: "62c76beef72dadedf7548021a2f8d227c940c41605f18522c778c54213d86b6a"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -777,7 +777,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: quorate-bind-claim-2fd523
+  name: quorate-bind-claim-983bf9
   namespace: default
   labels:
     app.kubernetes.io/name: quorate

@@ -106,7 +106,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.3.0"
   annotations:
-    checksum/pod: "80205a862399202087681f1f98226c575ec40075ca0037221a514908c4dedfb9"
+    checksum/pod: "6a7e534ad53296cc72acaa392f0ac88f024e6d20d551ed607945d5ab11773ce1"
 spec:
   replicas: 3
   minReadySeconds: 35
