@@ -26,7 +26,6 @@ mod table;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Parser;
-use packaged::Packaged;
 use programs::Programs;
 use results::{Key, Results};
 use rows::{Row, ServerSetup};
@@ -104,8 +103,7 @@ fn run(options: &Options) -> Result<()> {
     }
     let mut options = options.clone();
     let commit = if options.publish {
-        let packaged = Packaged::unpack(&root())?;
-        publish::check_sources(&packaged.commit)?;
+        let packaged = packaged::unpack(&root())?;
         options.quorate = Some(packaged.program);
         packaged.commit
     } else {

@@ -1,70 +1,58 @@
-//! The program in the files of `cargo xtask release`. Published figures are those of the program that users get.
+//! Selects the program for published figures: the one that users get, measured with the sources of its commit.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
+use runner::release::{FOLDER, Packaged};
 use runner::shell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-
-/// The unpacked program of a release.
-#[derive(Debug)]
-pub struct Packaged {
-    pub program: PathBuf,
-    pub commit: String,
-}
-
-impl Packaged {
-    /// Unpacks the archive for this processor. Returns an error if the release is missing or damaged, or was built with
-    /// uncommitted changes.
-    pub fn unpack(checkout: &Path) -> Result<Self> {
-        let folder = checkout.join("target/package/measured");
-        let script = format!(
-            r#"cd "$0/target/package/release"; sha256sum --check --strict --quiet SHA256SUMS >&2
-            rm -rf "$1"; mkdir "$1"; tar -xzf quorate-v*-linux-{ARCH}.tar.gz --strip-components=1 -C "$1"
-            "$1/bin/quorate" --version"#
-        );
-        let mut unpack = shell::command("sh", &["-ec", &script]);
-        unpack.arg(checkout).arg(&folder);
-        let version = shell::read(unpack)
-            .context("target/package/release has no intact release: run `cargo xtask release`")?;
-        let line = version.lines().find_map(|line| line.strip_prefix("Git SHA: quorate "));
-        let commit = line.and_then(|line| line.split_once(" (")?.1.strip_suffix(')'));
-        let commit = commit.context("the program of the release names no commit")?;
-        ensure!(
-            commit.chars().all(|character| character.is_ascii_hexdigit()),
-            "the release was built from {commit}: commit the changes, and run `cargo xtask release`"
-        );
-        Ok(Self { program: folder.join("bin/quorate"), commit: commit.to_owned() })
-    }
+/// Unpacks the release of `checkout`. Returns an error if anything but documents has changed since its commit, which
+/// the figures name.
+pub fn unpack(checkout: &Path) -> Result<Packaged> {
+    let folder = checkout.join("target/package/measured");
+    let packaged = Packaged::unpack(&checkout.join(FOLDER), &folder)?;
+    let commit = &packaged.commit;
+    let mut git = shell::command("git", &["diff", "--name-only", commit, "--", ":!docs", ":!*.md"]);
+    git.current_dir(checkout);
+    let changed = shell::read(git)?;
+    ensure!(
+        changed.is_empty(),
+        "these files differ from the release {commit}; run `cargo xtask release` again:\n{changed}"
+    );
+    Ok(packaged)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use runner::release::ARCH;
 
-    /// Creates a release whose program names `commit`, and runs `afterwards` in its folder.
-    fn unpack(commit: &str, afterwards: &str) -> Result<Packaged> {
+    /// Creates a checkout with the release of its commit, makes the `edit` in it, and unpacks the release.
+    fn unpack_after(edit: &str) -> Result<Packaged> {
         let checkout = tempfile::tempdir().unwrap();
         let script = format!(
-            r#"cd "$0"; mkdir -p q/bin target/package/release
-            echo 'echo "Git SHA: quorate 1.2.3 ({commit})"' >q/bin/quorate; chmod +x q/bin/quorate
-            tar -czf target/package/release/quorate-v1.2.3-linux-{ARCH}.tar.gz q
-            cd target/package/release; sha256sum *.gz >SHA256SUMS; {afterwards}"#
+            r#"unset GIT_DIR GIT_WORK_TREE GIT_INDEX_FILE
+            cd "$0"; mkdir -p docs tests q/bin {FOLDER}; touch docs/figures.json tests/README.md tests/load.rs
+            git init --quiet; git add .; git -c user.name=test -c user.email=test@example.com commit -qm text
+            echo "echo 'Git SHA: quorate 1.2.3 ($(git rev-parse --short=12 HEAD))'" >q/bin/quorate
+            chmod +x q/bin/quorate; tar -czf {FOLDER}/quorate-v1.2.3-linux-{ARCH}.tar.gz q
+            (cd {FOLDER}; sha256sum *.gz >SHA256SUMS); {edit}"#
         );
         let mut create = shell::command("sh", &["-ec", &script]);
         create.arg(checkout.path());
         shell::read(create).unwrap();
-        Packaged::unpack(checkout.path())
+        unpack(checkout.path())
     }
 
     #[test]
-    fn only_an_intact_release_of_a_commit_is_measured() {
-        assert_eq!(unpack("12ab", "").unwrap().commit, "12ab");
-        for (commit, afterwards) in
-            [("12ab-dirty", ""), ("12ab", "rm SHA256SUMS"), ("12ab", "truncate --size=+1 *.gz")]
-        {
-            let error = unpack(commit, afterwards).unwrap_err().to_string();
-            assert!(error.ends_with("run `cargo xtask release`"), "{error}");
+    fn only_an_intact_release_is_measured_and_only_with_its_sources() {
+        unpack_after("echo 1 | tee docs/figures.json tests/README.md").unwrap();
+        for (edit, cause) in [
+            ("echo 1 >tests/load.rs", "tests/load.rs"),
+            ("rm -r target", "is damaged or missing"),
+            ("truncate --size=+1 target/package/release/*.gz", "is damaged or missing"),
+        ] {
+            let error = unpack_after(edit).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
         }
     }
 }

@@ -12,17 +12,6 @@ use std::fs;
 
 const PUBLISHED_FILE: &str = "docs/benchmarks.json";
 
-/// Fails if the sources of the server or of the measurement differ from `commit`, which the figures name.
-pub fn check_sources(commit: &str) -> Result<()> {
-    let sources = "crates quorate tests/comparison Cargo.* .cargo";
-    let changed = output(&format!("git diff --name-only {commit} -- {sources}"))?;
-    ensure!(
-        changed.is_empty(),
-        "these files differ from the release {commit}; run `cargo xtask release` again:\n{changed}"
-    );
-    Ok(())
-}
-
 /// Writes the summary into the manual with `--publish`, and otherwise into the folder of the results.
 pub fn write(
     results: &BTreeMap<&str, Results>,

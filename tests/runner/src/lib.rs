@@ -4,6 +4,7 @@
 mod declarations;
 pub mod peers;
 mod programs;
+pub mod release;
 mod report;
 mod run;
 mod schedule;

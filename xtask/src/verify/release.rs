@@ -4,15 +4,9 @@
 
 use crate::shell;
 use anyhow::{Context as _, Result, ensure};
+use runner::release::{self, CHECKSUMS, FOLDER, Packaged};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-
-/// The folder of `cargo xtask release`.
-const SOURCE: &str = "target/package/release";
-const CHECKSUMS: &str = "SHA256SUMS";
-
-/// The name of this machine's processor in the files.
-pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 pub struct Release {
     /// The folder with the copies of the files.
@@ -30,9 +24,9 @@ impl Release {
     /// Copies the release of `checkout` to `home`, and checks out its commit in `clone`. Returns an error if a file is
     /// missing or damaged, or was built with uncommitted changes.
     pub fn open(checkout: &Path, home: &Path, clone: PathBuf) -> Result<Self> {
-        let source = checkout.join(SOURCE);
+        let source = checkout.join(FOLDER);
         let checksums = fs::read_to_string(source.join(CHECKSUMS))
-            .with_context(|| format!("{SOURCE} has no release: run `cargo xtask release`"))?;
+            .with_context(|| format!("{FOLDER} has no release: run `cargo xtask release`"))?;
         if home.exists() {
             fs::remove_dir_all(home).context("removing the copies of the previous run")?;
         }
@@ -42,16 +36,11 @@ impl Release {
         let names = checksums.lines().filter_map(|line| Some(line.split_once("  ")?.1));
         for name in names.chain([CHECKSUMS]) {
             fs::copy(source.join(name), files.join(name))
-                .with_context(|| format!("{SOURCE} lacks {name}: run `cargo xtask release`"))?;
+                .with_context(|| format!("{FOLDER} lacks {name}: run `cargo xtask release`"))?;
         }
-        check(&files, &checksums)
-            .with_context(|| format!("{SOURCE} is damaged: run `cargo xtask release`"))?;
-
-        let unpack = format!("tar -xzf files/quorate-v*-linux-{ARCH}.tar.gz --strip-components=1");
-        run(home, &unpack).with_context(|| format!("{SOURCE} needs one archive for {ARCH}"))?;
-        let commit = commit_of(&run(home, "bin/quorate --version")?, checkout)?;
+        let Packaged { program, commit } = Packaged::unpack(&files, home)?;
+        let commit = full_hash(&commit, checkout)?;
         let clone_lock = check_out(&commit, checkout, &clone)?;
-        let program = home.join("bin/quorate");
         Ok(Self { files, program, commit, checksums, clone, _clone_lock: clone_lock })
     }
 
@@ -73,29 +62,19 @@ pub fn usual_clone() -> Result<PathBuf> {
     Ok(cache.join("quorate/verify"))
 }
 
-fn run(folder: &Path, script: &str) -> Result<String> {
-    let mut command = shell::command("sh", &["-ec", script]);
-    command.current_dir(folder);
-    shell::read(command)
-}
-
 fn check(files: &Path, checksums: &str) -> Result<()> {
     let listed = fs::read_to_string(files.join(CHECKSUMS))?;
     ensure!(listed == checksums, "{CHECKSUMS} has changed");
-    run(files, &format!("sha256sum --check --strict --quiet {CHECKSUMS} >&2")).map(drop)
+    release::check(files)
 }
 
-/// Returns the full hash of the commit in the output of `quorate --version`.
-fn commit_of(version: &str, checkout: &Path) -> Result<String> {
-    let line = version.lines().find_map(|line| line.strip_prefix("Git SHA: quorate "));
-    let name = line.and_then(|line| line.split_once(" (")?.1.strip_suffix(')'));
-    let name = name.context("the program of the release names no commit")?;
-    ensure!(
-        name.chars().all(|character| character.is_ascii_hexdigit()),
-        "the release was built from {name}, which is no commit: commit the changes, and run `cargo xtask release`"
-    );
-    run(checkout, &format!("git rev-parse --verify '{name}^{{commit}}'"))
-        .with_context(|| format!("this checkout lacks the commit {name} of the release: fetch it"))
+fn full_hash(commit: &str, checkout: &Path) -> Result<String> {
+    let mut git =
+        shell::command("git", &["rev-parse", "--verify", &format!("{commit}^{{commit}}")]);
+    git.current_dir(checkout);
+    shell::read(git).with_context(|| {
+        format!("this checkout lacks the commit {commit} of the release: fetch it")
+    })
 }
 
 /// Makes the sources in `clone` equal to those of `commit`. Returns a lock, because all checkouts share the clone.

@@ -1,11 +1,12 @@
 //! Runs steps, and saves their logs and passes in `target/verify/<step>/<hash of the inputs>`.
 
 use super::inputs::Inputs;
-use super::release::{ARCH, Release};
+use super::release::Release;
 use super::step::{Server, Step};
 use super::steps::PREVIOUS_RELEASE;
 use crate::shell;
 use anyhow::{Context as _, Result, anyhow};
+use runner::release::ARCH;
 use runner::time_limit;
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -40,7 +40,7 @@ impl Checkout {
 
     /// Commits the sources, and creates their release. Its program is a script that prints `suffix` after the commit.
     fn release(&self, suffix: &str) {
-        let arch = release::ARCH;
+        let arch = runner::release::ARCH;
         self.edit(&format!(
             r##"git add .; git -c user.name=test -c user.email=test@example.com commit --allow-empty -qm text
             mkdir -p target/package/release target/package/tree/bin; cd target/package
