@@ -231,9 +231,9 @@ impl Access {
     async fn observe(
         &self,
         url: &str,
-        connection: impl Future<Output = Result<(Client, StatusResponse), String>>,
+        connection: impl Future<Output = client::Result<(Client, StatusResponse)>>,
         request: FactsRequest,
-    ) -> Result<Observation, String> {
+    ) -> client::Result<Observation> {
         let deadline = Instant::now() + MEMBER_TIMEOUT;
         let (client, status) = connection.await?;
         let activity = ActivityRequest {
@@ -277,9 +277,8 @@ impl Access {
         (cluster_id, members): (u64, &[pb::Member]),
         deadline: Instant,
         request: FactsRequest,
-    ) -> Vec<(String, Result<Observation, String>)> {
-        let connect =
-            |url: String| async move { self.connect(&url).await.map_err(reason) }.shared();
+    ) -> Vec<(String, client::Result<Observation>)> {
+        let connect = |url: String| async move { self.connect(&url).await }.shared();
         let observe = |url: String, connection| async move {
             let found = self.observe(&url, connection, request).await;
             (url, found)
@@ -382,6 +381,9 @@ impl Access {
             }
         };
         let observed = self.observe_all((id, &members), deadline, request).await;
+        require_accepted_user(&observed)?;
+        let observed =
+            Vec::from_iter(observed.into_iter().map(|(url, found)| (url, found.map_err(reason))));
         let at =
             |url: &String| observed.iter().find(|(other, _)| other == url).map(|(_, found)| found);
         let at_endpoints =
@@ -416,6 +418,17 @@ impl Access {
         });
         let members = members.collect();
         Ok(Cluster { members, id, strays, ..Cluster::default() })
+    }
+}
+
+/// Fails if a member rejects the user, and no other one serves. The members that reject the user may then be a working quorum,
+/// while only one that is cut off responds, because it has missed a change of the authentication.
+fn require_accepted_user(observed: &[(String, client::Result<Observation>)]) -> client::Result<()> {
+    let results = || observed.iter().map(|(_, found)| found);
+    let is_serving = results().flatten().any(|found| found.is_serving);
+    match results().filter_map(|found| found.as_ref().err()).find(|error| is_about_user(error)) {
+        Some(error) if !is_serving => Err(error.clone()),
+        _ => Ok(()),
     }
 }
 
@@ -519,6 +532,21 @@ impl Member {
             format!("{:x}", self.info.id)
         } else {
             self.info.name.clone()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_user_ends_the_examination_only_if_no_member_serves() {
+        for is_serving in [false, true] {
+            let found = Observation { is_serving, ..Observation::default() };
+            let results = [Ok(found), Err(Error::Refused(EtcdError::AuthFailed))];
+            let observed = results.map(|result| (String::new(), result));
+            assert_eq!(require_accepted_user(&observed).is_ok(), is_serving);
         }
     }
 }

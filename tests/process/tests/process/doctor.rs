@@ -504,23 +504,32 @@ async fn a_generated_peer_certificate_needs_no_operator() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_user_a_member_that_is_cut_off_is_no_lost_quorum() {
-    let mut patient = Patient::of_quorate(Options::without_sync().flag("--bcrypt-cost=4")).await;
-    patient.cluster.transfer_leadership(0).await;
-    let addresses =
-        patient.cluster.members.iter().map(|member| member.client_address().to_string());
-    let addresses = Vec::from_iter(addresses);
-    let init = format!(
-        "quoratectl auth init --user root:pw --command-timeout=60s --endpoints {}",
-        addresses[0]
-    );
-    assert!(patient.shell(&init).0);
-    let cut = patient.cluster.members[2].client_address();
-    let metrics = || crate::http::client::get(cut, "/metrics");
-    patient.cluster.set_fault(2, Some(MemberFault::Blocked));
-    block_in_place(|| {
-        testkit::until("m2 has no leader", || metrics().contains("\netcd_server_has_leader 0"))
-    });
-    let doctor = format!("quoratectl doctor --endpoints {} 2>&1", addresses.join(","));
-    let (_, output) = patient.shell(&doctor);
-    assert!(!output.contains("no quorum"), "{output}");
+    // A member that does not know of the authentication responds to everyone, and is then the only one that does.
+    for knows_of_authentication in [false, true] {
+        let options = Options::without_sync().flag("--bcrypt-cost=4");
+        let mut patient = Patient::of_quorate(options).await;
+        patient.cluster.transfer_leadership(0).await;
+        let members = patient.cluster.members.iter();
+        let addresses = Vec::from_iter(members.map(|member| member.client_address().to_string()));
+        if !knows_of_authentication {
+            patient.cluster.set_fault(2, Some(MemberFault::Blocked));
+        }
+        // The member that enables it has applied the change when it responds.
+        let init = format!(
+            "quoratectl auth init --user root:pw --command-timeout=60s --endpoints {}",
+            addresses[if knows_of_authentication { 2 } else { 0 }]
+        );
+        assert!(patient.shell(&init).0);
+        let cut = patient.cluster.members[2].client_address();
+        let metrics = || crate::http::client::get(cut, "/metrics");
+        patient.cluster.set_fault(2, Some(MemberFault::Blocked));
+        block_in_place(|| {
+            testkit::until("m2 has no leader", || metrics().contains("\netcd_server_has_leader 0"))
+        });
+        for endpoints in [addresses.join(","), addresses[1..].join(",")] {
+            let (_, output) =
+                patient.shell(&format!("quoratectl doctor --endpoints {endpoints} 2>&1"));
+            assert!(!output.contains("no quorum") && output.contains("--user"), "{output}");
+        }
+    }
 }
