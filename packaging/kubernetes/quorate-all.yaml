@@ -605,7 +605,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.3.0"
   annotations:
-    checksum/pod: "62c76beef72dadedf7548021a2f8d227c940c41605f18522c778c54213d86b6a"
+    checksum/pod: "52810a05b7cb227a260b418fa36075d8eab4c689fe614b91edd7e0c758c2086e"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -694,6 +694,9 @@ spec:
               value: "true"
             # Behind a Service, a client that loses its connection during a loss of the quorum finds no ready pod, and backs off.
             - name: ETCD_CLOSE_WHEN_CUT_OFF
+              value: "false"
+            # A StatefulSet that grows again starts removed members on their old volumes.
+            - name: ETCD_STAY_REMOVED
               value: "false"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS

@@ -106,7 +106,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.3.0"
   annotations:
-    checksum/pod: "6a7e534ad53296cc72acaa392f0ac88f024e6d20d551ed607945d5ab11773ce1"
+    checksum/pod: "443da1f31886166a43b431f9054cb1789513c9467ecb4bfe7989ff24383de667"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -185,6 +185,9 @@ spec:
               value: "true"
             # Behind a Service, a client that loses its connection during a loss of the quorum finds no ready pod, and backs off.
             - name: ETCD_CLOSE_WHEN_CUT_OFF
+              value: "false"
+            # A StatefulSet that grows again starts removed members on their old volumes.
+            - name: ETCD_STAY_REMOVED
               value: "false"
             # For `kubectl exec`.
             - name: ETCDCTL_ENDPOINTS

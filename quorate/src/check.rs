@@ -22,7 +22,8 @@ Usage:
   quorate check --config-file FILE
 
 Run it as the user of the member, with the same flags and ETCD_* variables. etcd
-can run at the same time: the check writes nothing, and takes no lock and no port.
+can run at the same time: the check writes nothing, and takes none of its locks
+and ports.
 It exits with 1 if there is an obstacle. Warnings name the changes that the
 clients of this etcd can notice.
 ";

@@ -82,6 +82,7 @@ pub use known_damage::{DamageListener, IndexedRecord};
 pub use kv::KeyValue;
 pub use open::{Opened, open};
 pub use options::Options;
+pub use owner::has_earlier_end;
 pub use pin::{Pin, PinScan};
 pub use read::{Reader, Record};
 pub use record::Location;

@@ -7,6 +7,7 @@
 //!
 //! A segment file without a label belongs to the store. So a label may be lost in a crash, or missing on a full disk.
 
+use crate::footer::Footer;
 use crate::segment::Name;
 use crate::{Error, Result};
 use std::collections::BTreeSet;
@@ -76,6 +77,24 @@ impl Owners {
         };
         Ok(self.labels.iter().map(|label| label.segment).filter(is_foreign).collect())
     }
+}
+
+/// Returns true if the store also has the last segment of one of its earlier states: a rewrite has replaced that file, but it
+/// has no footer. A rewrite reads only sealed files, so the file is from a copy of the directory.
+///
+/// # Errors
+/// Those of the disk, and [`Error::Corrupt`] if the current store is unknown.
+pub fn has_earlier_end(fs: &dyn Fs, dir: &Path) -> Result<bool> {
+    let owners = Owners::read(fs, dir)?;
+    let foreign = owners.foreign(dir)?;
+    let own = Vec::from_iter(owners.segments.difference(&foreign));
+    for name in own.iter().filter(|name| own.iter().any(|other| other.replaces(***name))) {
+        let file = fs.open(&name.path(dir), OpenMode::Read)?;
+        if Footer::read(&*file, name.first, file.len()?)?.is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Renames the segment files of other stores to `<segment>.foreign`.

@@ -182,9 +182,9 @@ flags! {
         "'new', 'existing', or 'auto' to detect which applies";
     InitialSnapshot: Path, "initial-snapshot" = "",
         "With 'auto', the data of a new cluster";
-    WaitForRestore: Switch, "wait-for-restore" = "false",
-        "With 'auto', create no cluster beside a backup";
-    StayRemoved: Switch, "stay-removed" = "false",
+    WaitForRestore: Switch, "wait-for-restore" = "true",
+        "Create no cluster beside the data in --backup-to";
+    StayRemoved: Switch, "stay-removed" = "true",
         "With 'auto', do not rejoin after `member remove`";
     PromotionDelay: Duration, "promotion-delay" = "0s",
         "With 'auto', time before a learner promotes itself";

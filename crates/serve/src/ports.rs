@@ -159,7 +159,7 @@ async fn bind(
 }
 
 /// Awaits `start`, the future that starts the member, and returns its result. Until then, connections to the peer ports
-/// are accepted and closed immediately. During its start, each member of a new cluster checks which other members
+/// are closed after their first request. During its start, each member of a new cluster checks which other members
 /// already run. If the connections stayed open without a response, members that start together would wait for each
 /// other.
 ///
@@ -191,7 +191,8 @@ pub(crate) async fn serve_peers_until_started<T>(
     }
 }
 
-/// Accepts and closes connections, until the future is dropped. `empty_member`, if any, serves each connection first.
+/// Accepts and closes connections, until the future is dropped. `empty_member` or `repairs` reads each request first, and
+/// records its sender.
 async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>, repairs: &Arc<Repairs>) {
     let (mut connections, mut newest) = (JoinSet::new(), NewestConnections::default());
     loop {
@@ -201,7 +202,7 @@ async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>, repai
                     newest
                         .add(tokio::spawn(empty_member.clone().respond(incoming)).abort_handle())
                         .await;
-                } else if !repairs.status().damage.is_empty() {
+                } else {
                     while connections.try_join_next().is_some() {}
                     newest.add(connections.spawn(Arc::clone(repairs).respond(incoming))).await;
                 }

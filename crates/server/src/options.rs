@@ -23,10 +23,12 @@ pub struct Options {
     pub drops_v2_keys: bool,
     /// The snapshot from which members without data create their cluster.
     pub initial_snapshot: Option<PathBuf>,
-    /// Keeps this member from creating a cluster, and from starting its backup, beside a backup with other data.
-    pub waits_for_restore: bool,
-    /// Keeps this member from joining again after an operator has removed it.
-    pub stays_removed: bool,
+    /// Lets this member create a cluster, and start its backup, beside a backup with other data.
+    pub ignores_backup: bool,
+    /// Lets this member join again by itself after an operator has removed it.
+    pub rejoins_after_removal: bool,
+    /// Whether the system chooses the port of each peer URL, so that no former peer can call this member.
+    pub has_random_peer_port: bool,
     /// The time for which a learner that would promote itself leaves that to the program that has added it.
     pub promotion_delay: Duration,
     /// The name of a recovery whose replacement of the data directory is undone, or nothing.

@@ -33,8 +33,11 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
     options.drops_v2_keys = ["write-only-drop-data", "gone"]
         .iter()
         .any(|stage| raw.get(Flag::V2Deprecation).eq_ignore_ascii_case(stage));
-    options.waits_for_restore = raw.is_on(Flag::WaitForRestore);
-    options.stays_removed = raw.is_on(Flag::StayRemoved);
+    options.ignores_backup = !raw.is_on(Flag::WaitForRestore);
+    options.rejoins_after_removal = !raw.is_on(Flag::StayRemoved);
+    options.has_random_peer_port = [Flag::ListenPeerUrls, Flag::InitialAdvertisePeerUrls]
+        .into_iter()
+        .any(|flag| urls(raw, flag).is_ok_and(|urls| urls.iter().all(|url| url.ends_with(":0"))));
     options.promotion_delay = duration(raw, Flag::PromotionDelay)?;
     raw.get(Flag::DiscardedRecovery).clone_into(&mut options.discarded_recovery);
     options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {
@@ -151,11 +154,30 @@ mod tests {
     fn an_initial_snapshot_needs_members_that_look_for_their_cluster() {
         assert!(of("--initial-snapshot=a.db").is_err());
         assert_eq!(of("--discarded-recovery=r").unwrap().discarded_recovery, "r");
-        let options = of("--initial-snapshot=a.db --initial-cluster-state=auto --wait-for-restore --stay-removed").unwrap();
-        assert!(
-            options.initial_snapshot.is_some()
-                && options.waits_for_restore
-                && options.stays_removed
-        );
+        let options = of("--initial-snapshot=a.db --initial-cluster-state=auto").unwrap();
+        assert!(options.initial_snapshot.is_some());
+    }
+
+    #[test]
+    fn only_flags_let_a_member_ignore_its_backup_or_its_removal() {
+        let unsafe_choices = |line| {
+            let options = of(line).unwrap();
+            (options.ignores_backup, options.rejoins_after_removal)
+        };
+        assert_eq!(unsafe_choices("--name=a"), (false, false));
+        assert_eq!(unsafe_choices("--wait-for-restore=false"), (true, false));
+        assert_eq!(unsafe_choices("--stay-removed=false"), (false, true));
+    }
+
+    #[test]
+    fn only_the_port_0_of_a_peer_url_is_random() {
+        for (flag, is_random) in [
+            ("--listen-peer-urls=http://127.0.0.1:0", true),
+            ("--initial-advertise-peer-urls=http://127.0.0.1:0", true),
+            ("--listen-peer-urls=http://127.0.0.1:0,http://127.0.0.1:2380", false),
+            ("--listen-client-urls=http://127.0.0.1:0", false),
+        ] {
+            assert_eq!(of(flag).unwrap().has_random_peer_port, is_random, "{flag}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Serves health checks and metrics while a damaged member cannot serve clients, so that a kubelet does not kill it.
+//! Serves health checks and metrics while a member waits for a repair or a restore, so that a kubelet does not kill it.
 //!
 //! Clients of gRPC must fail to connect: they then use other members, whereas they would not repeat a rejected write.
 //! They wait for the server's settings before their first request, and clients of HTTP do not. So an HTTP/2 connection
@@ -16,7 +16,7 @@ use http::{StatusCode, Uri};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use net::{ACCEPT_PAUSE, Incoming, Listener, Stream, boxed};
-use server::{RepairMode, Repairs};
+use server::{RepairMode, RepairStatus, Repairs};
 use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::io;
@@ -47,14 +47,17 @@ pub(crate) struct DuringRepair {
 }
 
 impl DuringRepair {
-    /// Returns the result of `work`. Until then, serves `ports` as soon as the member has damage.
+    /// Returns the result of `work`. Until then, serves `ports` as soon as the member has damage, or waits for a restore.
     pub(crate) async fn serve_until<T>(
         &self,
         ports: &[&Listener],
         work: impl Future<Output = T>,
     ) -> T {
         let serving = boxed(async {
-            self.repairs.wait_for(|status| !status.damage.is_empty()).await;
+            let is_waiting = |status: &RepairStatus| {
+                !status.damage.is_empty() || status.waits_for_restore.is_some()
+            };
+            self.repairs.wait_for(is_waiting).await;
             join_all(ports.iter().map(|port| self.accept(port))).await;
             pending::<Infallible>().await
         });
@@ -120,6 +123,9 @@ impl DuringRepair {
         match uri.path() {
             "/livez" | "/livez/serializable_read" => respond(StatusCode::OK, PLAIN, "ok\n"),
             "/health" if is_serializable(uri.query().unwrap_or_default()) => health_response(None),
+            "/health" if self.repairs.status().damage.is_empty() => {
+                health_response(Some(self.reason()))
+            }
             "/health" => health_response(Some(format!("DAMAGE:{}", self.reason()))),
             "/metrics" => {
                 let page = metrics::repairs_page(&self.repairs.status());
@@ -130,9 +136,10 @@ impl DuringRepair {
     }
 
     fn reason(&self) -> String {
-        let texts = damage::describe(&self.repairs.status(), self.mode);
+        let status = self.repairs.status();
+        let texts = damage::describe(&status, self.mode);
         if texts.is_empty() {
-            "the member starts after a repair".to_owned()
+            status.waits_for_restore.unwrap_or_else(|| "the member has not started yet".to_owned())
         } else {
             texts.join("; ")
         }
@@ -195,7 +202,7 @@ mod tests {
                 dialer.connect(&url.address, CONNECTION_TIMEOUT).await.expect("an open port");
             let (_sender, connection) = h2::client::handshake(stream).await.expect("an open port");
             let error = connection.await.expect_err("the client sends no request");
-            assert!(error.to_string().ends_with("starts after a repair\")"), "{error}");
+            assert!(error.to_string().ends_with("has not started yet\")"), "{error}");
         }
         let url =
             settings.client_urls.iter().find(|url| url.address.secure).expect("see the flags");

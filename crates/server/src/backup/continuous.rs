@@ -149,7 +149,7 @@ pub(crate) fn backup_writer(
         },
         name: shared.config.name.clone(),
         min_lease_ttl: shared.config.min_lease_ttl(),
-        waits_for_restore: shared.options().waits_for_restore,
+        waits_for_restore: !shared.options().ignores_backup,
     };
     Some((Arc::clone(&feed), Writer::new(feed, target, source, random)))
 }

@@ -14,6 +14,7 @@ use crate::boot::force_new_cluster;
 use crate::boot::proven_commit;
 use crate::boot::recover;
 use crate::boot::restored;
+use crate::boot::short_log;
 use crate::boot::without_log;
 use crate::booted::Booted;
 use crate::data_dir::Dirs;
@@ -113,6 +114,7 @@ pub(super) fn import(config: &Config, intent: Intent, dirs: &Dirs) -> Result<(),
             log_behind_store_error(config, dirs, machine, in_flags.node_id(), 0)
         }));
     };
+    short_log::check_separate_log(config, intent, dirs, machine.consistent_index())?;
     warn!(
         path = %dirs.wal.display(),
         "the log of this member is missing: starting a new one from its store. If the log is in another \
@@ -186,6 +188,8 @@ impl Files {
             }
             let state = *wal.hard_state();
             recover::check_nothing_is_dropped(dirs, &restored.machine, log_end, state.term())?;
+            let store_end = restored.machine.consistent_index();
+            short_log::check_separate_log(config, intent, dirs, store_end)?;
             wal.close()?;
             recover::continue_log(dirs, &restored.machine, metadata, (log_end, state))?;
             drop(restored);

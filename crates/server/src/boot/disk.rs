@@ -199,7 +199,7 @@ impl Disk {
         }
     }
 
-    /// Lets the next `--force-new-cluster` take effect, after a start without the flag that has found damage.
+    /// Lets the next `--force-new-cluster` take effect, after a start without the flag that has found damage or failed.
     pub(super) fn arm_force_flag(&mut self) -> Result<(), Fatal> {
         if self.intent.force != Force::No {
             return Ok(());

@@ -1,16 +1,17 @@
-//! `--force-new-cluster`: a member whose cluster has permanently lost its quorum continues alone, with all entries that
-//! it knows to be committed. One of two voters keeps its whole log, which contains every acknowledged write.
+//! `--force-new-cluster`: a member whose cluster has permanently lost its quorum continues alone. It keeps all
+//! entries that it knows to be committed, and the later ones up to the next membership change. Any of these may have been
+//! acknowledged, because a log records the commit index late. One of two voters keeps its whole log.
 //!
 //! This module appends log entries that remove all other members, and marks these entries as committed. The member
 //! applies them like other entries, so that the store, snapshots and raft agree. The new entries have a new term. They
-//! replace the entries that are not known to be committed, which the other members may or may not have.
+//! replace the entries that are not kept.
 //!
 //! This is not safe while other members run: they have the same cluster id, and may have acknowledged entries that this
 //! member never received.
 //!
 //! Source: etcd `server/etcdserver/bootstrap.go: bootstrapWALFromSnapshot`.
 //!
-//! Compat: Quorate differs from etcd for learners.
+//! Compat: etcd drops all entries after the saved commit index. Quorate also differs from it for learners.
 //! - If another member is a learner, Quorate removes it. etcd keeps it if a snapshot lists it.
 //! - If this member is a learner, Quorate promotes it to a voter. etcd does not.
 
@@ -40,6 +41,7 @@ pub(crate) fn remove_others(
     let commit = hard_state.commit().max(machine.consistent_index()).min(wal.last_index());
     let had_others = members_at(machine, &contents.entries, commit).len() > 1;
     let commit = advance_commit_while_in_every_quorum(machine, &contents.entries, commit, id);
+    let commit = advance_commit_to_next_change(&contents.entries, commit);
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
         let reason = format!(
@@ -59,7 +61,8 @@ pub(crate) fn remove_others(
     let others = members.keys().filter(|other| **other != id);
     let removals =
         others.map(|other| change(ConfChangeType::ConfChangeRemoveNode, *other, Bytes::new()));
-    let term = hard_state.term() + 1;
+    // A crash can keep entries, and lose the hard state with their term.
+    let term = hard_state.term().max(contents.entries.last().map_or(0, Entry::term)) + 1;
     let entries: Vec<Entry> = (commit + 1..)
         .zip(promotion.into_iter().chain(removals))
         .map(|(index, change)| Entry {
@@ -78,9 +81,9 @@ pub(crate) fn remove_others(
         commit_index = commit,
         dropped_entries = dropped,
         removed_members = ?removed,
-        "--force-new-cluster: continuing as the only member from the last entry known to be committed. \
-         Later entries are dropped, and writes that only other members had are lost; never start those \
-         members again with their old data"
+        "--force-new-cluster: continuing as the only member with the entries in its log. Writes that only \
+         other members had are lost, and so are entries after a membership change that is not known to be committed; \
+         never start those members again with their old data"
     );
     let new_commit = Some(entries.last().map_or(commit, Entry::index));
     wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;
@@ -111,6 +114,14 @@ fn advance_commit_while_in_every_quorum(
         }
     }
     commit
+}
+
+/// Returns the index before the first membership change after `commit`, or else the last index. An uncommitted change
+/// could remove this member.
+fn advance_commit_to_next_change(entries: &[Entry], commit: u64) -> u64 {
+    let later = entries.iter().filter(|entry| entry.index() > commit);
+    let kept = later.take_while(|entry| entry.r#type() == EntryType::EntryNormal);
+    kept.last().map_or(commit, Entry::index)
 }
 
 /// Returns the members that the last entries of a log remove.
@@ -213,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_new_cluster_keeps_committed_entries_and_drops_the_others() {
+    fn a_forced_new_cluster_keeps_the_writes_that_are_not_known_to_be_committed() {
         let disk: Arc<dyn Fs> = Arc::new(MemFs::new());
         let start = |force_new_cluster| {
             let config =
@@ -230,11 +241,11 @@ mod tests {
             single.settle();
         }
         // The added members never run, so these two entries are not committed.
-        let lost = [(); 2].map(|()| single.submit(put("lost", "value")));
+        let open = [(); 2].map(|()| single.submit(put("open", "value")));
         single.settle();
         single.advance_clock(std::time::Duration::from_secs(1));
         single.settle();
-        assert!(lost.iter().all(|lost| lost.try_recv().is_err()), "there is no quorum");
+        assert!(open.iter().all(|open| open.try_recv().is_err()), "there is no quorum");
         drop(single);
         let logs = Logs::record("quorate_server");
         // The first start removes the other members. Later starts, with or without the flag, keep all data.
@@ -248,15 +259,15 @@ mod tests {
                 single.member.view().range(&query).expect("the current revision is readable");
             let keys = range.records.into_iter().map(|kv| apply::decode_record(kv).key);
             let expected = ["new-0", "new-1", "new-2"].into_iter().take(number + 1);
-            assert!(keys.eq(expected.chain(["old"])), "start {number}");
+            assert!(keys.eq(expected.chain(["old", "open"])), "start {number}");
         }
-        let dropped = format!("dropped_entries=2 removed_members={removed:?}");
+        let dropped = format!("dropped_entries=0 removed_members={removed:?}");
         let warnings = logs.take(Level::WARN);
         assert!(warnings.iter().any(|line| line.contains(&dropped)), "{warnings:?}");
     }
 
     #[test]
-    fn the_entries_of_one_or_two_voters_count_as_committed() {
+    fn entries_are_kept_up_to_a_change_that_three_voters_must_commit() {
         use ConfChangeType::{
             ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add,
             ConfChangeRemoveNode as Remove,
@@ -271,12 +282,15 @@ mod tests {
             (vec![None, Some((Add, 2)), None, None], 4, 1),
             (vec![Some((Add, 2)), Some((AddLearner, 3)), None], 3, 2),
             (vec![Some((Add, 2)), None, Some((Remove, own)), None], 2, 1),
-            (vec![Some((Add, 2)), Some((Add, 3)), None], 2, 2),
+            (vec![Some((Add, 2)), Some((Add, 3)), None, None], 4, 2),
+            (vec![Some((Add, 2)), Some((Add, 3)), None, Some((Remove, own)), None], 3, 2),
+            (vec![Some((Add, 2)), Some((Add, 3)), Some((Add, 4)), None], 2, 2),
         ];
         for (tail, kept, removed) in cases {
             let entry = |(addition, index): (Option<(ConfChangeType, u64)>, u64)| Entry {
                 r#type: addition.map(|_| EntryType::EntryConfChange.into()),
-                term: Some(1),
+                // A crash has lost the hard state with the later term.
+                term: Some(if index > applied { 3 } else { 1 }),
                 index: Some(index),
                 data: addition
                     .map(|(kind, id)| change(kind, id, Bytes::new()).encode_to_vec().into()),
@@ -294,6 +308,7 @@ mod tests {
             });
             assert_eq!(result.expect("the member was not removed"), removed > 0, "{tail:?}");
             assert_eq!(wal.last_index(), applied + kept + removed, "{tail:?}");
+            assert!(removed == 0 || wal.hard_state().term() == 4, "{tail:?}");
         }
     }
 

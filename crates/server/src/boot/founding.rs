@@ -1,56 +1,93 @@
-//! [`Founding`]: the data with which members create a cluster after all of them have replied that they have none.
+//! [`Founding`]: the last conditions under which a member without data creates a cluster, and the data of that cluster.
+//!
+//! Invariant: an empty cluster never takes the place of data that this member can know of. Running members and the backup
+//! both show such data, and a backup that cannot be listed may have some.
 
+use super::auto_join::joining_file;
+use super::auto_join::search::Obstacle;
+use super::backup_listing::BackupListing;
 use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
+use crate::membership::decisions::Start;
+use crate::membership::neighbours::Neighbours;
 use crate::offline::{self, ProgressFilter, Restore};
 use crate::{Config, Fatal, Options};
-use backup::{Catalog, REVISION_MARGIN, Target};
+use backup::Target;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-/// A target counts as unreadable after this time. A network file system can block forever.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which a member that lists only itself listens for former peers. They call it every 100 ms.
+const LISTENING_TIME: Duration = Duration::from_millis(500);
 
-/// The default founds an empty cluster without a condition.
+/// The default founds an empty cluster at once.
 #[derive(Default)]
 pub(crate) struct Founding {
     pub snapshot: Option<PathBuf>,
-    /// It is listed only once, so that a later outage does not end the wait.
-    unlisted_target: Option<Arc<dyn Target>>,
-    backup_revision: Option<i64>,
+    /// Whether only a call can show that this member has had peers.
+    listens: bool,
+    backup: Option<BackupListing>,
 }
 
 impl Founding {
-    pub(crate) fn new(options: &Options, target: Option<Arc<dyn Target>>) -> Self {
+    pub(crate) fn new(config: &Config, options: &Options, target: Option<Arc<dyn Target>>) -> Self {
+        // Tests and tools start such members often, and other machines cannot reach them.
+        let is_local = config.advertise_peer_urls == Config::default().advertise_peer_urls
+            || options.has_random_peer_port;
         Self {
             snapshot: options.initial_snapshot.clone(),
-            unlisted_target: target.filter(|_| options.waits_for_restore),
-            backup_revision: None,
+            listens: !is_local && (Start { config }).other_members().next().is_none(),
+            backup: target.filter(|_| !options.ignores_backup).map(BackupListing::new),
         }
     }
 
-    /// Returns the reason why the cluster must not be founded.
-    pub(super) fn obstacle(&mut self) -> Result<Option<String>, Fatal> {
-        if let Some(target) = self.unlisted_target.take() {
-            self.backup_revision = highest_revision(target);
+    /// Rejects `--initial-cluster-state new` if a member of a cluster has called this one. The caller is saved, because
+    /// it can be down at the next start. `waited` is the time since the first attempt.
+    pub(super) fn check_no_caller(
+        &self,
+        dirs: &Dirs,
+        neighbours: &mut dyn Neighbours,
+        waited: Duration,
+    ) -> Result<(), Fatal> {
+        joining_file::check_absent(dirs)?;
+        if self.listens
+            && let Some(caller) = neighbours.stream_caller(LISTENING_TIME.saturating_sub(waited))?
+        {
+            joining_file::write(dirs, &caller)?;
+            return Err(joining_file::refusal(dirs, &caller));
         }
-        let reason = match (&self.snapshot, self.backup_revision) {
-            (None, None) => return Ok(None),
-            (None, Some(_)) => return Ok(Some(
-                "no member has data, but the target of backup-to has a backup. To restore it, run `quorateutl recover <folder>` \
-                 on the folder of `prepare`. Without such a folder, create a snapshot file with `quorate restore --from <target> \
-                 --to-file <file>`, stop the members, and restore it. To start empty, give backup-to another target, and restart the members".to_owned())),
-            (Some(path), _) if !path.exists() => format!("{} is missing", path.display()),
-            (Some(path), Some(revision)) if revision > offline::compact_revision(path).map_err(unusable)? - REVISION_MARGIN => {
-                format!("the backup has later changes than {}", path.display())
-            }
-            (Some(_), _) => return Ok(None),
-        };
-        Ok(Some(format!(
-            "no member has data, and {reason}: run `quorateutl recover <folder>`, and copy the files again. To start empty, \
-             run `quorateutl prepare` with a new folder and another --backup-to"
+        Ok(())
+    }
+
+    /// Returns the reason to wait if the file of `--initial-snapshot` does not exist.
+    pub(super) fn missing_snapshot(&self) -> Option<Obstacle> {
+        let path = self.snapshot.as_ref().filter(|path| !path.exists())?;
+        Some(Obstacle::NeedsRestore(format!(
+            "no member has data, and {} is missing: copy it to this host. With a folder of `prepare`, run `quorateutl \
+             recover <folder>`, and copy the files again",
+            path.display()
         )))
+    }
+
+    /// Returns the reason to wait if the backup has, or may have, data that the new cluster would lack.
+    pub(super) fn backup_obstacle(&mut self) -> Result<Option<Obstacle>, Fatal> {
+        let revision = match self.backup.as_mut().map(BackupListing::highest_revision) {
+            None | Some(Ok(None)) => return Ok(None),
+            Some(Ok(Some(revision))) => revision,
+            Some(Err(error)) => return Ok(Some(Obstacle::UnlistedBackup { error })),
+        };
+        let finding = match &self.snapshot {
+            None => "the target of --backup-to has a backup".to_owned(),
+            Some(path) if offline::covers_revision(path, revision).map_err(unusable)? => {
+                return Ok(None);
+            }
+            Some(path) => format!("the backup has later changes than {}", path.display()),
+        };
+        Ok(Some(Obstacle::NeedsRestore(format!(
+            "no member has data, but {finding}, up to revision {revision}. If the data is on a disk that is not mounted, \
+             mount it, and restart the member. To restore the backup, stop the members, and use `quorate restore --from \
+             <target>`; with a folder of `prepare`, run `quorateutl recover <folder>`. To start without that data, restart \
+             the members with another --backup-to, or with --wait-for-restore=false"
+        ))))
     }
 
     /// Creates the member's files from the snapshot, if there is one. An interrupted attempt leaves the member without data.
@@ -97,12 +134,4 @@ fn unusable(error: Fatal) -> Fatal {
         error.finding()
     );
     Fatal::Config { field: "initial-snapshot", reason }
-}
-
-/// Returns `None` if the target has nothing to restore, or is unreadable. The backup's writer reports that.
-fn highest_revision(target: Arc<dyn Target>) -> Option<i64> {
-    let (sender, listing) = sync_channel(1);
-    std::thread::spawn(move || drop(sender.send(Catalog::read(&*target))));
-    let timelines = listing.recv_timeout(LISTING_TIMEOUT).ok()?.ok()?.timelines();
-    timelines.iter().filter_map(|timeline| Some(timeline.spans().last()?.end.revision)).max()
 }

@@ -4,6 +4,7 @@
 //! choose a step, and has one of the other files carry it out.
 
 pub mod auto_join;
+mod backup_listing;
 pub(crate) mod bootstrap;
 mod disk;
 pub(crate) mod etcd_directory;
@@ -17,5 +18,6 @@ mod proven_commit;
 mod recover;
 mod replaced;
 mod restored;
+mod short_log;
 mod table;
 pub(crate) mod without_log;

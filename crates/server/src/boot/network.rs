@@ -1,7 +1,8 @@
-//! Runs a start with the real clock and the real network, and serves the peer port of a member that waits for a repair.
+//! Runs a start with the real clock and the real network, and serves the peer port of a member that has not started.
 
 use super::auto_join::applicant::Applicant;
 use super::auto_join::replies::request_state;
+use super::auto_join::search::Obstacle;
 use super::auto_join::waiting::WaitingLog;
 use super::auto_join::{EmptyMember, admission, serve_one_request};
 use super::opening::{Opened, Opening, Progress, Time};
@@ -35,6 +36,9 @@ const READ_RETRY_TIME: Duration = Duration::from_secs(60);
 
 /// Time between two rounds of a member without data that looks for its cluster.
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
+
+/// Time after which a failed listing of the backup is repeated.
+const LISTING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The first and the longest pause between two attempts of a repair. Each pause is a quarter longer than the previous one.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -84,6 +88,7 @@ pub(crate) async fn open(
     let opening = spawn_blocking({
         let config = config.clone();
         let options = options.clone();
+        let repairs = Arc::clone(&repairs);
         move || {
             super::replaced::check(&*dirs.history_fs, &config.data_dir, &options)?;
             Opening::new(config, dirs, repairs, random, retries)
@@ -105,7 +110,9 @@ pub(crate) async fn open(
             Progress::Opened(opened) => return Ok(*opened),
             Progress::Searching(obstacle) => {
                 log.record(&obstacle);
-                sleep(SEARCH_PAUSE).await;
+                repairs.waits_for_restore(obstacle.restore_reason());
+                let has_failed = matches!(obstacle, Obstacle::UnlistedBackup { error: Some(_) });
+                sleep(if has_failed { LISTING_PAUSE } else { SEARCH_PAUSE }).await;
             }
             Progress::Waiting if ports == Ports::Closed => return Err(opening.into_error()),
             Progress::Waiting => {
@@ -117,11 +124,11 @@ pub(crate) async fn open(
 }
 
 impl Repairs {
-    /// Responds to a request on the peer port of a member whose start repairs it.
+    /// Responds to a request on the peer port of a member that starts, and records its sender.
     pub fn respond(self: Arc<Self>, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
             serve_one_request(incoming, |request| {
-                self.callers.record(request.headers());
+                self.callers.record(request);
                 let body = match Path::parse(request.uri().path())? {
                     Path::Ticket(ticket) => (ticket == self.ticket).to_string(),
                     Path::LostId => member::format_id(self.status().lost_id?),
@@ -299,6 +306,13 @@ impl Neighbours for Network {
 
     fn callers(&mut self) -> Vec<Caller> {
         self.callers.recent()
+    }
+
+    fn stream_caller(&mut self, time: Duration) -> Result<Option<Caller>, Fatal> {
+        let callers = Arc::clone(&self.callers);
+        self.runtime
+            .run(async move { callers.stream_caller(time).await })
+            .ok_or(Fatal::Ended { stage: "start" })
     }
 
     fn founders(&mut self, urls: &[String]) -> Result<Vec<MemberList>, Fatal> {

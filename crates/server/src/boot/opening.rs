@@ -10,11 +10,11 @@ use super::bootstrap::Files;
 use super::disk::Disk;
 use super::founding::Founding;
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
-use super::{etcd_directory, history_record, replaced, without_log};
+use super::{etcd_directory, history_record, replaced, short_log, without_log};
 use crate::booted::Booted;
 use crate::damage::finding::Wait;
 use crate::data_dir::{Dirs, history_file};
-use crate::membership::decisions::{Findings, Start};
+use crate::membership::decisions::{Findings, Reply, Start};
 use crate::membership::initial_members::InitialMembers;
 use crate::membership::intent::FirstStart;
 use crate::membership::join;
@@ -125,9 +125,9 @@ impl Opening {
         options: &Options,
         backup: Option<Arc<dyn backup::Target>>,
     ) {
-        self.disk.intent.stays_removed = options.stays_removed;
+        self.disk.intent.stays_removed = !options.rejoins_after_removal;
         self.options.clone_from(options);
-        self.founding = Founding::new(options, backup);
+        self.founding = Founding::new(&self.disk.config, options, backup);
     }
 
     /// Makes an attempt to open the member.
@@ -154,6 +154,13 @@ impl Opening {
                     {
                         self.disk.suspect(error)
                     }
+                    // These errors can name `--force-new-cluster` as a remedy.
+                    Err(error @ Fatal::Config { field: "wal-dir" | "data-dir", .. })
+                        if matches!(step, Step::Import | Step::Open) =>
+                    {
+                        self.disk.arm_force_flag()?;
+                        return Err(error);
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -177,7 +184,7 @@ impl Opening {
         time: Time,
     ) -> Result<Option<Progress>, Fatal> {
         match step {
-            Step::Found => return self.found(neighbours).map(Some),
+            Step::Found => return self.found(neighbours, time).map(Some),
             Step::Join => return self.join(neighbours).map(Some),
             Step::Open => return self.open().map(Some),
             Step::Force => return self.force(neighbours).map(Some),
@@ -211,9 +218,19 @@ impl Opening {
         Ok(None)
     }
 
-    fn found(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
+    fn found(&mut self, neighbours: &mut dyn Neighbours, time: Time) -> Result<Progress, Fatal> {
         if self.peers != Peers::WillFound {
             self.check_first_start(neighbours)?;
+            let obstacle = self.founding.backup_obstacle()?;
+            // A cluster that still runs needs no restore.
+            self.founding.check_no_caller(&self.disk.dirs, neighbours, time.waited)?;
+            if let Some(obstacle) = obstacle {
+                let start = Start { config: &self.disk.config };
+                let others = Vec::from_iter(start.other_members().map(|(_, urls)| urls.clone()));
+                if !start.is_founded(neighbours.states(&others))? {
+                    return Ok(Progress::Searching(obstacle));
+                }
+            }
         }
         let booted = bootstrap::found(&self.disk.config, &self.disk.dirs)?;
         self.finish(booted, None)
@@ -222,9 +239,7 @@ impl Opening {
     fn join(&mut self, neighbours: &mut dyn Neighbours) -> Result<Progress, Fatal> {
         let joined = self.joined.take().map_or_else(|| neighbours.own_entry(), Ok)?;
         let booted = bootstrap::join(&self.disk.config, &self.disk.dirs, &joined)?;
-        if self.search.as_mut().is_some_and(|findings| findings.joining.take().is_some()) {
-            joining_file::remove(&self.disk.dirs)?;
-        }
+        joining_file::remove(&self.disk.dirs)?;
         self.finish(booted, joined.version)
     }
 
@@ -235,6 +250,7 @@ impl Opening {
 
     fn open(&mut self) -> Result<Progress, Fatal> {
         let Disk { config, dirs, intent, .. } = &self.disk;
+        short_log::check_not_overwritten(dirs)?;
         let booted = self.read_files()?.boot(config, *intent, dirs)?;
         self.finish(booted, None)
     }
@@ -280,8 +296,15 @@ impl Opening {
         findings.listened = time.waited;
         match search::round(Start { config }, dirs, findings, neighbours)? {
             Ok(None) => {
-                if let Some(reason) = self.founding.obstacle()? {
-                    return Ok(Some(Progress::Searching(SearchObstacle::NeedsRestore(reason))));
+                // The backup of a cluster that the others have just created is no obstacle.
+                let is_founded =
+                    findings.listed.iter().any(|(_, reply)| matches!(reply, Reply::Cluster(_)));
+                let obstacle = match self.founding.missing_snapshot() {
+                    None if !is_founded => self.founding.backup_obstacle()?,
+                    missing => missing,
+                };
+                if let Some(obstacle) = obstacle {
+                    return Ok(Some(Progress::Searching(obstacle)));
                 }
                 self.founding.restore(config, dirs)?;
                 if findings.has_snapshot {

@@ -1,10 +1,15 @@
 //! Runs the checks of a start without its effects, for `quorate check`.
 //!
-//! Invariant: nothing is written or locked, and peers receive only requests that read. So etcd can run at the same time.
+//! Invariant: nothing is written, and peers receive only requests that read. No file of etcd is locked, so it can run at the
+//! same time.
 
+use super::auto_join::{joining_file, search};
 use super::etcd_directory::{self, EtcdDatabase, Survey};
-use super::{restored, without_log};
-use crate::data_dir::{Dirs, store};
+use super::founding::Founding;
+use super::{restored, short_log, without_log};
+use crate::backup::continuous::open_target;
+use crate::data_dir::{Dirs, history_file, store};
+use crate::membership::cluster_requests::request_cluster;
 use crate::membership::decisions::Start;
 use crate::membership::intent::{FirstStart, Intent};
 use crate::membership::join::{JoinedCluster, request_members, request_version};
@@ -174,6 +179,9 @@ impl Checks<'_> {
     fn directory(&mut self) -> Result<Role, Fatal> {
         let data_dir = self.config.data_dir.display();
         if self.dirs.has_store() || self.dirs.exists(&self.dirs.history)? {
+            let saved = history_file::read(&*self.dirs.history_fs, &self.dirs.history)?;
+            let intent = Intent::new(self.config, saved.as_ref(), false);
+            short_log::predict(self.config, intent, &self.dirs)?;
             let text = format!("Quorate has already run on {data_dir}: use `quoratectl doctor`");
             self.report.add(Status::Unchecked, "data", text);
             return Ok(Role::Other);
@@ -252,11 +260,14 @@ impl Checks<'_> {
         without_log::check_no_data(&self.dirs)?;
         let data_dir = config.data_dir.display();
         if intent.first_start == FirstStart::Found {
+            joining_file::check_absent(&self.dirs)?;
             let reason = format!(
                 "{data_dir} has no data, so a start would create an empty cluster. Use the flags, variables and \
                  working directory of etcd. For a new member, add --initial-cluster-state=existing"
             );
-            return Err(Fatal::Config { field: "data-dir", reason });
+            self.report.add(Status::Obstacle, "data", reason);
+            self.backup();
+            return Ok(Role::Other);
         }
         self.report.add(
             Status::Passed,
@@ -274,6 +285,21 @@ impl Checks<'_> {
             "only the other members have them: check one of those too",
         );
         Ok(Role::Joining)
+    }
+
+    /// Reports whether a member that finds no cluster would wait for a restore.
+    fn backup(&mut self) {
+        let obstacle = open_target(self.config).and_then(|target| {
+            let mut founding = Founding::new(self.config, self.options, target);
+            founding
+                .missing_snapshot()
+                .map_or_else(|| founding.backup_obstacle(), |missing| Ok(Some(missing)))
+        });
+        let obstacle = self.report.require("backup", obstacle).flatten();
+        if let Some(reason) = obstacle.and_then(|obstacle| obstacle.restore_reason()) {
+            let text = format!("unless it finds its cluster, the member would wait: {reason}");
+            self.report.add(Status::Obstacle, "backup", text);
+        }
     }
 
     /// Reports the size and the alarms of the data, and whether the disk has space for its conversion.
@@ -419,7 +445,11 @@ impl Checks<'_> {
                 let text = format!(
                     "no other member responds ({error}): check --initial-cluster, and the certificates of the peer ports"
                 );
-                return self.report.add(Status::Obstacle, "members", text);
+                self.report.add(Status::Obstacle, "members", text);
+                if FirstStart::of(self.config) == FirstStart::Search {
+                    self.backup();
+                }
+                return;
             }
         };
         self.version(request_version(dialer, url, PEER_TIMEOUT).await);
@@ -427,6 +457,12 @@ impl Checks<'_> {
             || members.iter().any(|member| start.is_own(member));
         if FirstStart::of(self.config) == FirstStart::Search {
             self.report.add(Status::Passed, "members", names(&members));
+            if !self.options.rejoins_after_removal
+                && let Ok(Some(id)) = search::removed_id(self.config, &self.dirs)
+                && let Ok(cluster) = request_cluster(dialer, url, PEER_TIMEOUT).await
+            {
+                self.report.require("members", start.check_return(id, &[cluster]));
+            }
         } else if !is_added {
             let text = "the cluster does not list this member yet: run `etcdctl member add --learner` before its start";
             self.report.add(Status::Warning, "members", text);

@@ -7,6 +7,7 @@
 //!   without the others.
 //! - If it is the only member, no other copy has more than its store, which lacks at most the last writes before the
 //!   member stopped. The log continues from a snapshot of the store, as after a snapshot from a leader.
+//!   `short_log.rs` has the exceptions.
 
 use super::etcd_directory;
 use crate::data_dir::Dirs;

@@ -4,13 +4,14 @@
 //! or is in a directory that `--wal-dir` does not specify. The member must never start an empty cluster in such a
 //! directory. Instead:
 //! - the only member of a cluster continues from its store, or from etcd's database, because no other
-//!   copy has more entries;
+//!   copy has more entries. `short_log.rs` has the exceptions;
 //! - a member of a larger cluster does not start (`recover.rs`), but `--force-new-cluster` continues
 //!   without the other members;
 //! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
 use crate::boot::etcd_directory;
 use crate::boot::recover;
+use crate::boot::short_log;
 use crate::data_dir::Dirs;
 use crate::data_dir::layout::{IMPORTED, PARTIAL};
 use crate::data_dir::store::{self, OldStore};
@@ -112,7 +113,7 @@ pub(super) fn check_may_continue(
     cluster: &Cluster,
 ) -> Result<(), Fatal> {
     if database.index > 0 && recover::member_to_continue(config, intent, cluster).is_some() {
-        return Ok(());
+        return short_log::check_separate_log(config, intent, dirs, database.index);
     }
     // This error applies if the database lists a single member, and the flags describe a different one.
     let error = recover::other_member_error(dirs, &database.path, cluster);

@@ -21,6 +21,8 @@ pub struct RepairStatus {
     pub waits_for: Option<String>,
     /// The value from which `waits_for` is derived.
     wait: Option<Wait>,
+    /// The reason why a member without data does not create its cluster beside a backup.
+    pub waits_for_restore: Option<String>,
     /// Whether the member has reached its limit of repairs for a day.
     pub is_exhausted: bool,
     /// The members that have contradicted this one, with [`Part::State`].
@@ -268,6 +270,7 @@ impl Repairs {
         self.update(|status| {
             (status.lost_id, status.plan.is_store_unusable, status.plan.lost_index) =
                 (None, false, 0);
+            status.waits_for_restore = None;
             let ended = status.plan.replacement.take_if(|started| is_forced || started.is_admitted);
             if let Some(admitted) = ended.filter(|ended| ended.is_admitted) {
                 status.plan.must_promote = admitted.is_voter;
@@ -304,6 +307,11 @@ impl Repairs {
                 status.wait = Some(reason);
             }
         });
+    }
+
+    /// Reports why the start waits for a restore, or that it has another reason to wait.
+    pub(crate) fn waits_for_restore(&self, reason: Option<String>) {
+        self.update(|status| status.waits_for_restore = reason);
     }
 
     fn update(&self, change: impl FnOnce(&mut RepairStatus)) {

@@ -120,7 +120,7 @@ impl Layout {
         self.member.join("v2-store")
     }
 
-    /// Returns the file that names the cluster from which a member without data has requested its admission.
+    /// Returns the file that names the cluster to which a member without data belongs.
     pub(crate) fn joining(&self) -> PathBuf {
         self.member.with_added_extension("joining")
     }

@@ -6,7 +6,8 @@
 
 use crate::data_dir::Layout;
 use crate::membership::callers::Caller;
-use crate::membership::join::was_active;
+use crate::membership::initial_members::InitialMembers;
+use crate::membership::join::{check_new, was_active};
 use crate::{Config, Fatal};
 use lineage::{Exit, History, Record, Relation};
 use member::{Cluster, Member, Version};
@@ -28,7 +29,7 @@ pub struct Findings {
     pub listed: Vec<(String, Reply)>,
     /// The URLs and replies of further members that have tried to connect to this one.
     pub callers: Vec<(String, Reply)>,
-    /// The cluster from which this member has requested its admission, if it lists only itself.
+    /// The cluster in the file `member.joining`, if this member lists only itself.
     pub(crate) joining: Option<Caller>,
     /// The time for which this member has listened for such members.
     pub listened: Duration,
@@ -139,6 +140,26 @@ impl Start<'_> {
         Decision::Join { reports, may_found }
     }
 
+    /// Returns true if other initial members have already created the empty cluster that this one would found with
+    /// `--initial-cluster-state new`. They may need its vote for their first election.
+    ///
+    /// # Errors
+    /// [`Fatal::Forgotten`] if this member has run in that cluster.
+    pub(crate) fn is_founded(&self, replies: Vec<Reply>) -> Result<bool, Fatal> {
+        let initial = InitialMembers::of_config(self.config)?;
+        let is_own = |cluster: &KnownCluster| {
+            // A restore with the same flags has the same id, and this member would lack its data.
+            Some(cluster.id) == initial.log_metadata().cluster_id
+                && cluster.identity.as_ref().is_none_or(|identity| !identity.history.is_restored())
+        };
+        let lists = Vec::from_iter(replies.into_iter().filter_map(|reply| match reply {
+            Reply::Cluster(cluster) if is_own(&cluster) => Some((cluster.members, cluster.version)),
+            _ => None,
+        }));
+        check_new(self.config, &initial, &lists)?;
+        Ok(!lists.is_empty())
+    }
+
     /// Returns true if the flags mean this cluster, and not only one of its addresses.
     fn belongs_to(&self, cluster: &KnownCluster, findings: &Findings) -> bool {
         let listed = &self.config.initial_cluster.urls;
@@ -190,7 +211,7 @@ impl Start<'_> {
         let (names, details): (Vec<_>, Vec<_>) = failures.unzip();
         if let Some(joining) = &findings.joining {
             let reason = format!(
-                "no reply from the cluster at {}, which this member has started to join. If it is gone for good, delete {} \
+                "no reply from the cluster at {}, to which this member belongs. If it is gone for good, delete {} \
                  and restart this member, which then creates an empty cluster",
                 joining.urls.join(", "),
                 Layout::of(self.config).joining().display()

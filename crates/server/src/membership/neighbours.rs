@@ -6,6 +6,7 @@ use crate::membership::decisions::{KnownCluster, Reply};
 use crate::membership::join::{JoinedCluster, MemberList};
 use lineage::Progress;
 use std::io;
+use std::time::Duration;
 
 /// The other members, by their peer URLs. All methods block, for a limited time.
 pub trait Neighbours {
@@ -50,6 +51,14 @@ pub trait Neighbours {
 
     /// Returns the members that have recently tried to connect to this one.
     fn callers(&mut self) -> Vec<Caller>;
+
+    /// Returns a member that has tried to open a raft stream to this one. Waits up to `time` for one.
+    ///
+    /// # Errors
+    /// If the start is canceled. `None` would permit it to continue.
+    fn stream_caller(&mut self, _time: Duration) -> Result<Option<Caller>, Fatal> {
+        Ok(self.callers().pop())
+    }
 
     /// Returns the lists of the members that reply quickly.
     ///

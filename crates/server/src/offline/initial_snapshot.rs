@@ -3,12 +3,12 @@
 
 use super::ProgressCallback;
 use super::directory::write_database;
-use super::restore::{FIRST_TERM, hash_of};
+use super::restore::{FIRST_TERM, KEY_BUCKET, hash_of};
 use super::unfinished::Unfinished;
 use crate::Fatal;
 use crate::data_dir::install::open_database;
 use crate::data_dir::remove_dir;
-use backend::{Bucket, RevisionKey};
+use backend::{Bucket, Revision, RevisionKey};
 use bolt::Source as _;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -124,8 +124,27 @@ pub fn has_raised_revision(path: &Path) -> bool {
         && compact_revision(path).is_ok_and(|revision| revision > backup::REVISION_MARGIN)
 }
 
+/// Returns true if a snapshot was made at or after this revision of its cluster.
+pub(crate) fn covers_revision(path: &Path, revision: i64) -> Result<bool, Fatal> {
+    let compacted = compact_revision(path)?;
+    if has_raised_revision(path) {
+        return Ok(revision <= compacted - backup::REVISION_MARGIN);
+    }
+    // A store without changes has the revision 1, and no record of it.
+    if revision <= compacted.max(1) {
+        return Ok(true);
+    }
+    let database = open_database(&OsFs, path)?;
+    let first = RevisionKey::new(Revision { main: revision, sub: 0 }, false);
+    let has_record = || -> bolt::Result<bool> {
+        let Some(records) = database.bucket(KEY_BUCKET)? else { return Ok(false) };
+        Ok(records.cursor_from(first.as_bytes())?.next_item()?.is_some())
+    };
+    has_record().map_err(Fatal::image(path))
+}
+
 /// Returns the revision of a snapshot's last compaction, or 0.
-pub(crate) fn compact_revision(path: &Path) -> Result<i64, Fatal> {
+fn compact_revision(path: &Path) -> Result<i64, Fatal> {
     let mut revision = 0;
     let visited =
         open_database(&OsFs, path)?.visit(Bucket::Meta.name().as_bytes(), &mut |key, value| {

@@ -22,7 +22,7 @@ pub use entries::first_release;
 pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
-pub(crate) use initial_snapshot::compact_revision;
+pub(crate) use initial_snapshot::covers_revision;
 #[doc(hidden)]
 pub use initial_snapshot::{create_snapshot_file, has_raised_revision, write_initial_snapshot};
 pub use member::Version;

@@ -173,6 +173,11 @@ spec:
         - name: ETCD_CLOSE_WHEN_CUT_OFF
           value: "false"
         {{- end }}
+        {{- if not (regexMatch "--stay-removed|ETCD_STAY_REMOVED" (toJson (list .Values.extraArgs .Values.extraEnv))) }}
+        # A StatefulSet that grows again starts removed members on their old volumes.
+        - name: ETCD_STAY_REMOVED
+          value: "false"
+        {{- end }}
         # For `kubectl exec`.
         - name: ETCDCTL_ENDPOINTS
           value: {{ $scheme }}://{{ if .Values.tls.enabled }}localhost{{ else }}127.0.0.1{{ end }}:2379

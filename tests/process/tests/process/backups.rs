@@ -1,6 +1,7 @@
 //! Continuous backups, with the commands of an operator.
 
 mod bucket;
+mod empty_members;
 mod faults;
 mod operators;
 mod rehearsals;

@@ -34,6 +34,7 @@ mod lists;
 mod load;
 mod log;
 mod logins;
+mod lost_disks;
 mod monitoring;
 mod moved;
 mod observed;

@@ -52,7 +52,7 @@ pub(crate) fn client(members: &[Server]) -> Client {
 }
 
 /// Waits until the cluster consists of these members, and all of them are voters.
-async fn wait_for_voters(members: &[Server]) {
+pub(crate) async fn wait_for_voters(members: &[Server]) {
     let (client, deadline) = (client(members), Instant::now() + TIMEOUT);
     loop {
         let listed = client.members().await.map(|list| list.members);
@@ -168,7 +168,7 @@ async fn a_delay_leaves_the_promotion_to_the_tool_that_adds_a_learner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_member_returns_with_its_old_data() {
+async fn a_removed_member_returns_only_if_a_flag_permits_it() {
     let mut members = prepare(3, 3);
     start(&mut members);
     wait_for_voters(&members).await;
@@ -188,6 +188,10 @@ async fn a_removed_member_returns_with_its_old_data() {
         members[2].wait_for_exit();
     });
     assert!(members[2].data_dir().join("member.removed").exists(), "{}", members[2].log());
+    let refusal = "was removed from its cluster";
+    crate::lost_disks::assert_predicted(&members[2], refusal);
+    mishaps::assert_refused(&mut members[2], refusal);
+    members[2].add_flag("--stay-removed=false");
     start(&mut members[2..]);
     wait_for_voters(&members).await;
 }

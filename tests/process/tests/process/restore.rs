@@ -137,3 +137,18 @@ async fn a_restore_beside_an_old_log_is_refused_until_that_log_is_replaced() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_has_never_run_needs_no_separate_log() {
+    let Some(mut server) = server_with_backup().await else { return };
+    run(&server, "etcdutl snapshot restore backup --data-dir=restored");
+    for (log, source) in [("a", "backup"), ("b", "restored/member/snap/db")] {
+        server.stop();
+        server.delete_data();
+        let snap = server.data_dir().join("member/snap");
+        fs::create_dir_all(&snap).unwrap();
+        fs::copy(server.folder().join(source), snap.join("db")).unwrap();
+        server.add_flag(&format!("--wal-dir={log}"));
+        server.restart();
+    }
+}

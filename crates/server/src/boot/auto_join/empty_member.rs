@@ -89,7 +89,7 @@ impl EmptyMember {
                 }
                 Some(Path::Ticket(ticket)) => (ticket == self.ticket).to_string(),
                 _ => {
-                    self.callers.record(request.headers());
+                    self.callers.record(request);
                     return None;
                 }
             };

@@ -1,7 +1,8 @@
-//! The file `member.joining`: the cluster from which a member that lists only itself has requested its admission.
+//! The file `member.joining`: the cluster to which a member without data belongs, although its flags list only itself. The
+//! member has requested its admission there, or a member of that cluster has called it.
 //!
-//! An admission first removes the member's old entry. If it is then interrupted, the cluster neither lists this member nor
-//! connects to it. Without the file, the member would take that for a first start, and found an empty cluster.
+//! That cluster can be silent at the next start: it is down, or an interrupted admission has removed the member's old entry.
+//! Without the file, the member would take that for a first start, and found an empty cluster.
 //!
 //! The first line has the cluster's id, and each further line a peer URL of one of its members.
 
@@ -22,7 +23,7 @@ pub(crate) fn read(dirs: &Dirs) -> Result<Option<Caller>, Fatal> {
     Ok(Some(Caller { cluster_id, urls: lines.map(str::to_owned).collect() }))
 }
 
-pub(super) fn write(dirs: &Dirs, cluster: &Caller) -> Result<(), Fatal> {
+pub(crate) fn write(dirs: &Dirs, cluster: &Caller) -> Result<(), Fatal> {
     let path = dirs.joining();
     let data_dir = path.parent().expect("the file is in the data directory");
     dirs.history_fs.create_dir_all(data_dir).map_err(Fatal::disk(data_dir))?;
@@ -31,6 +32,31 @@ pub(super) fn write(dirs: &Dirs, cluster: &Caller) -> Result<(), Fatal> {
     dirs.history_fs.sync_dir(data_dir).map_err(Fatal::disk(data_dir))
 }
 
+/// Removes the file, if it exists.
 pub(crate) fn remove(dirs: &Dirs) -> Result<(), Fatal> {
-    dirs.history_fs.remove(&dirs.joining()).map_err(Fatal::disk(&dirs.joining()))
+    let path = dirs.joining();
+    if dirs.exists(&path)? {
+        dirs.history_fs.remove(&path).map_err(Fatal::disk(&path))?;
+    }
+    Ok(())
+}
+
+/// Rejects the creation of a cluster if the file exists.
+pub(crate) fn check_absent(dirs: &Dirs) -> Result<(), Fatal> {
+    read(dirs)?.map_or(Ok(()), |cluster| Err(refusal(dirs, &cluster)))
+}
+
+/// Returns the error for a member that would found a cluster beside this one.
+pub(crate) fn refusal(dirs: &Dirs, cluster: &Caller) -> Fatal {
+    let reason = format!(
+        "this member has no data, and would create an empty cluster, but the cluster {} at {} has a member with its peer \
+         URL. If the data is on a disk that is not mounted, mount it. If the data is lost, start the member with \
+         --initial-cluster-state=auto, so that it joins that cluster again; or use `etcdctl member remove` and `etcdctl \
+         member add`, and start it with the flags that this prints. To create an empty cluster, stop the members of that \
+         one, and delete {}",
+        member::format_id(cluster.cluster_id),
+        cluster.urls.join(", "),
+        dirs.joining().display()
+    );
+    Fatal::Config { field: "initial-cluster-state", reason }
 }

@@ -18,8 +18,26 @@ pub(crate) enum Obstacle {
     NoLeader { cluster: u64 },
     /// The members could found their cluster, but it would lack the data of its backup.
     NeedsRestore(String),
+    /// The members could found their cluster, but no listing of its backup has succeeded yet.
+    UnlistedBackup { error: Option<String> },
     /// Another reason. The details can differ from round to round.
     Other { reason: String, details: String },
+}
+
+impl Obstacle {
+    /// Returns the text for an obstacle that concerns a restore, and can last until an operator acts.
+    pub(crate) fn restore_reason(&self) -> Option<String> {
+        match self {
+            Self::NeedsRestore(reason) => Some(reason.clone()),
+            Self::UnlistedBackup { error } => Some(format!(
+                "this member has no data, and the target of --backup-to may have a backup, but it cannot be listed: {}. \
+                 Check the target and its credentials. To start empty in any case, restart the members with \
+                 --wait-for-restore=false",
+                error.as_deref().unwrap_or("it has not responded yet")
+            )),
+            Self::NoLeader { .. } | Self::Other { .. } => None,
+        }
+    }
 }
 
 /// Returns the findings that need no request.
@@ -58,9 +76,12 @@ pub(crate) fn round(
     let (ids, urls): (Vec<_>, Vec<_>) =
         callers.map(|caller| (caller.cluster_id, caller.urls)).unzip();
     let replies = urls.iter().map(|urls| urls.join(",")).zip(neighbours.states(&urls));
-    // A member of another cluster can have an outdated address of one of its peers.
+    // A member of another cluster can have an outdated address of one of its peers. But the flags of a member that lists only
+    // itself do not show the id of a cluster that it has joined.
     let matters = |(id, (_, reply)): &(u64, (String, Reply))| {
-        Some(*id) == findings.new_cluster_id || !matches!(reply, Reply::Failed(_))
+        Some(*id) == findings.new_cluster_id
+            || listed.is_empty()
+            || !matches!(reply, Reply::Failed(_))
     };
     findings.callers =
         ids.into_iter().zip(replies).filter(matters).map(|(_, reply)| reply).collect();

@@ -82,7 +82,8 @@ async fn search_as(
 async fn search(others: &str) -> Result<Option<JoinedCluster>, String> {
     search_as(Some(7), others).await.map_err(|obstacle| match obstacle {
         Obstacle::NoLeader { cluster } => format!("{cluster:x} has no leader"),
-        Obstacle::Other { reason, .. } | Obstacle::NeedsRestore(reason) => reason,
+        Obstacle::Other { reason, .. } => reason,
+        Obstacle::NeedsRestore(_) | Obstacle::UnlistedBackup { .. } => unreachable!(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Logs why a member without data can neither join nor create a cluster yet (`--initial-cluster-state auto`).
+//! Logs why a member without data can neither join nor create a cluster yet.
 
 use super::search::Obstacle;
 use std::time::Duration;
@@ -27,6 +27,8 @@ impl WaitingLog {
         let (reason, details) = match obstacle {
             Obstacle::NoLeader { .. } => ("the cluster has no leader", ""),
             Obstacle::NeedsRestore(reason) => (&**reason, ""),
+            Obstacle::UnlistedBackup { error: None } => ("the listing is slow", ""),
+            Obstacle::UnlistedBackup { error: Some(_) } => ("the listing fails", ""),
             Obstacle::Other { reason, details } => (&**reason, &**details),
         };
         let now = Instant::now();
@@ -53,6 +55,8 @@ impl WaitingLog {
             );
         } else if matches!(obstacle, Obstacle::NeedsRestore(_)) {
             tracing::error!(reason, "this member waits for a restore");
+        } else if let Some(reason) = obstacle.restore_reason() {
+            tracing::warn!(reason, "this member waits for the listing of its backup");
         } else {
             tracing::info!(reason, details, "this member has no data and waits for the others");
         }

@@ -51,7 +51,7 @@ fn an_empty_cluster_does_not_hide_its_backup() {
         .wait_for(DOCTOR, "PROBLEM  The target of the backup has the data of another cluster");
     hosts.site.run("find disk -type f -printf '%P\n' | sort | diff - objects");
 
-    hosts.site.run("sed -i /wait-for-restore/d $NET.1/quorate.yml");
+    hosts.site.run("sed -i /wait-for-restore/s/true/false/ $NET.1/quorate.yml");
     for _ in 0..2 {
         hosts.restart(1);
         hosts.site.wait_for("ls mount/backup/*/*.base | wc -l", "2");

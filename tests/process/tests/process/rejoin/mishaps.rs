@@ -146,7 +146,7 @@ async fn an_interrupted_admission_founds_no_empty_cluster() {
     .await;
     members[1..].iter_mut().for_each(stop);
     members[0].spawn();
-    wait_for_log(&members[0], "which this member has started to join").await;
+    wait_for_log(&members[0], "to which this member belongs").await;
     start(&mut members[1..]);
     wait_for_voters(&members).await;
     assert!(!members[0].data_dir().join("member.joining").exists());

@@ -65,6 +65,10 @@ fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
             let error = error_text(&directory.start().expect_err("only the log has `late`"));
             assert!(error.contains("move /data/member/store away"), "{error}");
             directory.remove("store");
+        } else {
+            let error = error_text(&directory.start().expect_err("the later log is elsewhere"));
+            assert!(error.contains("/log has an outdated log"), "{error}");
+            directory.config.force_new_cluster = true;
         }
         let member = directory.start().unwrap();
         assert_eq!(
@@ -94,4 +98,22 @@ fn an_old_log_is_also_rejected_if_snapshots_are_newer_than_the_database() {
     directory.config.wal_dir = Some("/log".into());
     let error = error_text(&directory.start().expect_err("the log and the store have diverged"));
     assert!(error.contains("--wal-dir of the last start"), "{error}");
+}
+
+#[test]
+fn data_that_has_run_needs_its_separate_log() {
+    for directory in [Directory::filled(Config::default()), Directory::of_etcd(Config::default())] {
+        let (mut directory, had_store) = (directory.copy(), !directory.names("store").is_empty());
+        directory.remove("wal");
+        let mut default_place = directory.copy();
+        default_place.config.wal_dir = Some("/data/member/wal/".into());
+        assert_eq!(default_place.start_twice("the default place"), Ok(true));
+
+        directory.config.wal_dir = Some("/log".into());
+        let error = directory.start_twice("a separate log").expect_err("it may not be mounted");
+        assert!(error.contains("/log has no log"), "{error}");
+        assert_eq!(directory.names("store").iter().any(|name| name.ends_with(".seg")), had_store);
+        directory.config.force_new_cluster = true;
+        assert_eq!(directory.start_twice("forced"), Ok(true));
+    }
 }
