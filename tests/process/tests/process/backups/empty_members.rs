@@ -3,7 +3,7 @@
 use super::{Backup, wait_until_saved};
 use crate::http::client::send_request;
 use crate::lost_disks::assert_predicted;
-use crate::rejoin::{client, prepare, start, wait_for_log};
+use crate::rejoin::{client, initial_cluster, prepare, start, wait_for_log};
 use quorate_process::{Server, subject};
 use std::{fs, slice};
 
@@ -96,12 +96,21 @@ async fn a_late_founder_continues_beside_the_backup_of_its_own_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_members_keep_waiting_beside_a_restored_one() {
     let backup = Backup::in_folder();
-    drop(emptied_member(&backup).await);
+    let old = [Server::start(&subject(), backup.options())];
+    client(&old).put("k", "saved").await.unwrap();
+    wait_until_saved(&old).await;
+    let endpoint = old[0].client_address().to_string();
+    backup.run("quoratectl", &["--endpoints", &endpoint, "snapshot", "save", "old.db"]).unwrap();
+    drop(old);
     let mut members = three_members(&backup);
-    let cluster = members[0].take_flag("--initial-cluster").unwrap();
-    members[0].add_flag(&format!("--initial-cluster={cluster}"));
-    let point = backup.restore(&["--dry-run"]).unwrap();
-    backup.restore_member(&members[0], &cluster, &["--point", &point]).unwrap();
+    // With these flags, the restored member has the id of the cluster that the others would found.
+    let restore = format!(
+        "restore old.db --name=m0 --data-dir={} {} --initial-advertise-peer-urls={}",
+        members[0].data_dir().display(),
+        initial_cluster(&members),
+        members[0].peer_url()
+    );
+    backup.run("quorate", &Vec::from_iter(restore.split(' '))).unwrap();
     members[0].spawn();
     wait_for_log(&members[0], "serving peer traffic").await;
     for member in &mut members[1..] {
