@@ -81,7 +81,13 @@ impl Caller {
         let version = HeaderName::from_static("client-api-version");
         headers.insert(version, HeaderValue::from_static(API_VERSION));
         Ok(Caller {
-            pool: Pool::new(addresses, dialer, config.connect_timeout, config.pings),
+            pool: Pool::new(
+                addresses,
+                dialer,
+                config.connect_timeout,
+                config.pings,
+                config.allows_old,
+            ),
             login: Arc::new(Login::new(config)?),
             headers: Arc::new(headers),
             timeout: config.timeout,

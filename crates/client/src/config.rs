@@ -33,6 +33,7 @@ pub struct Config {
     pub(crate) connect_timeout: Duration,
     pub(crate) pings: PingSettings,
     pub(crate) requires_leader: bool,
+    pub(crate) allows_old: bool,
     /// The maximum length of a request, in bytes.
     pub(crate) request_max: usize,
     /// The maximum length of a response, in bytes.
@@ -73,6 +74,7 @@ impl Config {
                 timeout: Duration::from_secs(5),
             },
             requires_leader: true,
+            allows_old: false,
             request_max: usize::MAX,
             response_max: usize::MAX,
             sync_interval: None,
@@ -134,6 +136,16 @@ impl Config {
     /// example because it is separated from the majority. The default is true.
     pub fn requires_leader(mut self, requires: bool) -> Config {
         self.requires_leader = requires;
+        self
+    }
+
+    /// Also connects to a member of Quorate that has not caught up since its start, as after a restart without a quorum. By
+    /// default, the client uses its other endpoints, or waits.
+    ///
+    /// This is for tools that examine a member. Its serializable reads and snapshots lack all writes since it stopped, and
+    /// nothing marks them as old.
+    pub fn allow_old(mut self) -> Config {
+        self.allows_old = true;
         self
     }
 

@@ -141,7 +141,7 @@ impl Access {
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
-            config: config.requires_leader(false),
+            config: config.requires_leader(false).allow_old(),
             dialer,
         })
     }

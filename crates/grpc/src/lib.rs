@@ -17,5 +17,5 @@ mod status;
 
 pub use code::Code;
 pub use message::{MessageReader, PREFIX_LEN, frame, message_too_large, prefix};
-pub use preface::{PREFACE, read_preface};
+pub use preface::{ALLOWS_OLD_DATA, PREFACE, read_preface};
 pub use status::{Status, escape, unescape};

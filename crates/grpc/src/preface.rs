@@ -8,6 +8,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// The first bytes that a client sends on every HTTP/2 connection.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// The value of `SETTINGS_MAX_CONCURRENT_STREAMS` by which a client requests service from a member that has not caught up since
+/// its start. A client's setting limits only pushed streams, which gRPC does not use, so it has no effect on other servers.
+pub const ALLOWS_OLD_DATA: u32 = u32::from_be_bytes(*b"Qold");
+
 /// Reads until the received bytes are the whole preface, or differ from it. Returns these bytes;
 /// all later ones stay in `stream`. If the client closes the connection before that, returns the
 /// bytes so far, which can be none.

@@ -12,6 +12,7 @@
 
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
+use crate::call::admission::{Admission, Audience};
 use crate::call::budget::REQUEST_WINDOW_BYTES;
 use crate::call::caller::{Caller, FIELD_NAMES};
 use crate::call::connection::Connection;
@@ -60,6 +61,8 @@ pub struct Api {
     grpc: Option<Arc<GrpcService>>,
     http: Option<Arc<Http>>,
     audit: Option<Arc<AuditLog>>,
+    /// `None` if no client waits for the member to catch up.
+    audience: Option<watch::Receiver<Audience>>,
     /// The options for HTTP/2 connections.
     options: Arc<http2::Options>,
     /// `options` without a limit for pings.
@@ -110,6 +113,7 @@ impl Api {
             grpc: grpc.map(Arc::new),
             http: http.map(Arc::new),
             audit: None,
+            audience: None,
             options: Arc::new(options),
             options_without_ping_limit: Arc::new(options_without_ping_limit),
         }
@@ -130,6 +134,11 @@ impl Api {
     /// Adds the audit log.
     pub(crate) fn with_audit_log(self, audit: Option<Arc<AuditLog>>) -> Self {
         Self { audit, ..self }
+    }
+
+    /// Lets ordinary clients wait for [`Audience::All`].
+    pub(crate) fn with_audience(self, audience: watch::Receiver<Audience>) -> Self {
+        Self { audience: Some(audience), ..self }
     }
 
     /// Returns the request statistics (crate `usage`).
@@ -205,6 +214,7 @@ impl Api {
                 self.usage().map(|usage| usage.connect_with_certificate(client.address, name)),
             )
             .with_account(Account::new(client.address.map(|address| address.ip()), name))
+            .with_admission(Admission::new(self.audience.as_ref()))
             .with_permit(permit)
             .with_draining(stopping.clone())
             .with_local_address(local);
@@ -237,7 +247,11 @@ impl Api {
         let served = async {
             // Compat: without TLS, HTTP/2 is only for gRPC.
             if first_bytes[..] == *PREFACE && (self.grpc.is_some() || secure) {
-                self.serve_http2(stream, first_bytes, router, stopping).await;
+                let admission = &connection_state.admission;
+                // Boxed, so that a connection does not keep the memory for this wait.
+                let delay = boxed(admission.delay_handshake(&mut stream, first_bytes, secure));
+                let Some(received) = delay.await else { return };
+                self.serve_http2(stream, received, router, stopping).await;
             } else if self.http.is_some() {
                 // Boxed, so that HTTP/2 connections do not reserve memory for this larger future.
                 boxed(serve_http1(stream, first_bytes, router, stopping)).await;

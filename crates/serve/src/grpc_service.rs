@@ -61,6 +61,7 @@ impl GrpcService {
         client: &Caller,
         requests: Messages,
     ) -> Result<CallReplies, Status> {
+        client.connection.admission.granted().await?;
         let counter = CallCounter::shared(Arc::clone(&self.metrics));
         let gate = Gate::new(self.resources.clone(), client.clone(), Some(counter));
         execute(OpenCall::new(gate, method, headers), dispatch::handler(method), requests).await

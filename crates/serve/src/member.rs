@@ -7,6 +7,7 @@
 //! Futures that run once per member are boxed, to reduce the compile time (`net::boxed`).
 
 use crate::audit::{AuditError, AuditLog};
+use crate::call::admission::{Audience, widen_audience};
 use crate::config::{ConsoleSettings, Http2Limits, ServerSettings};
 use crate::http::console_port::ConsolePort;
 use crate::http::during_repair::DuringRepair;
@@ -181,7 +182,8 @@ impl Opened {
             exporter
         });
         let api = Api::grpc(&server, Arc::clone(&metrics.requests), settings.http2);
-        let api = api.with_audit_log(audit.clone());
+        let (audience_sender, audience) = watch::channel(Audience::Nobody);
+        let api = api.with_audit_log(audit.clone()).with_audience(audience.clone());
         let mut tasks = JoinSet::new();
         if let Some(grpc) = api.grpc_service() {
             let vitals = Arc::new(Vitals::new(
@@ -201,8 +203,9 @@ impl Opened {
             _ => http,
         };
         let (stop, stopping) = watch::channel(false);
+        tasks.spawn(boxed(widen_audience(server.clone(), audience_sender, stopping.clone())));
         let in_process = InProcessListener {
-            server: server.clone(),
+            audience: audience.clone(),
             api: api.clone(),
             stopping,
             connections: Mutex::default(),
@@ -222,6 +225,7 @@ impl Opened {
             ports: Some(ports),
             peer_addresses,
             in_process: Arc::new(in_process),
+            audience,
             stop,
             tasks,
             client_ports: JoinSet::new(),
@@ -248,6 +252,7 @@ pub struct Member {
     peer_addresses: Vec<String>,
     client_addresses: Vec<String>,
     in_process: Arc<InProcessListener>,
+    audience: watch::Receiver<Audience>,
     stop: watch::Sender<bool>,
     /// The tasks of the ports for peers and metrics.
     tasks: JoinSet<()>,
@@ -301,16 +306,18 @@ impl Member {
         // With separate HTTP ports, the client ports serve only gRPC.
         let client_api =
             if http_ports.is_empty() { grpc.with_http(http.clone()) } else { grpc.clone() };
-        let http_api = Api::http(http.clone(), *http2).with_audit_log(self.audit.clone());
+        let http_api = Api::http(http.clone(), *http2)
+            .with_audit_log(self.audit.clone())
+            .with_audience(self.audience.clone());
         let client_ports = clients.into_iter().map(|port| (port, &client_api));
         for (port, api) in client_ports.chain(http_ports.into_iter().map(|port| (port, &http_api)))
         {
             let (server, permits) = (self.server.clone(), permits.clone());
             let (api, stopping) = (api.clone(), self.stop.subscribe());
+            let has_data = wait_for_data(self.audience.clone());
             self.client_ports.spawn(boxed(async move {
                 let (repairs, mode) = (Arc::clone(server.repairs()), server.config().repair);
                 let during_repair = DuringRepair { repairs, mode };
-                let has_data = wait_for_data(&server, stopping.clone());
                 // Compat: without damage, clients that connect earlier wait in the listen queue.
                 if during_repair.serve_until(&[&port.listener], has_data).await {
                     port.announce(api.traffic());
@@ -329,7 +336,7 @@ impl Member {
         }
     }
 
-    /// Serves the ports of the web console, once the member has received the data of its cluster.
+    /// Serves the ports of the web console, once the member has data. They do not wait until it has caught up.
     fn serve_consoles(&mut self, ports: &mut Ports, permits: &ConnectionPermits) {
         let Apis { grpc, metrics, http2, console: settings, .. } = &self.apis;
         for (listener, url) in std::mem::take(&mut ports.consoles) {
@@ -342,8 +349,9 @@ impl Member {
             let (server, metrics, http2) = (self.server.clone(), Arc::clone(metrics), *http2);
             let (permits, stopping) = (permits.clone(), self.stop.subscribe());
             let audit = self.audit.clone();
+            let has_data = wait_for_data(self.audience.clone());
             self.client_ports.spawn(boxed(async move {
-                if wait_for_data(&server, stopping.clone()).await {
+                if has_data.await {
                     port.announce(&url.text);
                     let api = Api::http(Http::only_console(server, metrics, port), http2);
                     let api = api.with_audit_log(audit);
@@ -397,12 +405,9 @@ impl Member {
     }
 }
 
-/// Waits until the member has the data of its cluster. Returns false if it is stopped first.
-async fn wait_for_data(server: &Server, mut stopping: watch::Receiver<bool>) -> bool {
-    tokio::select! {
-        has_data = server.has_data() => has_data,
-        _ = stopping.wait_for(|stopping| *stopping) => false,
-    }
+/// Waits until the member has data for any client. Returns false if it is stopped first.
+async fn wait_for_data(mut audience: watch::Receiver<Audience>) -> bool {
+    audience.wait_for(|audience| *audience != Audience::Nobody).await.is_ok()
 }
 
 /// Waits until all tasks have ended.
@@ -420,7 +425,7 @@ impl std::fmt::Debug for Member {
 
 /// Accepts connections of clients in the same process.
 struct InProcessListener {
-    server: Server,
+    audience: watch::Receiver<Audience>,
     api: Api,
     stopping: watch::Receiver<bool>,
     connections: Mutex<JoinSet<()>>,
@@ -430,7 +435,8 @@ impl InProcessListener {
     /// Serves a new connection, and returns its client side.
     fn connect(&self) -> DuplexStream {
         let (client_side, server_side) = duplex(IN_PROCESS_BYTES_MAX);
-        let (server, api) = (self.server.clone(), self.api.clone());
+        let has_data = wait_for_data(self.audience.clone());
+        let api = self.api.clone();
         let stopping = self.stopping.clone();
         let mut connections = self.connections.lock();
         // Remove the tasks of closed connections, so that the set does not grow.
@@ -440,7 +446,7 @@ impl InProcessListener {
             return client_side;
         }
         connections.spawn(boxed(async move {
-            if wait_for_data(&server, stopping.clone()).await {
+            if has_data.await {
                 // `crate::Client` describes the remote side of a connection. The default has no address and no TLS.
                 api.serve(server_side, crate::Client::default(), stopping).await;
             }

@@ -43,7 +43,7 @@ use permitted_promotions::PermittedPromotions;
 use raft::RawNode;
 use rejected_requests::RejectedRequests;
 use removal::Removal;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -217,8 +217,8 @@ pub(crate) struct PublishedRaftState {
     pub is_cut_off: AtomicBool,
     pub is_behind: AtomicBool,
     pub knows_no_majority: AtomicBool,
-    /// A [`Phase`].
-    phase: AtomicU8,
+    /// Whether the member takes no part in its cluster any more (`repair/deleted_log.rs`).
+    is_log_deleted: AtomicBool,
     /// Whether the log is deleted, and no peer confirms a quorum.
     pub may_have_last_copy: AtomicBool,
     pub has_backlog: AtomicBool,
@@ -233,32 +233,17 @@ pub(crate) struct PublishedRaftState {
     pub gave_way: Mutex<Option<(Duration, String)>>,
 }
 
-/// The states in which a member's data can be outdated for long. Most members enter none of them.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Phase {
-    /// The member accepts clients, although it has not caught up since its start.
-    StartedAlone = 1,
-    CaughtUp,
-    /// The member takes no part in its cluster any more (`repair/deleted_log.rs`).
-    LogDeleted,
-}
-
 impl PublishedRaftState {
-    /// Has no effect in a later phase.
-    pub(crate) fn enter(&self, phase: Phase) {
-        self.phase.fetch_max(phase as u8, Ordering::AcqRel);
+    pub(crate) fn set_log_deleted(&self) {
+        self.is_log_deleted.store(true, Ordering::Release);
         self.service_changed.notify_waiters();
     }
 
-    pub(crate) fn is_in(&self, phase: Phase) -> bool {
-        self.phase.load(Ordering::Acquire) == phase as u8
+    pub(crate) fn is_log_deleted(&self) -> bool {
+        self.is_log_deleted.load(Ordering::Acquire)
     }
 
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.is_in(Phase::StartedAlone) || self.is_in(Phase::LogDeleted)
-    }
-
-    /// Waits until a condition on the flags or the phase holds.
+    /// Waits until a condition on the flags holds.
     pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
             let changed = self.service_changed.notified();

@@ -78,6 +78,7 @@ impl Member {
         ]);
         let client = client::Config::new([&client_url])
             .requires_leader(false)
+            .allow_old()
             .timeout(RESPONSE_TIME)
             .connect()?;
         let dir = folder.join(&name);

@@ -61,12 +61,13 @@ impl Connection {
         address: &Address,
         endpoint: &Arc<str>,
         ping_settings: PingSettings,
+        allows_old: bool,
     ) -> io::Result<(Connection, impl Future<Output = ()> + Send + 'static)> {
         let windows = Windows {
             stream: CLIENT_STREAM_WINDOW_BYTES.get(),
             connection: CLIENT_CONNECTION_WINDOW_BYTES.get(),
         };
-        let (sender, pings, mut connection) = http2::connect(stream, windows).await?;
+        let (sender, pings, mut connection) = http2::connect(stream, windows, allows_old).await?;
         let shared = Arc::new(Shared {
             endpoint: Arc::clone(endpoint),
             scheme: if address.secure { Scheme::HTTPS } else { Scheme::HTTP },

@@ -40,11 +40,14 @@ pub struct Pings {
 /// the client's certificate after the client's handshake has finished. In both cases, a client that had already sent a
 /// request could not find out whether the request was processed.
 ///
+/// A member that has not caught up since its start sends no bytes either, unless `allows_old` is true.
+///
 /// # Errors
 /// The member has closed the connection, or does not speak HTTP/2.
 pub async fn connect(
     stream: Stream,
     windows: Windows,
+    allows_old: bool,
 ) -> io::Result<(
     SendRequest<Bytes>,
     Pings,
@@ -54,6 +57,9 @@ pub async fn connect(
     builder.initial_window_size(windows.stream);
     builder.initial_connection_window_size(windows.connection);
     builder.enable_push(false);
+    if allows_old {
+        builder.max_concurrent_streams(grpc::ALLOWS_OLD_DATA);
+    }
     let has_received = Arc::new(AtomicBool::new(false));
     let is_tls = Arc::new(AtomicBool::new(false));
     let (received, found_tls) = (Arc::clone(&has_received), Arc::clone(&is_tls));

@@ -37,6 +37,7 @@ struct Shared {
     dialer: Dialer,
     connect_timeout: Duration,
     pings: PingSettings,
+    allows_old: bool,
     endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
     /// The index of the endpoint for the next call, modulo the number of endpoints.
     next: AtomicUsize,
@@ -86,17 +87,26 @@ impl Pool {
         dialer: Dialer,
         connect_timeout: Duration,
         pings: PingSettings,
+        allows_old: bool,
     ) -> Pool {
         let endpoints = RwLock::new(addresses.into_iter().map(Endpoint::new).collect());
         let (changed, _) = watch::channel(());
         let next = AtomicUsize::new(0);
-        Pool(Arc::new(Shared { dialer, connect_timeout, pings, endpoints, next, changed }))
+        Pool(Arc::new(Shared {
+            dialer,
+            connect_timeout,
+            pings,
+            allows_old,
+            endpoints,
+            next,
+            changed,
+        }))
     }
 
     /// Returns a pool with the same settings and other endpoints.
     pub(crate) fn with_endpoints(&self, addresses: Vec<Address>) -> Pool {
-        let Shared { dialer, connect_timeout, pings, .. } = &*self.0;
-        Pool::new(addresses, dialer.clone(), *connect_timeout, *pings)
+        let Shared { dialer, connect_timeout, pings, allows_old, .. } = &*self.0;
+        Pool::new(addresses, dialer.clone(), *connect_timeout, *pings, *allows_old)
     }
 
     fn endpoints(&self) -> Arc<[Arc<Endpoint>]> {
@@ -235,7 +245,13 @@ async fn connect(mut attempt: Attempt) {
     let opening = async {
         let stream = shared.dialer.connect(&endpoint.address, shared.connect_timeout).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        let handshake = Connection::open(stream, &endpoint.address, &endpoint.url, shared.pings);
+        let handshake = Connection::open(
+            stream,
+            &endpoint.address,
+            &endpoint.url,
+            shared.pings,
+            shared.allows_old,
+        );
         let handshake = tokio::time::timeout(shared.connect_timeout, handshake).await;
         handshake.map_err(|_| "no answer".to_owned())?.map_err(|error| error.to_string())
     };

@@ -29,6 +29,12 @@ pub(super) async fn endpoints(call: &Call, client: &Client) -> Result<Vec<String
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }
 
+/// Returns a client that also reaches members that have not caught up since their start. A recovery compares them.
+async fn connect_to_examine(call: &mut Call) -> Result<Client, Exit> {
+    let config = call.prepare_config()?.allow_old();
+    call.connect_prepared(config).await
+}
+
 pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
     no_arguments(
         call,
@@ -85,7 +91,7 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
         call,
         "endpoint status command accepts no arguments: use --endpoints to select members",
     )?;
-    let client = call.connect().await?;
+    let client = connect_to_examine(call).await?;
     let mut responses = StatusList(Vec::new());
     let mut has_failed = false;
     for endpoint in endpoints(call, &client).await? {
@@ -112,7 +118,7 @@ pub(crate) async fn hash_kv(call: &mut Call) -> Result<(), Exit> {
         call,
         "endpoint hashkv command accepts no arguments: use --endpoints to select members",
     )?;
-    let client = call.connect().await?;
+    let client = connect_to_examine(call).await?;
     let mut responses = HashList(Vec::new());
     let mut last_error = None;
     for endpoint in endpoints(call, &client).await? {

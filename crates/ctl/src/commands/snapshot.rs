@@ -15,7 +15,7 @@ use crate::progress::Progress;
 use crate::stop::Stop;
 use aws_lc_rs::digest::{Context, SHA256};
 use cli::size;
-use client::{Client, Error};
+use client::{Client, Config, Error};
 use go::io_error_text;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{File, TryLockError};
@@ -29,6 +29,8 @@ use vfs::Fs as _;
 const HASH_LEN: usize = 32;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+const TIMED_OUT: &str = "context deadline exceeded";
 
 pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
     let file = path(super::one_argument(call, "snapshot save expects one argument <filename>")?);
@@ -45,7 +47,11 @@ enum Source {
 
 /// Saves the data of a member to `file`. Fails unless there is exactly one endpoint.
 async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
-    let config = call.prepare_config()?;
+    let mut config = call.prepare_config()?;
+    // `snapshot rotate` and `etcdctl` do not have this flag.
+    if call.is_set("allow-old") && call.switch("allow-old") {
+        config = config.allow_old();
+    }
     let endpoints = call.endpoints()?;
     if endpoints.len() != 1 {
         let endpoints = endpoints.join(" ");
@@ -53,6 +59,26 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
             format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
         return Err(Exit::interrupted(text));
     }
+    let saved = save_from(call, config.clone(), file).await;
+    if saved.as_ref().is_err_and(|exit| exit.text.ends_with(TIMED_OUT))
+        && is_waiting_for_leader(config).await
+    {
+        call.io.print_error(
+            "Note: this member has had no leader since its start, so its data can be older than your last backup. Use another \
+             member, or save to a new file with `quoratectl snapshot save --allow-old`",
+        );
+    }
+    saved
+}
+
+/// Returns true if the member has no leader, and responds only to clients that allow old data.
+async fn is_waiting_for_leader(config: Config) -> bool {
+    let status = async |config: Config| config.timeout(READ_TIMEOUT).connect()?.status().await;
+    status(config.clone().allow_old()).await.is_ok_and(|status| status.leader == 0)
+        && status(config).await.is_err()
+}
+
+async fn save_from(call: &mut Call, config: Config, file: &Path) -> Result<Source, Exit> {
     let client = call.connect_prepared(config).await.map_err(|exit| exit.with_code(5))?;
     // After a linearizable read, the member has all acknowledged writes. No rule of `limit` applies to this key.
     let read = tokio::time::timeout(READ_TIMEOUT, client.get("health")).await;

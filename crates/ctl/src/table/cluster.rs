@@ -190,7 +190,9 @@ pub(super) static SNAPSHOT: Command = Command::group(
             "An incomplete file has the suffix .part. `quorate restore` and `snapshot restore` create\n\
              a new cluster from the file. There is no time limit unless you set --command-timeout.",
         )
-        .examples(&["snapshot save backup.db --endpoints 10.0.0.1:2379 # the data of this member"]),
+        .examples(&["snapshot save backup.db --endpoints 10.0.0.1:2379 # the data of this member"])
+        .flags(&[Flag::switch("allow-old", "also saves the data of a member that has not caught up since its restart")
+            .only_in_quorate()]),
         &Command::leaf(offline, "status", "<file>", "Prints hash, revision, number of items and size of a backup")
             .details(
                 "The command reads the whole file, and reports damage. As in etcdctl 3.5, the total includes old\n\

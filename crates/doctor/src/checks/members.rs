@@ -6,8 +6,8 @@ use crate::{Cluster, Member, texts};
 use api::etcdserverpb::AlarmType;
 
 const QUORUM_REMEDY: &str = "Start the stopped members on their data, and check the network between the peer ports. \
-    Before you stop a member, read its log and save a snapshot from it. A password needs a quorum, so with one, copy the \
-    stopped member's data directory instead. Only if the others' data is lost for good, see \"The quorum is lost\" in docs/recovery.md.";
+    Before you stop a member, read its log and run `quoratectl snapshot save --allow-old` at it. A password needs a quorum, so \
+    with one, copy the stopped member's data directory instead. Only if the others' data is lost for good, see \"The quorum is lost\" in docs/recovery.md.";
 
 impl Member {
     pub(crate) fn has_deleted_log(&self) -> bool {

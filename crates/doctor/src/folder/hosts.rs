@@ -91,7 +91,8 @@ async fn shake_hands(url: &str, access: &Config) -> Result<(), State> {
 }
 
 async fn examine(access: Config) -> client::Result<Running> {
-    let client = access.clone().requires_leader(false).timeout(RESPONSE_TIME).connect()?;
+    let client =
+        access.clone().requires_leader(false).allow_old().timeout(RESPONSE_TIME).connect()?;
     let status = client.status().await?;
     let facts = async |only_backup| {
         let request = FactsRequest { only_backup, ..FactsRequest::default() };

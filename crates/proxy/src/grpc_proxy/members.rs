@@ -269,7 +269,9 @@ impl Member {
             stream: PROXY_STREAM_WINDOW_BYTES.get(),
             connection: PROXY_CONNECTION_WINDOW_BYTES.get(),
         };
-        let connected = timeout(PROXY_CONNECT_TIMEOUT.get(), http2::connect(stream, windows));
+        // The clients of the proxy share this connection, so it never allows old data.
+        let connected =
+            timeout(PROXY_CONNECT_TIMEOUT.get(), http2::connect(stream, windows, false));
         let (connection, pings, driver) = connected.await.map_err(|_| TimedOut)??;
         let (ping_state, address) = (Arc::clone(&self.ping_state), self.address.clone());
         let driver = async move {

@@ -1,5 +1,7 @@
 //! Tests of `accept.rs`.
 
+mod admission;
+
 use super::*;
 use crate::client_stream::HALF_CLOSED_TIMEOUT;
 use crate::config::Http2Limits;

@@ -1,6 +1,7 @@
 //! The state of a client connection, which all its calls share.
 
 use crate::audit::AuditedClient;
+use crate::call::admission::Admission;
 use crate::call::watch_attempts::WatchAttempts;
 use crate::overload::account::{Account, Sender};
 use server::{Identity, RevisionReads};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 pub struct Connection {
     pub(super) budget: BudgetAccount,
     pub(crate) account: Arc<Account>,
+    pub(crate) admission: Admission,
     /// Notified when an HTTP/1 client has closed its side of the connection during a request. Most such clients have
     /// left, but a script can still wait for the response.
     pub(crate) half_closed: Notify,
@@ -64,6 +66,10 @@ impl Connection {
 
     pub(crate) fn with_account(self, account: Account) -> Self {
         Self { account: Arc::new(account), ..self }
+    }
+
+    pub(crate) fn with_admission(self, admission: Admission) -> Self {
+        Self { admission, ..self }
     }
 
     /// Returns the sender of a request by this user, for fair shares and limits.

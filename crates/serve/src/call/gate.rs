@@ -53,8 +53,6 @@ pub(crate) struct CallRecord {
     lacks_leader: bool,
     /// Set if the member cannot serve the call now, and its client would try another member.
     repeating_client: Option<RepeatingClient>,
-    /// The call is a watch, which would send the writes that this member has missed as new events.
-    awaits_catch_up: bool,
     version: VersionId,
     /// Set while the metrics count the call as running.
     started: Option<StartedCall>,
@@ -87,14 +85,11 @@ impl Gate {
             caller: self.caller_of(method, metadata),
             lacks_leader: needs_leader && !self.resources.server().has_leader(),
             repeating_client: None,
-            awaits_catch_up: false,
             version: VersionId::UNKNOWN,
             started: None,
             span: None,
         };
         if !self.resources.server().can_serve() {
-            record.awaits_catch_up =
-                method == Method::Watch && self.resources.server().is_outdated();
             record.repeating_client =
                 metadata.repeating_client().filter(|client| self.may_redirect(&record, *client));
         }
@@ -116,8 +111,8 @@ impl Gate {
     /// Returns true if a call should try another member, provided that its request needs a leader.
     fn may_redirect(&self, record: &CallRecord, client: RepeatingClient) -> bool {
         let server = self.resources.server();
-        // Compat: no call reaches a member of etcd that has not caught up, so none fails there for lack of a leader.
-        if server.is_outdated() {
+        // This member never has a leader again, so calls that require one are redirected too.
+        if server.is_log_deleted() {
             return record.method.is_unary() || record.method.has_request_stream();
         }
         let is_lost_watch = || {
@@ -177,6 +172,9 @@ impl Gate {
         if record.lacks_leader {
             return Err(api::Error::NoLeader.into());
         }
+        if method == Method::Watch && self.resources.server().is_log_deleted() {
+            return Err(api::Error::Stopped.into());
+        }
         record.started = self.counter.as_ref().map(|counter| counter.call_started(method));
         if let Some(span) = &mut record.span
             && let Some(operation) = request.operation()
@@ -226,7 +224,7 @@ impl CallRecord {
 
     /// Returns true if the call may have to wait before it enters, which only an [`OpenCall`] can do.
     pub(crate) fn must_wait(&self) -> bool {
-        self.lacks_leader || self.repeating_client.is_some() || self.awaits_catch_up
+        self.lacks_leader || self.repeating_client.is_some()
     }
 }
 
@@ -273,12 +271,6 @@ impl OpenCall {
         if self.record.lacks_leader {
             server.wait_for_election().await;
             self.record.lacks_leader = !server.has_leader();
-        }
-        if self.record.awaits_catch_up && !self.record.lacks_leader && !server.is_learner() {
-            tokio::select! {
-                () = server.serving() => {}
-                status = self.gate.caller(&self.record).interrupted(server) => return Err(status),
-            }
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);

@@ -79,11 +79,12 @@ impl SendingOn {
         if method.is_unary() {
             let is_login_of_stream =
                 method == Method::Authenticate && client == RepeatingClient::Go { timeout: None };
-            let pause = if is_login_of_stream && server.is_outdated() && server.may_others_serve() {
-                self.login_pause(connection.origin(), key, server.config().request_timeout())
-            } else {
-                self.pause(client, key)
-            };
+            let pause =
+                if is_login_of_stream && server.is_log_deleted() && server.may_others_serve() {
+                    self.login_pause(connection.origin(), key, server.config().request_timeout())
+                } else {
+                    self.pause(client, key)
+                };
             return client.wait_for_service(server, connection, pause).await;
         }
         // Clients do not count the attempts of a stream. After a fixed pause, the round robin of a steady client could
@@ -232,7 +233,7 @@ pub(crate) fn needs_leader(method: Method, server: &Server) -> bool {
         | Method::MemberPromote
         | Method::MemberRemove
         | Method::MemberUpdate
-        | Method::LeaseLeases => server.is_outdated(),
+        | Method::LeaseLeases => server.is_log_deleted(),
         Method::Alarm | Method::AuthStatus | Method::MemberList => true,
         _ => matches!(method.load(), Load::Read | Load::Write | Load::CountedLater),
     }

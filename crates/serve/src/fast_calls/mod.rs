@@ -86,6 +86,9 @@ impl Handler for Calls {
 
     fn open(&mut self, head: &Head<'_>, responder: &Responder) -> Route<FastCall> {
         let Some(method) = Method::fast_of_path(head.path()) else { return Route::Service };
+        if self.gate.client().connection.admission.is_pending() {
+            return Route::Service;
+        }
         let mut record = self.gate.open(method, head);
         // The service runs a call in its own task. A client that announces compression also receives a compressed
         // response, and compressing a large one here would delay the other calls of the connection.

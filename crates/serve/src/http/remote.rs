@@ -242,6 +242,7 @@ impl Remote {
         let is_secure = urls.iter().any(|url| url.starts_with("https:"));
         let timeout = REMOTE_CALL_TIMEOUT.get();
         let config = Config::new(urls).token(token).timeout(timeout).connect_timeout(timeout);
+        let config = config.allow_old();
         if is_secure { config.tls(self.certificates()) } else { config }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) async fn member_list(
         call.server().linearizable().await.map_err(status)?;
     }
     let members = list(&call.server().cluster());
-    let header = Some(call.server().headers().of_read(0, !request.linearizable));
+    let header = Some(call.server().headers().at(0));
     Ok(MemberListResponse { header, members })
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn member_promote(
 
 /// Returns the header of a response. Compat: as in etcd, responses about members have the revision 0.
 fn header(call: Call<'_>) -> Option<ResponseHeader> {
-    Some(call.server().headers().confirmed_at(0))
+    Some(call.server().headers().at(0))
 }
 
 fn list(cluster: &member::Cluster) -> Vec<Member> {

@@ -60,7 +60,7 @@ async fn renew_all(
         }
     }
     // Compat: the header has the revision from before the renewal.
-    let header = Some(server.headers().confirmed_at(server.revision()));
+    let header = Some(server.headers().at(server.revision()));
     let renewed = |index: usize, ttl: Option<i64>| {
         if ttl.is_some() {
             record_client(caller, ids[index], identities[index].as_ref());
@@ -233,7 +233,7 @@ impl StreamMethod for KeepAlive {
         if self.server.is_auth_enabled() {
             return Some(request);
         }
-        let (header, id) = (Some(self.headers.confirmed_at(self.server.revision())), request.id);
+        let (header, id) = (Some(self.headers.at(self.server.revision())), request.id);
         let Some(ttl) = self.server.try_lease_renew(id) else { return Some(request) };
         count_renewal(&self.caller, None);
         record_client(&self.caller, id, None);

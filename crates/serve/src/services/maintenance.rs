@@ -54,7 +54,7 @@ pub(crate) fn own_status(server: &Server) -> StatusResponse {
     let downgrade =
         DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() };
     let mut header = server.headers().at(server.revision());
-    // A recovery compares the true terms of outdated members.
+    // A recovery compares the true terms, also of members with a deleted log.
     header.raft_term = member_status.term;
     StatusResponse {
         header: Some(header),

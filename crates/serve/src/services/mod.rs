@@ -38,7 +38,7 @@ use server::{Headers, Server};
 /// Adds the cluster id, the member id and the raft term to a header from the state machine, which contains only the
 /// revision. A missing header is created with revision 0. The request must have needed a leader.
 pub(crate) fn complete_header(headers: &Headers, header: &mut Option<ResponseHeader>) {
-    *header = Some(headers.confirmed_at(header.as_ref().map_or(0, |header| header.revision)));
+    *header = Some(headers.at(header.as_ref().map_or(0, |header| header.revision)));
 }
 
 /// Completes a header like [`complete_header`], and sets a missing revision to the current one

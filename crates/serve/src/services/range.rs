@@ -190,7 +190,7 @@ impl PendingRange {
             if let Some(revision_reads) = connection.revision_reads.get() {
                 revision_reads.completed(&self.request, result.revision);
             }
-            let header = resources.headers.of_read(result.revision, self.request.serializable);
+            let header = resources.headers.at(result.revision);
             EncodedRange { header, result }
         });
         let (keys, bytes) = result.as_ref().map_or((0, 0), |range| {
@@ -217,9 +217,7 @@ impl PendingRange {
     ) -> Result<RangeReply, Status> {
         let result = self.check_auth_unchanged(resources, result).map(|records| {
             let outline = RangeResponse {
-                header: Some(
-                    resources.headers.of_read(records.revision, self.request.serializable),
-                ),
+                header: Some(resources.headers.at(records.revision)),
                 ..<_>::default()
             };
             (records.len(), records.count, LargeResponse::of_range(outline, records, Some(share)))

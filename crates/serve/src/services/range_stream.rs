@@ -39,16 +39,7 @@ pub(crate) async fn range_stream(
     // Record one read with 0 keys and 0 bytes in the request statistics, for the client and the user that `sender`
     // returns. `ChunkStream::next` adds the keys and bytes of each chunk.
     resources.usage.read(sender(&connection, &identity), &prefix, 0, 0);
-    let state = ChunkStream {
-        resources,
-        identity,
-        connection,
-        prefix,
-        is_serializable: request.serializable,
-        chunks,
-        first,
-        share,
-    };
+    let state = ChunkStream { resources, identity, connection, prefix, chunks, first, share };
     let responses = stream::unfold(Some(state), |state| async {
         let mut state = state?;
         match state.next().await {
@@ -68,7 +59,6 @@ struct ChunkStream {
     connection: Arc<Connection>,
     /// The prefix of the range, for the request statistics (crate `usage`).
     prefix: Bytes,
-    is_serializable: bool,
     chunks: RangeStream,
     /// The chunk that `range_stream` has read in advance, until it is sent.
     first: Option<Chunk>,
@@ -106,17 +96,17 @@ impl ChunkStream {
         if !self.resources.server().is_auth_unchanged(&self.identity) {
             return Err(api::Error::AuthOldRevision.into());
         }
-        Ok(chunk.map(|chunk| chunk_response(self.resources.server(), chunk, self.is_serializable)))
+        Ok(chunk.map(|chunk| chunk_response(self.resources.server(), chunk)))
     }
 }
 
 /// Converts a chunk to a response. Only the last chunk has the header, `count` and `more`.
-fn chunk_response(server: &Server, chunk: Chunk, is_serializable: bool) -> RangeStreamResponse {
+fn chunk_response(server: &Server, chunk: Chunk) -> RangeStreamResponse {
     let kvs = chunk.records.into_iter().map(apply::decode_record).collect();
     let mut response = RangeResponse { kvs, ..RangeResponse::default() };
     if let Some(end) = chunk.end {
         (response.count, response.more) = (end.count, end.more);
-        response.header = Some(server.headers().of_read(end.revision, is_serializable));
+        response.header = Some(server.headers().at(end.revision));
     }
     RangeStreamResponse { range_response: Some(response) }
 }

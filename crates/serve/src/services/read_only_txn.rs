@@ -6,7 +6,6 @@ use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{read_prefix, read_size, sender};
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
-use crate::call::sending_on::is_serializable;
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;
 use crate::grpc::large_message::Delivered;
@@ -51,7 +50,7 @@ impl ReadOnlyTxn {
             apply::read_or_defer(&server.view(), &request, &mut operations, deferred);
         if let Ok(response) = &mut response {
             let revision = response.header.map_or(0, |header| header.revision);
-            response.header = Some(resources.headers.of_read(revision, is_serializable(&request)));
+            response.header = Some(resources.headers.at(revision));
         }
         // Compat: the metrics and `log_read` use `reading`, the duration without the wait for the read index. Only
         // `slow_log` and the usage statistics use the total duration.

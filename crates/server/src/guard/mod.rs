@@ -6,7 +6,7 @@ pub(crate) mod gate;
 use crate::Fatal;
 use crate::data_dir::{history_file, removed_data};
 use crate::membership::decisions::{ClusterIdentity, Start};
-use crate::shared::{Phase, Shared};
+use crate::shared::Shared;
 use lineage::{Channel, Greeting, Record};
 
 impl Shared {
@@ -36,7 +36,7 @@ impl Shared {
     /// See [`lineage::Guard::term_for_leader`].
     pub(crate) fn term_for_leader(&self, leader: u64) -> Option<u64> {
         let term = self.history.guard().term_for_leader(leader);
-        term.filter(|_| !self.raft.is_in(Phase::LogDeleted))
+        term.filter(|_| !self.raft.is_log_deleted())
     }
 
     /// Returns true for a member of the cluster from which this one was copied. It must not learn of its removal here.

@@ -132,7 +132,6 @@ mod tests {
     use super::*;
     use crate::leases::expiry;
     use crate::peer_api::mock::MockMember;
-    use crate::shared::Phase;
     use crate::{Config, RENEWALS_PATH};
     use api::etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -222,7 +221,7 @@ mod tests {
         let leader_id = server.peers()[0].0;
         let renewals = [ForwardedRenewal { id: 7, renewed: tokio::sync::oneshot::channel().0 }];
         assert_eq!(send_batch(&server, leader_id, &renewals).await, Some(vec![60]));
-        server.shared.raft.enter(Phase::LogDeleted);
+        server.shared.raft.set_log_deleted();
         assert_eq!(ForwardedBatch::new(&server.shared, leader_id, vec![7]).term, None);
         server.stop().await;
     }

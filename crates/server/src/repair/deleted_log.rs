@@ -11,7 +11,6 @@ use crate::Server;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::driver::Input;
-use crate::shared::Phase;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -71,7 +70,7 @@ async fn withdraw(server: &Server) {
     server.transfer_leadership_before_stop().await;
     // This comes first, so that the last step of the store has all acknowledged writes.
     shared.waiters.close(shared.now());
-    shared.raft.enter(Phase::LogDeleted);
+    shared.raft.set_log_deleted();
     server.transport.withdraw();
     // Wakes an idle driver. One with a full queue is awake.
     let _ = server.send_to_driver(Input::Tick);
@@ -94,8 +93,7 @@ mod tests {
         // A rename is atomic, so no file of the running member disturbs the deletion.
         fs::rename(&shared.dirs.member, &old).unwrap();
         fs::remove_dir_all(old.join("wal")).unwrap();
-        testkit::eventually("the member withdraws", async || shared.raft.is_in(Phase::LogDeleted))
-            .await;
+        testkit::eventually("the member withdraws", async || shared.raft.is_log_deleted()).await;
 
         fs::create_dir_all(&shared.dirs.member).unwrap();
         shared.save_findings();

@@ -19,34 +19,20 @@ pub struct Headers {
 }
 
 impl Headers {
-    /// Returns the header of a response that is created now, with the given revision. Its term is 1 while the member's
-    /// own data is outdated.
+    /// Returns the header of a response that is created now, with the given revision. Its term is 1 once the member's log
+    /// is deleted, because its data then receives no further writes.
     #[must_use]
     pub fn at(&self, revision: i64) -> ResponseHeader {
-        let mut header = self.confirmed_at(revision);
-        if self.raft.is_outdated() {
-            header.raft_term = OUTDATED_TERM;
-        }
-        header
-    }
-
-    /// Returns the header of a response that needed a leader, and so is never outdated.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn confirmed_at(&self, revision: i64) -> ResponseHeader {
+        let raft_term = match self.raft.is_log_deleted() {
+            true => OUTDATED_TERM,
+            false => self.raft.term.load(Ordering::Relaxed),
+        };
         ResponseHeader {
             cluster_id: self.cluster_id,
             member_id: self.member_id,
             revision,
-            raft_term: self.raft.term.load(Ordering::Relaxed),
+            raft_term,
         }
-    }
-
-    /// Returns the header for a read, which needs a leader unless it is serializable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_read(&self, revision: i64, is_serializable: bool) -> ResponseHeader {
-        if is_serializable { self.at(revision) } else { self.confirmed_at(revision) }
     }
 }
 

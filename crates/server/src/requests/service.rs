@@ -1,7 +1,6 @@
 //! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
 
 use crate::Server;
-use crate::shared::Phase;
 use crate::sync::lock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +13,7 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn can_serve(&self) -> bool {
-        self.shared.raft.can_serve.load(Ordering::Acquire) && !self.is_outdated()
+        self.shared.raft.can_serve.load(Ordering::Acquire) && !self.is_log_deleted()
     }
 
     /// Waits until [`Server::can_serve`] is true.
@@ -34,21 +33,21 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.shared.raft.is_cut_off.load(Ordering::Acquire) || self.is_outdated()
+        self.shared.raft.is_cut_off.load(Ordering::Acquire) || self.is_log_deleted()
     }
 
-    /// Returns true if this member has not caught up since its start, or its log is deleted. It is then also cut off.
+    /// Returns true if the log of this member is deleted. It is then also cut off.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_outdated(&self) -> bool {
-        self.shared.raft.is_outdated()
+    pub fn is_log_deleted(&self) -> bool {
+        self.shared.raft.is_log_deleted()
     }
 
     /// Returns false if the peers have shown that no majority serves.
     #[doc(hidden)]
     #[must_use]
     pub fn may_others_serve(&self) -> bool {
-        match self.shared.raft.is_in(Phase::LogDeleted) {
+        match self.shared.raft.is_log_deleted() {
             true => !self.may_have_last_copy(),
             false => !self.shared.raft.knows_no_majority.load(Ordering::Acquire),
         }
@@ -64,7 +63,7 @@ impl Server {
     /// Waits until this member applies no further entries, because its log is deleted.
     #[doc(hidden)]
     pub async fn log_deleted(&self) {
-        self.shared.raft.wait_until(|| self.shared.raft.is_in(Phase::LogDeleted)).await;
+        self.shared.raft.wait_until(|| self.shared.raft.is_log_deleted()).await;
     }
 
     /// Waits until this member is cut off although the leader is known to serve.

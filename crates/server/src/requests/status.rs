@@ -4,7 +4,6 @@ use crate::membership::join::was_active;
 use crate::metrics::Metrics;
 use crate::queues::inputs::{ApplyRequest, Defragmentation};
 use crate::requests::catch_up::catch_up;
-use crate::shared::Phase;
 use crate::{Config, Error, Server};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
@@ -266,17 +265,27 @@ impl Server {
         }
     }
 
-    /// Waits until the member can respond to clients with its own data, and then returns true. Returns false only if
-    /// the member stops first.
+    /// Waits until the member has all writes that were acknowledged before its start, and then returns true. Returns false
+    /// only if the member stops first.
     ///
-    /// A new member of an existing cluster must not respond as if the store were empty, so it waits until it has
-    /// received the data. A restarted member that has served clients before applies its log again, and catches up with its
-    /// leader. If it finds none within three election timeouts, it needs no other member, unless it must enable
-    /// authentication first.
-    ///
-    /// Compat: etcd does not respond to clients before [`Server::ready`]. A member of Quorate responds earlier, so that
-    /// even the last remaining member of a cluster can provide a backup after a restart.
+    /// A new member of an existing cluster waits until it has received the data. A restarted member applies its log again,
+    /// and catches up with its leader, so it waits for as long as the cluster has no quorum. Unlike [`Server::ready`], that
+    /// needs no write.
     pub async fn has_data(&self) -> bool {
+        let caught_up = async {
+            self.own_log_applied().await;
+            catch_up(&self.shared).await;
+        };
+        tokio::select! {
+            biased;
+            ready = self.ready() => ready,
+            () = caught_up => true,
+        }
+    }
+
+    /// Waits until a member that has served clients before has applied its own log again. This needs no other member, unless
+    /// authentication must be enabled first. The data can lack any number of writes: see [`Server::has_data`].
+    pub async fn own_log_applied(&self) {
         let (shared, mut applied) = (&self.shared, self.shared.applied.subscribe());
         let has_started = |cluster: &Cluster| {
             let own = cluster.member(shared.id);
@@ -292,18 +301,8 @@ impl Server {
                 && has_started(&shared.cluster())
                 && (shared.config.root_password_file.is_none() || self.is_auth_enabled())
         };
-        let caught_up = async {
-            // The sender lives as long as this handle.
-            drop(applied.wait_for(served_before).await);
-            if !catch_up(shared).await {
-                shared.raft.enter(Phase::StartedAlone);
-            }
-        };
-        tokio::select! {
-            biased;
-            ready = self.ready() => ready,
-            () = caught_up => true,
-        }
+        // The sender lives as long as this handle.
+        drop(applied.wait_for(served_before).await);
     }
 
     /// Waits until the member starts to stop, for any reason.

@@ -25,7 +25,7 @@ impl Server {
         self.merge_times_of_peers().await;
         let notes = self.shared.times.notes();
         Ok(TimesResponse {
-            header: Some(self.headers().confirmed_at(self.revision())),
+            header: Some(self.headers().at(self.revision())),
             times: request
                 .revisions
                 .iter()

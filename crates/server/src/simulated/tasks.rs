@@ -15,15 +15,13 @@ impl Member {
         self.parts.hub.repeat_progress();
     }
 
-    /// Starts the wait of a restarted member. The result is the applied index with which it begins to serve clients, or
-    /// `None` if it has found no leader.
-    pub fn catch_up(&mut self) -> Receiver<Option<u64>> {
+    /// Starts the wait of a restarted member. The result is the applied index with which it begins to serve clients.
+    pub fn catch_up(&mut self) -> Receiver<u64> {
         let (shared, (sender, result)) = (Arc::clone(self.shared()), sync_channel(1));
         self.renewals.spawn(async move {
             catch_up(&shared).await;
-            let has_leader = *shared.raft.lead.borrow() != raft::NONE;
             // The run may be over.
-            let _ = sender.send(has_leader.then(|| shared.applied_index()));
+            let _ = sender.send(shared.applied_index());
         });
         result
     }

@@ -4,7 +4,7 @@
 use crate::guard::gate::Gate;
 use crate::queues::driver::Condition;
 use crate::queues::driver::{Input, Outbox, RaftState};
-use crate::shared::{Phase, Shared};
+use crate::shared::Shared;
 use crate::stages::apply::EventHandler;
 use crate::stages::driver::Driver;
 use crate::stages::driver_loop::OutputHandler;
@@ -63,7 +63,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
     }
 
     fn step(&mut self, driver: &mut Driver, inputs: &mut Vec<Input>, out: &mut Outbox) {
-        if self.shared.raft.is_in(Phase::LogDeleted) {
+        if self.shared.raft.is_log_deleted() {
             inputs
                 .retain(|input| matches!(input, Input::Status { .. } | Input::LogPositions { .. }));
             driver.raw.step_down();

@@ -11,7 +11,7 @@ use crate::Fatal;
 use crate::error::DiskTooFull;
 use crate::queues::inputs::{ApplyRequest, Defragmentation, Replacing, StoreRequest};
 use crate::queues::wakeup::{WakingSender, receive_unless};
-use crate::shared::{Phase, Shared};
+use crate::shared::Shared;
 use crate::sync::{Parker, Receiver, bounded};
 use backend::{Compactor, Flusher, Liveness as _, Step};
 use crossbeam_channel::RecvTimeoutError;
@@ -292,7 +292,7 @@ pub(crate) fn run(
         // If the apply stage found the channel full, it sent no notification for its records. The fence ensures that
         // this step finds them.
         fence(Ordering::SeqCst);
-        let is_last_step = stage.shared.raft.is_in(Phase::LogDeleted);
+        let is_last_step = stage.shared.raft.is_log_deleted();
         stage.write()?;
         if is_last_step {
             // An operator can put other data at the same path.

@@ -18,7 +18,6 @@ pub(crate) use timeouts::expire_waiters;
 
 use crate::config::AutoCompaction;
 use crate::queues::driver::Input;
-use crate::requests::catch_up::catch_up_later;
 use crate::spawner::Spawner;
 use crate::tasks::compactor::Compactor;
 use crate::{Config, Error, Server};
@@ -38,7 +37,6 @@ const PEERS_PERIOD: Duration = Duration::from_millis(50);
 /// Starts the tasks. `restored_alarms` is the result of [`space::restored_alarms`].
 pub(crate) fn spawn(spawner: &mut Spawner<'_>, restored_alarms: Vec<u64>) {
     spawner.run(advance_ticks);
-    spawner.run(catch_up_later);
     spawner.run(moved_members::run);
     spawner.run(warn_of_ignored_members);
     spawner.run(cluster_version::decide);

@@ -49,9 +49,10 @@ async fn members_without_client_urls_form_a_cluster() {
     assert_eq!(second.cluster().members().len(), 2);
     second.stop().await;
     first.stop().await;
-    // Without a quorum, a restarted member still returns its own data, for example for a backup.
+    // Without a quorum, a restarted member has only its own data, for example for a backup.
     let last = Server::start(config(dir.path(), "a", &a, "")).await.expect("it starts");
-    let has_data = tokio::time::timeout(TIMEOUT, last.has_data()).await;
-    assert!(has_data.expect("it needs no other member") && !last.has_leader());
+    tokio::time::timeout(TIMEOUT, last.own_log_applied()).await.expect("it needs no other member");
+    let limit = 4 * last.config().election_timeout();
+    tokio::time::timeout(limit, last.has_data()).await.expect_err("it cannot catch up");
     last.stop().await;
 }

@@ -51,6 +51,12 @@ pub(crate) fn client(members: &[Server]) -> Client {
     Client::connect(urls).expect("the URLs are valid")
 }
 
+/// Returns a client that also reaches a member that has not caught up since its start.
+pub(crate) fn tool(member: &Server) -> Client {
+    let config = client::Config::new([format!("http://{}", member.client_address())]);
+    config.allow_old().timeout(TIMEOUT).connect().expect("the URL is valid")
+}
+
 /// Waits until the cluster consists of these members, and all of them are voters.
 pub(crate) async fn wait_for_voters(members: &[Server]) {
     let (client, deadline) = (client(members), Instant::now() + TIMEOUT);

@@ -31,7 +31,7 @@ struct Start {
     /// The highest index that was acknowledged before.
     acknowledged: u64,
     /// The result of the member's catch-up.
-    serves: Receiver<Option<u64>>,
+    serves: Receiver<u64>,
 }
 
 impl Simulated for OnOtherStorage {
@@ -95,7 +95,7 @@ impl OnOtherStorage {
                     world.wake(n);
                     Start { acknowledged: world.history.acknowledged, serves }
                 });
-            if let Ok(Some(applied)) = serves.try_recv()
+            if let Ok(applied) = serves.try_recv()
                 && applied < *acknowledged
             {
                 let text = format!(

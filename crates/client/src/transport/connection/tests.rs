@@ -72,7 +72,7 @@ async fn a_request_on_a_closed_connection_is_unprocessed() {
     let stream =
         dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
     let pings = PingSettings { interval: millis(10_000), timeout: millis(10_000) };
-    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings).await;
+    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings, false).await;
     let (connection, run_connection) = opened.expect("the server responds");
     server.disconnect();
     run_connection.await;
@@ -89,7 +89,7 @@ async fn a_stall_of_the_client_does_not_close_a_working_connection() {
     let stream =
         dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
     let pings = PingSettings { interval: millis(50), timeout: millis(100) };
-    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings).await;
+    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings, false).await;
     let (connection, run_connection) = opened.expect("the server responds");
     let _call = connection.shared.calls.start();
     let mut run_connection = Box::pin(run_connection);

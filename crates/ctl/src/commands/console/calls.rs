@@ -66,7 +66,8 @@ pub(super) struct Calls {
 
 impl Calls {
     pub(super) async fn connect(call: &mut Call) -> Result<Self, Exit> {
-        let (config, time_limit) = (call.prepare_config()?, call.duration("command-timeout"));
+        let config = call.prepare_config()?.allow_old();
+        let time_limit = call.duration("command-timeout");
         let client = call.connect_with(config.clone().timeout(None).requires_leader(false)).await?;
         if !responds(&client, time_limit).await {
             return Err(Exit::bad_connection("no member responds: `quoratectl doctor` shows why"));

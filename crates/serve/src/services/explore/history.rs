@@ -47,7 +47,7 @@ pub(crate) async fn history(
     let ReadResult { view, result: (revisions, more), bytes, share } = reading.await?;
     // `count` records the read in the usage statistics.
     reader.count(&key, revisions.len() as u64, bytes);
-    let header = Some(call.server().headers().of_read(view.revision(), request.serializable));
+    let header = Some(call.server().headers().at(view.revision()));
     let compact_revision = view.compact_revision().max(0);
     let response = HistoryResponse { header, revisions, more, compact_revision };
     Ok(BudgetedResponse { response, share })

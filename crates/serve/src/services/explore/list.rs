@@ -34,7 +34,7 @@ pub(crate) async fn list(
             KeyEntry { key: prefix, folder: true, keys, deleted: keys == 0, ..KeyEntry::default() }
         }
     });
-    let header = Some(call.server().headers().of_read(view.revision(), request.serializable));
+    let header = Some(call.server().headers().at(view.revision()));
     let response = ListResponse { header, entries: entries.collect(), more: page.more };
     Ok(BudgetedResponse { response, share })
 }

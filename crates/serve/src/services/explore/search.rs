@@ -48,15 +48,7 @@ pub(crate) async fn search(
     };
     let remaining = entries_max(request.limit, KEYS_PAGE_ENTRIES);
     let query_and_ranges = Arc::new((query, ranges));
-    let search = Search {
-        reader,
-        is_serializable: request.serializable,
-        query_and_ranges,
-        from,
-        remaining,
-        searched: 0,
-        share: None,
-    };
+    let search = Search { reader, query_and_ranges, from, remaining, searched: 0, share: None };
     let responses = stream::try_unfold(Some(search), |search| async {
         let Some(mut search) = search else { return Ok(None) };
         let (response, has_ended) = search.next().await?;
@@ -68,7 +60,6 @@ pub(crate) async fn search(
 /// A search between two steps.
 struct Search {
     reader: Reader,
-    is_serializable: bool,
     /// The query, and the ranges of keys that the user may read.
     query_and_ranges: Arc<(SearchQuery, KeyRanges)>,
     /// The key from which the next step searches.
@@ -112,9 +103,7 @@ impl Search {
         let has_ended = self.remaining == 0 || step.next.is_none();
         self.from = step.next.unwrap_or_default();
         let response = SearchResponse {
-            header: Some(
-                self.reader.resources.headers.of_read(view.revision(), self.is_serializable),
-            ),
+            header: Some(self.reader.resources.headers.at(view.revision())),
             entries: step.page.entries.into_iter().map(key_entry).collect(),
             searched: self.searched,
             more: stopped_at_limit,

@@ -131,7 +131,7 @@ async fn start(
         skips_locks: is_range && !request.include_locks,
     };
     let mut undo = Undo { call, reader, dry_run, is_range, policy, response, changes_bytes: 0 };
-    undo.response.header = Some(server.headers().confirmed_at(view.revision()));
+    undo.response.header = Some(server.headers().at(view.revision()));
     let result = match supplied {
         Some(changes) => undo.run_with(changes).await,
         None => undo.run(view, request).await,

@@ -162,7 +162,7 @@ async fn a_replaced_member_that_never_received_an_entry_learns_of_its_removal() 
     // Without a leader, the new member gets its id, but no entry.
     members[..2].iter_mut().for_each(stop);
     members[0].spawn();
-    wait_for_status(&members[0]).await;
+    tool(&members[0]).status().await.unwrap();
     members[2].add_flag(&all);
     members[2].add_flag("--initial-cluster-state=existing");
     members[2].spawn();

@@ -14,7 +14,7 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 /// Deletes the log first, and repeats the deletion if the member creates a file at the same time.
-fn delete_files(member: &Server) {
+pub(super) fn delete_files(member: &Server) {
     for folder in ["member/wal", "member"].map(|name| member.data_dir().join(name)) {
         assert!((0..10).any(|_| fs::remove_dir_all(&folder).is_ok()));
     }
