@@ -49,6 +49,9 @@ pub(crate) async fn widen_audience(
     let without_leader = async {
         server.own_log_applied().await;
         tokio::time::sleep(CATCH_UP_TIMEOUTS * server.config().election_timeout()).await;
+        tracing::warn!(
+            "this member has not caught up since its start: clients wait, and only probes and tools are served"
+        );
         audience.send_replace(Audience::Tools);
         // Such a member never catches up, and its open files may be the last copy of the data.
         server.log_deleted().await;

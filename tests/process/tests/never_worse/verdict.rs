@@ -3,7 +3,7 @@
 use crate::exceptions::{EXCEPTIONS, Suspect};
 use crate::promise::{DEADLINE, Promise};
 use crate::report::{Action, Call, Client, EventKind, Operation, Report};
-use crate::scenario::{Kind, Scenario};
+use crate::scenario::{Kind, Neighbour, Scenario};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The clocks of the clients and of the faults differ by less than this number of seconds.
@@ -213,7 +213,7 @@ impl Judge<'_> {
     }
 
     /// Reports a response of a restarted member that lacks writes from before its start. Only a serializable read at a
-    /// member that may have found no leader can lack them.
+    /// member of an earlier release that may have found no leader can lack them.
     fn old_data(&self, call: &Call) -> Option<String> {
         if !matches!(call.action, Action::NewWatch | Action::SerializableRead) {
             return None;
@@ -228,7 +228,10 @@ impl Judge<'_> {
                 promise.is_healthy(member)
                     && promise.majority.iter().all(|other| promise.phase.connects(member, *other))
             });
-        if call.start < started || (call.action == Action::SerializableRead && !had_leader) {
+        let may_be_old = call.action == Action::SerializableRead
+            && !had_leader
+            && self.scenario.neighbour(member) == Some(Neighbour::EarlierRelease);
+        if call.start < started || may_be_old {
             return None;
         }
         let acknowledged = self.report.calls.iter().filter(|put| put.end < started - CLOCK_ERROR);
