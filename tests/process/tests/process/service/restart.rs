@@ -4,12 +4,14 @@ use crate::http::client::{get, send_request};
 use crate::rejoin::{client, tool};
 use crate::restore::run;
 use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use api::etcdserverpb::watch_client::WatchClient;
+use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest};
 use client::Kv as _;
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -52,15 +54,16 @@ async fn response_of(mut stream: TcpStream) -> String {
     response
 }
 
-/// Runs a command at a member, in its folder.
-fn output_of(member: &Server, program: &str, words: &str) -> Output {
+/// Returns a command for a member, which runs in its folder.
+fn command(member: &Server, program: &str, words: &str) -> Command {
     let mut command = Command::new(subject().path);
     command.arg0(program).arg(format!("--endpoints={}", member.client_address()));
+    command.args(words.split(' ')).current_dir(member.folder());
     command
-        .args(words.split(' '))
-        .current_dir(member.folder())
-        .output()
-        .expect("the program starts")
+}
+
+fn output_of(member: &Server, program: &str, words: &str) -> Output {
+    command(member, program, words).output().expect("the program starts")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,13 +116,31 @@ async fn old_data_is_saved_only_on_request() {
         assert!(!output_of(member, "etcdctl", "snapshot save backup --allow-old").status.success());
         assert_eq!(fs::read_to_string(&backup).unwrap(), "newer data");
 
-        for words in ["endpoint status", "endpoint hashkv", "snapshot save backup --allow-old"] {
+        let output = output_of(member, "quoratectl", "snapshot save backup --allow-old");
+        assert!(output.status.success(), "{output:?}");
+        run(member, "quorateutl snapshot status backup");
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tools_examine_a_member_that_has_not_caught_up() {
+    let (cluster, alone) = cluster_with_old_member().await;
+    let member = &cluster.members[alone];
+    block_in_place(|| {
+        for words in ["endpoint status", "endpoint hashkv"] {
             let output = output_of(member, "quoratectl", words);
             assert!(output.status.success(), "{output:?}");
         }
-        run(member, "quorateutl snapshot status backup");
         let report = output_of(member, "quoratectl", "doctor");
-        assert!(String::from_utf8_lossy(&report.stdout).contains(member.name()), "{report:?}");
+        let text = String::from_utf8_lossy(&report.stdout);
+        assert!(text.contains(&format!("{} runs, but is cut off", member.name())), "{report:?}");
+
+        let mut console = command(member, "quoratectl", "console --port=0 --command-timeout=2s");
+        let mut console = console.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let address = BufReader::new(console.stdout.take().unwrap()).lines().next();
+        console.kill().unwrap();
+        console.wait().unwrap();
+        assert!(address.unwrap().unwrap().starts_with("http://127.0.0.1:"));
     });
 }
 
@@ -145,4 +166,7 @@ async fn a_deleted_log_ends_the_wait_and_marks_the_data() {
     super::machine::delete_files(member);
     let old = client(std::slice::from_ref(member)).get("key").serializable().await.unwrap();
     assert_eq!((&old.kvs[0].value[..], old.header.unwrap().raft_term), (&b"old"[..], 1));
+    let mut watches = WatchClient::new(member.channel());
+    let refusal = watches.watch(futures_util::stream::pending::<WatchRequest>()).await.unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: server stopped");
 }
