@@ -140,3 +140,12 @@ fn both_doctors_report_a_host_that_returns_after_a_recovery() {
     hosts.stop(1);
     hosts.wait_until_well(1);
 }
+
+#[test]
+fn a_recovery_names_a_survivor_that_has_restarted_without_a_quorum() {
+    let mut hosts = Hosts::first_day(&[1, 2, 3]);
+    hosts.stop_all_but(&[]);
+    hosts.restart(1);
+    hosts.wait_for_log(1, "has not caught up since its start");
+    assert_has(&hosts.site.attempt(RECOVER).unwrap_err(), "To continue with its data");
+}
