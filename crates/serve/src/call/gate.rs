@@ -172,6 +172,7 @@ impl Gate {
         if record.lacks_leader {
             return Err(api::Error::NoLeader.into());
         }
+        // A watch that starts here would receive the missed writes as new events at its next member.
         if method == Method::Watch && self.resources.server().is_log_deleted() {
             return Err(api::Error::Stopped.into());
         }

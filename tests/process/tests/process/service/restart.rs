@@ -5,6 +5,7 @@ use crate::rejoin::{client, tool};
 use crate::restore::run;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_client::WatchClient;
+use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest};
 use client::Kv as _;
 use quorate_process::{Cluster, MemberFault, Options, Server, TIMEOUT, subject};
@@ -166,7 +167,12 @@ async fn a_deleted_log_ends_the_wait_and_marks_the_data() {
     super::machine::delete_files(member);
     let old = client(std::slice::from_ref(member)).get("key").serializable().await.unwrap();
     assert_eq!((&old.kvs[0].value[..], old.header.unwrap().raft_term), (&b"old"[..], 1));
+    let create = WatchCreateRequest { key: "key".into(), ..<_>::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut watches = WatchClient::new(member.channel());
-    let refusal = watches.watch(futures_util::stream::pending::<WatchRequest>()).await.unwrap_err();
-    assert_eq!(refusal.message(), "etcdserver: server stopped");
+    for _ in 0..20 {
+        let requests = futures_util::stream::iter([create.clone()]);
+        let created = async { watches.watch(requests).await?.into_inner().message().await };
+        assert_eq!(created.await.unwrap_err().message(), "etcdserver: server stopped");
+    }
 }
