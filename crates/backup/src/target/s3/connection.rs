@@ -1,7 +1,9 @@
-//! Wraps the library's HTTP client, to limit the time without progress, to correct listings, and to apply `NO_PROXY` as Go does.
+//! Wraps the library's HTTP client, to limit the time without progress, to check responses, and to apply `NO_PROXY` as Go does.
 //!
-//! The library can only limit the time of a whole upload. It also rejects a whole listing for one unusual name.
+//! The library can only limit the time of a whole upload. It rejects a whole listing for one unusual name, but accepts
+//! an incomplete one.
 
+use super::failure::Failure;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
@@ -120,8 +122,19 @@ impl HttpService for Connection {
         while let Some(chunk) = timeout(STALL_MAX, chunks.next()).await.map_err(|_| stalled())? {
             content.extend_from_slice(&chunk?);
         }
-        if is_listing {
-            content = with_valid_names(&String::from_utf8_lossy(&content)).into_bytes();
+        let is_listing = is_listing && head.status.is_success();
+        if is_listing || head.status.is_client_error() {
+            let text = String::from_utf8_lossy(&content);
+            if let Some(failure) = Failure::of_transient_code(head.status.as_u16(), &text) {
+                // The library repeats all requests after an error of this kind.
+                return Err(HttpError::new(HttpErrorKind::Request, failure));
+            }
+            if is_listing {
+                if let Some(failure) = Failure::of_listing(head.status.as_u16(), &text) {
+                    return Err(HttpError::new(HttpErrorKind::Decode, failure));
+                }
+                content = with_valid_names(&text).into_bytes();
+            }
         }
         Ok(HttpResponse::from_parts(head, content.into()))
     }

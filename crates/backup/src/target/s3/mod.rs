@@ -1,4 +1,6 @@
 //! An S3-compatible bucket as the target. `variables.rs` finds the server and the credentials.
+//!
+//! Invariant: a single response neither turns off the checksums, nor marks an object as missing or unreadable.
 
 mod connection;
 mod failure;
@@ -14,8 +16,9 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use parking_lot::Mutex;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use variables::Variables;
@@ -29,8 +32,8 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 pub(super) struct Bucket {
     builder: AmazonS3Builder,
     with_checksums: AmazonS3,
-    /// The client for uploads, once the server has rejected a checksum and accepted an upload without one.
-    without_checksums: OnceLock<AmazonS3>,
+    /// The client for uploads, while the server rejects checksums and accepts uploads without one.
+    without_checksums: Mutex<Option<AmazonS3>>,
     prefix: Path,
     variables: Variables,
     /// Until the first response, a server that cannot be reached is more likely a wrong address than an outage.
@@ -39,6 +42,12 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn new(bucket_and_prefix: &str, notify: Notify) -> Result<Self> {
+        let variables = Variables::of_process();
+        variables.warnings().iter().for_each(|warning| notify(warning));
+        Self::with_variables(bucket_and_prefix, variables)
+    }
+
+    fn with_variables(bucket_and_prefix: &str, variables: Variables) -> Result<Self> {
         let (bucket, prefix) = bucket_and_prefix.split_once('/').unwrap_or((bucket_and_prefix, ""));
         let is_name = !bucket.is_empty()
             && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
@@ -51,8 +60,6 @@ impl Bucket {
             retry_timeout: Duration::from_secs(10),
             ..RetryConfig::default()
         };
-        let variables = Variables::of_process();
-        variables.warnings().iter().for_each(|warning| notify(warning));
         // Not all servers support bulk deletions.
         let builder = variables
             .builder()?
@@ -67,7 +74,7 @@ impl Bucket {
         Ok(Self {
             builder,
             with_checksums,
-            without_checksums: OnceLock::new(),
+            without_checksums: Mutex::default(),
             prefix: Path::parse(prefix).map_err(Error::other)?,
             variables,
             was_reached: AtomicBool::new(false),
@@ -105,10 +112,20 @@ impl Bucket {
 
     fn error(&self, failure: Failure) -> Error {
         let text = format!("a request to the bucket failed: {}", failure.text);
-        match failure.status {
-            None if self.was_reached.load(Relaxed) => Error::Unavailable(text),
-            Some(408 | 429 | 500 | 502..=504) => Error::Unavailable(text),
-            _ => Error::Other(text),
+        let is_outage = failure.status.is_none() && self.was_reached.load(Relaxed);
+        if is_outage || failure.is_transient {
+            Error::Unavailable(text)
+        } else {
+            Error::Other(text)
+        }
+    }
+
+    /// Repeats a read before it blames the object, because callers then continue without that object.
+    fn read<T>(&self, name: &str, request: impl AsyncFn() -> object_store::Result<T>) -> Result<T> {
+        let attempt = || self.send(request()).map_err(|failure| self.read_error(name, failure));
+        match attempt() {
+            Err(Error::Missing(_) | Error::Damaged(..) | Error::Unreadable(..)) => attempt(),
+            result => result,
         }
     }
 
@@ -116,6 +133,7 @@ impl Bucket {
     fn read_error(&self, name: &str, failure: Failure) -> Error {
         let one = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
         match failure.status {
+            _ if failure.is_transient => self.error(failure),
             Some(404) => Error::Missing(name.to_owned()),
             Some(416) => Error::Damaged(name.to_owned(), "it is empty"),
             Some(400 | 403) if self.page(one.clone()).is_ok() => {
@@ -145,14 +163,13 @@ impl Target for Bucket {
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
-        let get = async { self.with_checksums.get(&self.path(name)).await?.bytes().await };
-        self.send(get).map_err(|failure| self.read_error(name, failure))
+        self.read(name, async || self.with_checksums.get(&self.path(name)).await?.bytes().await)
     }
 
     fn probe(&self, name: &str) -> Result<()> {
         // A request for the headers would succeed for an archived object.
-        let read = self.send(self.with_checksums.get_range(&self.path(name), 0..1));
-        read.map(drop).map_err(|failure| self.read_error(name, failure))
+        self.read(name, async || self.with_checksums.get_range(&self.path(name), 0..1).await)
+            .map(drop)
     }
 
     fn has_time_limits(&self) -> bool {
@@ -163,20 +180,22 @@ impl Target for Bucket {
         let path = self.path(name);
         let put =
             |client: &AmazonS3| self.send(client.put(&path, content.clone().into())).map(drop);
-        let result = match put(self.without_checksums.get().unwrap_or(&self.with_checksums)) {
-            Err(failure)
-                if failure.may_reject_checksums() && self.without_checksums.get().is_none() =>
-            {
-                match self.builder.clone().build() {
-                    Ok(client) if put(&client).is_ok() => {
-                        self.without_checksums.get_or_init(|| client);
-                        Ok(())
-                    }
-                    _ => Err(failure),
-                }
-            }
+        let without_checksums = self.without_checksums.lock().clone();
+        let put_as_before = || put(without_checksums.as_ref().unwrap_or(&self.with_checksums));
+        let result = match put_as_before() {
+            Err(failure) if failure.may_concern_checksums() => put_as_before(),
             result => result,
         };
+        if result.as_ref().is_err_and(Failure::may_concern_checksums) {
+            let other = match without_checksums {
+                Some(_) => None,
+                None => self.builder.clone().build().ok(),
+            };
+            if put(other.as_ref().unwrap_or(&self.with_checksums)).is_ok() {
+                *self.without_checksums.lock() = other;
+                return Ok(());
+            }
+        }
         result.map_err(|failure| self.error(failure))
     }
 
@@ -187,3 +206,6 @@ impl Target for Bucket {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -38,7 +38,10 @@ impl Variables {
         )
     }
 
-    fn new(all: impl IntoIterator<Item = (String, String)>, home: Option<PathBuf>) -> Self {
+    pub(super) fn new(
+        all: impl IntoIterator<Item = (String, String)>,
+        home: Option<PathBuf>,
+    ) -> Self {
         // A secret from a file often ends with a line break.
         let trimmed = all.into_iter().map(|(name, value)| (name, value.trim().to_owned()));
         let values = trimmed.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
