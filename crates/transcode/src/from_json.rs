@@ -1,7 +1,10 @@
 //! Converts JSON to encoded protobuf messages.
 //!
-//! Source: `google.golang.org/protobuf/encoding/protojson`, with the option of etcd's gateway that ignores unknown
-//! fields. As in that library, most errors contain the position in the JSON text.
+//! Source: `google.golang.org/protobuf/encoding/protojson`, and as in that library, most errors contain the
+//! position in the JSON text.
+//!
+//! A misspelled name must not change the meaning of a request. So unknown names of values are errors, as in etcd 3.5,
+//! and so are unknown fields in Quorate's own messages.
 
 use crate::DEPTH_MAX;
 use crate::json_values::{StringError, decode_base64, parse_double, parse_integer, unquote};
@@ -19,8 +22,10 @@ pub fn from_json(schema: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usiz
     let end = value_end(text).map_err(|error: SyntaxError| error.to_string())?;
     let start = text.iter().position(|byte| !is_space(*byte)).unwrap_or(end);
     let mut out = Vec::new();
+    // Compat: etcd ignores unknown fields, and its clients send those of other releases.
+    let ignores_unknown_fields = !schema.name.starts_with("quoratepb.");
     // Compat: the positions in errors are counted from the start of the value.
-    let mut reader = Reader { text: &text[start..end], position: 0 };
+    let mut reader = Reader { text: &text[start..end], position: 0, ignores_unknown_fields };
     // Compat: etcd 3.4 and 3.5 accept `null` for an empty message.
     if reader.text != b"null" {
         reader.read_message(schema, &mut out, DEPTH_MAX)?;
@@ -33,6 +38,7 @@ pub fn from_json(schema: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usiz
 struct Reader<'a> {
     text: &'a [u8],
     position: usize,
+    ignores_unknown_fields: bool,
 }
 
 /// A piece of JSON syntax, such as a string with its quotes, and the position of its first byte.
@@ -167,6 +173,11 @@ impl<'a> Reader<'a> {
                 field.json_name.as_bytes() == name || field.name.as_bytes() == name
             };
             let Some(field) = schema.fields.iter().find(named) else {
+                if !self.ignores_unknown_fields {
+                    let known = expected(schema.fields.iter().map(|field| field.name));
+                    let detail = format!("unknown field {}: {known}", token.text());
+                    return self.error_at(token, detail);
+                }
                 self.skip_value();
                 continue;
             };
@@ -268,8 +279,11 @@ impl<'a> Reader<'a> {
                 let number = match &unquoted {
                     Some(name) => {
                         let found = values.iter().find(|(_, known)| known.as_bytes() == name);
-                        // Compat: a value with an unknown name is ignored, like an unknown field.
-                        let Some((number, _)) = found else { return Ok(()) };
+                        let Some((number, _)) = found else {
+                            let known = expected(values.iter().map(|(_, name)| *name));
+                            let invalid = self.invalid_value(token, "enum", field);
+                            return invalid.map_err(|error| format!("{error}: {known}"));
+                        };
                         Some(i128::from(*number))
                     }
                     None => fits(integer(), i32::MIN.into()..=i32::MAX.into()),
@@ -311,6 +325,14 @@ impl<'a> Reader<'a> {
     fn invalid_value<T>(&self, token: Token<'_>, kind: &str, field: &Field) -> Result<T, String> {
         let (name, text) = (field.json_name, token.text());
         self.error_at(token, format_args!("invalid value for {kind} field {name}: {text}"))
+    }
+}
+
+/// Returns the end of an error message, which lists the valid names.
+fn expected(names: impl Iterator<Item = &'static str>) -> String {
+    match &Vec::from_iter(names)[..] {
+        [] => "expected none".to_owned(),
+        names => format!("expected one of {}", names.join(", ")),
     }
 }
 

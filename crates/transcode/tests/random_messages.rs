@@ -226,13 +226,15 @@ fn text(message: &Message, fields: &Fields) -> String {
     values.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns JSON as clients can write it: with white space, unknown fields, and other forms of names and values.
-fn request(rng: &mut Rng, message: &Message, fields: &Fields) -> String {
+/// Returns JSON as clients can write it: with white space, other forms of names and values, and optionally unknown fields.
+fn request(rng: &mut Rng, message: &Message, fields: &Fields, adds_unknown: bool) -> String {
     let mut members = Vec::new();
     for (field, values) in fields {
         let name = if rng.one_in(2) { field.name } else { field.json_name };
-        let values: Vec<String> =
-            values.iter().map(|value| request_value(rng, field.kind, value)).collect();
+        let values: Vec<String> = values
+            .iter()
+            .map(|value| request_value(rng, field.kind, value, adds_unknown))
+            .collect();
         let value = if field.repeated { list(rng, '[', values, ']') } else { values.concat() };
         members.push(format!("\"{name}\"{}:{}{value}", space(rng), space(rng)));
     }
@@ -243,7 +245,7 @@ fn request(rng: &mut Rng, message: &Message, fields: &Fields) -> String {
             members.insert(rng.below(members.len() + 1), null);
         }
     }
-    if rng.one_in(3) {
+    if adds_unknown && rng.one_in(3) {
         let unknown = r#""unknown":{"key":[1,"}\\"],"value":{ }}"#.to_owned();
         members.insert(rng.below(members.len() + 1), unknown);
     }
@@ -259,7 +261,7 @@ fn list(rng: &mut Rng, start: char, items: Vec<String>, end: char) -> String {
     format!("{start}{}{}{}{end}", space(rng), items.join(&separator), space(rng))
 }
 
-fn request_value(rng: &mut Rng, kind: Kind, value: &Value) -> String {
+fn request_value(rng: &mut Rng, kind: Kind, value: &Value, adds_unknown: bool) -> String {
     match (value, kind) {
         (Value::Number(_), Kind::Bool) => json_value(kind, value),
         (Value::Number(number), Kind::Enum(_)) => match rng.one_in(2) {
@@ -285,7 +287,9 @@ fn request_value(rng: &mut Rng, kind: Kind, value: &Value) -> String {
             let text = encoding.encode(content(parts));
             format!("\"{}\"", if rng.one_in(2) { text.replace('/', r"\/") } else { text })
         }
-        (Value::Message(fields), Kind::Message(index)) => request(rng, &MESSAGES[index], fields),
+        (Value::Message(fields), Kind::Message(index)) => {
+            request(rng, &MESSAGES[index], fields, adds_unknown)
+        }
         (Value::Message(_), _) => unreachable!("only fields of this kind have messages"),
     }
 }
@@ -304,7 +308,8 @@ fn random_messages_are_converted_like_in_a_simple_model() {
                 assert_eq!(String::from_utf8_lossy(&converted), json(&fields), "{context}");
                 assert_eq!(to_text(message, encoded).expect(&context), text(message, &fields));
             }
-            let request = request(&mut rng, message, &fields);
+            let adds_unknown = !message.name.starts_with("quoratepb.");
+            let request = request(&mut rng, message, &fields, adds_unknown);
             let converted = from_json(message, format!("{request} {{}}").as_bytes());
             assert_eq!(converted, Ok((bytes, request.len())), "{context}: {request}");
         }

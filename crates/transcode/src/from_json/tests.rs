@@ -76,6 +76,29 @@ fn unknown_lists_are_ignored() {
 }
 
 #[test]
+fn unknown_names_of_values_are_rejected() {
+    let want = "proto: (line 1:11): invalid value for enum field result: \"not_equal\": \
+        expected one of EQUAL, GREATER, LESS, NOT_EQUAL";
+    let compare = read::<pb::Compare>("etcdserverpb.Compare", r#"{"result":"not_equal"}"#);
+    assert_eq!(compare, Err(want.to_owned()));
+    let watch = r#"{"create_request":{"filters":["NOPUT","nodelete"]}}"#;
+    assert!(read::<pb::WatchRequest>("etcdserverpb.WatchRequest", watch).is_err());
+}
+
+#[test]
+fn unknown_fields_are_rejected_in_the_requests_of_quorate() {
+    for (name, text, want) in [
+        ("UndoRequest", r#"{"dry-run":true}"#, "\"dry-run\": expected one of key, range_end,"),
+        ("RestoreRequest", r#"{"keys":[{"old":{"valeu":""}}]}"#, "unknown field \"valeu\""),
+        ("EffectsRequest", r#"{"limit":1}"#, "expected none"),
+    ] {
+        let message = Message::by_name(&format!("quoratepb.{name}")).unwrap();
+        let error = from_json(message, text.as_bytes()).unwrap_err();
+        assert!(error.contains(want), "{error}");
+    }
+}
+
+#[test]
 fn a_oneof_accepts_only_one_of_its_fields() {
     let text = r#"{"compare":[{"key":"YQ==","result":"EQUAL","target":"VERSION","version":"0"}],
         "success":[{"requestPut":{"key":"YQ==","value":"YQ=="}}],"failure":[{"request_range":{}}]}"#;

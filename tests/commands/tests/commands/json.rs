@@ -192,7 +192,10 @@ fn without_repeated_error(text: &str) -> String {
 }
 
 /// Requests whose responses differ, with the reasons.
-const DIFFERENT: &[(&str, &str)] = &[];
+const DIFFERENT: &[(&str, &str)] = &[(
+    r#"kv/range {"key":"AA==","range_end":"AA==","sort_order":"SIDEWAYS"}"#,
+    "etcd ignores an unknown name of a value, so a misspelled comparison can succeed; 3.5 rejects it too",
+)];
 
 #[test]
 fn responses_equal_etcds() {
@@ -220,11 +223,6 @@ const CHANGED: &[(&str, &str, &str)] = &[
     ),
     ("3.5", "maintenance/hashkv", "the path is new"),
     ("3.5", "maintenance/status", "another version, and further fields"),
-    (
-        "3.5",
-        r#"kv/range {"key":"AA==","range_end":"AA==","sort_order":"SIDEWAYS"}"#,
-        "an unknown name is ignored",
-    ),
     ("3.5", r#"kv/range {"key":"Zm9v","key":"Zm9v"}"#, "a repeated field is rejected"),
     ("3.5", r#"kv/txn {"compare":[{"version":"1","lease":"2"}]}"#, "a oneof has only one field"),
     ("3.5", "kv ", "the error for an unknown path is JSON"),
