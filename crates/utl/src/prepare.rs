@@ -17,7 +17,7 @@ use crate::cluster_key::DAYS;
 use cli::{Call, Command, Exit, Flag, block_on};
 use ctl::backups::{PRIVATE_KEY_FILE, TIMELINE};
 use folder::Folder;
-use plan::{OnSuspect, Plan};
+use plan::{OnEdit, Plan};
 
 const FLAGS: &[Flag] = &[
     Flag::text(
@@ -56,6 +56,12 @@ const STATE_FLAGS: &[Flag] = &[
     Flag::text("discard", "for --cancel: the name of a recovery that may have served clients"),
 ];
 
+const MOVE_FLAGS: &[Flag] = &[Flag::switch(
+    "data-moved",
+    "accepts another data-dir or wal-dir of a member; you move its data before it starts",
+)];
+
+static PREPARE_FLAGS: [Flag; FLAGS.len() + MOVE_FLAGS.len()] = Flag::concat(FLAGS, MOVE_FLAGS);
 static RECOVER_FLAGS: [Flag; STATE_FLAGS.len() + FLAGS.len()] = Flag::concat(STATE_FLAGS, FLAGS);
 
 pub(crate) static PREPARE: Command = Command::leaf(prepare, "prepare", "<folder> [<name>=<host>...]", "Writes the files of a secure cluster, in a folder for each host")
@@ -64,7 +70,7 @@ pub(crate) static PREPARE: Command = Command::leaf(prepare, "prepare", "<folder>
      change of that file or of the key, run the command again: it prints the steps for each changed host.",
 )
 .examples(&["prepare cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 # also prints the next steps", "prepare cluster # after an edit of cluster/cluster.yml"])
-.flags(FLAGS)
+.flags(&PREPARE_FLAGS)
 .only_in_quorate();
 
 pub(crate) static RECOVER: Command = Command::leaf(|call| block_on(recover::recover(call)), "recover", "<folder> [<name>=<host>...]", "Prepares new hosts with the data of the backup, after the loss of all hosts")
@@ -81,10 +87,12 @@ fn prepare(call: &mut Call) -> Result<(), Exit> {
     let stored = folder.file.settings.clone();
     folder.apply_arguments(call)?;
     let is_rebuilt = folder.is_derived && !folder.admin.exists() && stored == folder.file.settings;
-    let on_suspect =
-        if call.args.len() > 1 || folder.is_derived { OnSuspect::Warn } else { OnSuspect::Fail };
-    let mut plan = Plan::new(call, &folder, on_suspect)?;
+    let on_edit = if call.args.len() > 1 { OnEdit::Keep } else { OnEdit::Fail };
+    let mut plan = Plan::new(call, &folder, on_edit)?;
     plan.check_same_cluster(&folder)?;
+    if !call.switch("data-moved") {
+        plan.check_same_data_folders()?;
+    }
     plan.write()?;
     next_steps::print(call, &folder, &plan, is_rebuilt)
 }

@@ -3,7 +3,7 @@
 use super::cluster_file::ClusterFile;
 use super::folder::{Folder, read_settings};
 use super::next_steps;
-use super::plan::{OnSuspect, Plan};
+use super::plan::{OnEdit, Plan};
 use super::running::{check_is_down, observe};
 use crate::new_files;
 use cli::{Call, Exit};
@@ -64,7 +64,7 @@ pub(super) async fn cancel(call: &mut Call, mut folder: Folder) -> Result<(), Ex
     folder.public_key.take_if(|_| earlier.text(PUBLIC_KEY_SETTING).is_none());
     folder.file.settings = earlier;
     folder.journal.add(Journal::CANCELED, &name);
-    let plan = Plan::new(call, &folder, OnSuspect::Fail)?;
+    let plan = Plan::new(call, &folder, OnEdit::Fail)?;
     plan.write()?;
     for snapshot in folder
         .host_folders

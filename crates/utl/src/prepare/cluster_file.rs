@@ -41,7 +41,7 @@ const IDENTITY_KEYS: [&str; 4] =
 const RECOVERY_KEYS: [&str; 3] = ["data-dir", "wal-dir", "initial-cluster-token"];
 
 /// Starts the lines at the end of a host's configuration that have the settings in which the hosts differ.
-const DIFFERENCE: &str = "#: ";
+pub(super) const DIFFERENCE: &str = "#: ";
 
 #[derive(Clone)]
 pub(super) struct ClusterFile {

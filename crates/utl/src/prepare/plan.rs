@@ -4,6 +4,7 @@
 //! - Nothing is written before all hosts are checked.
 //! - Each file is replaced in one step, and in an order that lets a repeated command complete an interrupted one.
 
+use super::cluster_file::DIFFERENCE;
 use super::folder::{Folder, TOKEN_FILE, read_text};
 use super::host::{Host, PASSWORD_FILE};
 use crate::cluster_key::{client_files, end_of_validity};
@@ -23,12 +24,16 @@ const CHECKSUM: &str = "# Checksum: ";
 /// This file exists from the first write until the next steps are printed.
 pub(super) const UNREPORTED: &str = "unreported";
 
-/// The treatment of an edited configuration, and of an unknown key.
+/// A smaller quota or request limit was surely meant in another unit, and would make ordinary writes fail.
+const QUOTA_BYTES_MIN: u64 = 1 << 20;
+const REQUEST_BYTES_MIN: usize = 1 << 10;
+
+/// The treatment of a host's configuration that was edited.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum OnSuspect {
+pub(super) enum OnEdit {
     Fail,
     /// Compat: scripts edit the hosts' files, and later add a host with the whole list of members.
-    Warn,
+    Keep,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -54,22 +59,29 @@ pub(super) struct Plan {
     /// Whether an earlier command may have changed hosts without reporting them.
     pub was_interrupted: bool,
     files: Vec<(PathBuf, String)>,
-    on_suspect: OnSuspect,
+    on_edit: OnEdit,
 }
 
 fn with_checksum(text: &str) -> String {
     format!("{CHECKSUM}{:08x}\n{text}", crc32c::crc32c(text.as_bytes()))
 }
 
+/// Returns true if an earlier command has accepted a setting of one member.
+fn hosts_have_difference(folder: &Folder, key: &str) -> bool {
+    let line = format!("\n{DIFFERENCE}{key}:");
+    let mut texts = folder.host_folders.iter().flat_map(|dir| read_text(&dir.join(CONFIG_FILE)));
+    texts.any(|text| text.is_some_and(|text| text.contains(&line)))
+}
+
 impl Plan {
-    pub(super) fn new(call: &Call, folder: &Folder, on_suspect: OnSuspect) -> Result<Self, Exit> {
+    pub(super) fn new(call: &Call, folder: &Folder, on_edit: OnEdit) -> Result<Self, Exit> {
         let (hosts, Folder { admin, key, file, .. }) = (folder.file.hosts()?, folder);
         let mut plan = Self {
             hosts: Vec::new(),
             warnings: Vec::new(),
             was_interrupted: admin.join(UNREPORTED).exists(),
             files: vec![(admin.join(UNREPORTED), String::new())],
-            on_suspect,
+            on_edit,
         };
         let mut shared = vec![(KEY_FILE, key.to_pem()), (PASSWORD_FILE, folder.password.clone())];
         if folder.password.trim().is_empty() {
@@ -100,7 +112,10 @@ impl Plan {
         for host in &hosts {
             let config = file.configuration(host, &hosts);
             plan.check(folder, config.clone()).map_err(|error| {
-                error.map_text(|text| format!("the settings of {} are invalid: {text}", host.name))
+                let source = if folder.is_derived { "the hosts' files" } else { CLUSTER_FILE };
+                error.map_text(|text| {
+                    format!("the settings of {} in {source} are invalid: {text}", host.name)
+                })
             })?;
             plan.add_host(folder, host, &config, &shared)?;
         }
@@ -108,8 +123,14 @@ impl Plan {
             file.settings.entries.iter().filter_map(|entry| entry.key.split_once('/'))
         {
             if hosts.iter().all(|host| host.name != name) {
-                plan.warnings
-                    .push(format!("{CLUSTER_FILE} has {name}/{key}, but no member {name}"));
+                let text = format!(
+                    "{CLUSTER_FILE} has {name}/{key}, but no member {name}: correct or remove that line"
+                );
+                // The setting of a removed member is harmless.
+                if !hosts_have_difference(folder, &format!("{name}/{key}")) {
+                    return Err(Exit::error(text));
+                }
+                plan.warnings.push(text);
             }
         }
         plan.files.push((folder.path.join(CLUSTER_FILE), file.settings.to_string()));
@@ -160,15 +181,23 @@ impl Plan {
         Ok(())
     }
 
-    fn suspect(&mut self, text: String) -> Result<(), Exit> {
-        if self.on_suspect == OnSuspect::Fail {
-            return Err(Exit::error(text));
+    /// Fails if a member would start without its data or its log.
+    pub(super) fn check_same_data_folders(&self) -> Result<(), Exit> {
+        for HostChange { host, action, changed } in &self.hosts {
+            let key = changed.iter().find(|key| ["data-dir", "wal-dir"].contains(&key.as_str()));
+            if let Some(key) = key.filter(|_| *action != Action::Start) {
+                return Err(Exit::error(format!(
+                    "{} has another {key}, so it would start without its data. To move the data, add --data-moved. \
+                     Then stop each member, and move its data, before you run its command",
+                    host.name
+                )));
+            }
         }
-        self.warnings.push(text);
         Ok(())
     }
 
-    /// Runs the checks of a member's start, except those that need a file of its host.
+    /// Runs the checks of a member's start, except those that need a file of its host. Also rejects what a member accepts
+    /// only because etcd does.
     fn check(&mut self, folder: &Folder, mut config: Settings) -> Result<(), Exit> {
         if let Some((path, _)) = &folder.public_key {
             config.set(PUBLIC_KEY_SETTING, &path.display().to_string());
@@ -198,11 +227,24 @@ impl Plan {
             backup::open(&backup.location, |_| ())
                 .map_err(|error| Exit::error(format!("backup-to: {error}")))?;
         }
-        config::options(&raw)
-            .map_err(invalid)?
-            .unknown_keys
-            .iter()
-            .try_for_each(|key| self.suspect(format!("unknown key {key}")))
+        if let Some(key) = config::options(&raw).map_err(invalid)?.unknown_keys.first() {
+            return Err(Exit::error(format!("unknown key {key}")));
+        }
+        if let Some(note) = raw.notes().iter().find(|note| note.message.contains("nanoseconds")) {
+            return Err(Exit::error(format!("{}: {}", note.setting, note.reason)));
+        }
+        let harm = if member.quota_bytes.is_some_and(|bytes| bytes < QUOTA_BYTES_MIN) {
+            format!(
+                "quota-backend-bytes is in bytes, and must be at least {QUOTA_BYTES_MIN}; 8 GiB are 8589934592"
+            )
+        } else if member.max_request_bytes < REQUEST_BYTES_MIN {
+            format!("max-request-bytes is in bytes, and must be at least {REQUEST_BYTES_MIN}")
+        } else if member.max_txn_ops == 0 {
+            "max-txn-ops must be at least 1, because 0 rejects all transactions".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Exit::error(harm))
     }
 
     fn add_host(
@@ -235,7 +277,18 @@ impl Plan {
                     path.display()
                 ));
             } else if is_edited {
-                self.suspect(format!("{} was edited, so it stays as it is. It differs in {}. Make the changes that you want in {CLUSTER_FILE}, and delete the edited file", path.display(), keys.join(", ")))?;
+                let text = format!(
+                    "{} was edited, so it stays as it is. It differs in {}. Make the changes that you want in {CLUSTER_FILE}, and delete the edited file",
+                    path.display(),
+                    keys.join(", ")
+                );
+                if self.on_edit == OnEdit::Fail {
+                    return Err(Exit::error(text));
+                }
+                self.check(folder, old.clone()).map_err(|error| {
+                    error.map_text(|text| format!("{} is invalid: {text}", path.display()))
+                })?;
+                self.warnings.push(text);
                 (content, keys) = (old_text.clone(), Vec::new());
             }
             let has = |key: &str| keys.iter().any(|changed| changed == key);

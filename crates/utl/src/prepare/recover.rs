@@ -1,7 +1,7 @@
 //! `recover`: adds a state of the backup to the hosts' files, as the data of a new cluster.
 
 use super::folder::Folder;
-use super::plan::{OnSuspect, Plan};
+use super::plan::{OnEdit, Plan};
 use super::running::{check_is_down, observe};
 use super::{cancel, next_steps};
 use crate::restore::progress_logger;
@@ -52,7 +52,7 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
         )));
     }
     // The restore takes long, so the mistakes in the folder come first.
-    Plan::new(call, &folder, OnSuspect::Fail)?;
+    Plan::new(call, &folder, OnEdit::Fail)?;
     let is_dry_run = call.switch("dry-run");
     if !is_dry_run {
         check_is_down(call, observe(call, &folder, &before.hosts()?).await?)?;
@@ -75,7 +75,7 @@ pub(super) async fn recover(call: &mut Call) -> Result<(), Exit> {
     let canceled = String::from_iter(folder.journal.values(Journal::CANCELED));
     let name = format!("recovery-{:08x}", crc32c::crc32c((point + &canceled).as_bytes()));
     folder.file.settings.set("recovery", &name);
-    let plan = Plan::new(call, &folder, OnSuspect::Fail)?;
+    let plan = Plan::new(call, &folder, OnEdit::Fail)?;
 
     let unfinished = folder.admin.join("recovery.tmp");
     // An interrupted command can have left it.

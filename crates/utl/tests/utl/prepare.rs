@@ -64,6 +64,13 @@ fn an_invalid_file_changes_no_host() {
         ("name: x", "must differ"),
         ("force-new-cluster: true", "only on the host"),
         ("members: a", "like m1="),
+        ("quota-backend-bytes: 8", "is in bytes"),
+        ("a/max-request-bytes: 10", "is in bytes"),
+        ("max-txn-ops: 0", "at least 1"),
+        ("grpc-keepalive-timeout: 20", "add a unit"),
+        ("b/leader-priority: 1", "no member b"),
+        ("a/data-dir: /mnt/a", "add --data-moved"),
+        ("wal-dir: /mnt/wal", "add --data-moved"),
     ] {
         let error = folder
             .run(&format!("(cat before/cluster.yml; echo '{line}') >c/cluster.yml; prepare"))
@@ -77,6 +84,26 @@ fn an_invalid_file_changes_no_host() {
             .unwrap_err()
             .contains("cluster.pem is missing")
     );
+}
+
+#[test]
+fn a_misspelled_key_is_rejected_in_each_file_also_with_a_list_of_members() {
+    for edit in [
+        "echo backup-too: /x >>c/cluster.yml",
+        "echo backup-too: /x >>c/a/quorate.yml",
+        "echo backup-too: /x >>c/a/quorate.yml; rm c/cluster.yml",
+    ] {
+        let script = format!("{edit}; prepare a=10.0.0.1 B=db.test 3=fd00::");
+        let error = Folder::new().run(&script).unwrap_err();
+        assert!(error.contains("unknown key backup-too"), "{edit}: {error}");
+    }
+}
+
+#[test]
+fn data_can_be_moved_and_a_member_with_its_own_settings_removed() {
+    let folder = Folder::new();
+    folder.prints("echo a/data-dir: /mnt/a >>c/cluster.yml; prepare --data-moved", "move the data");
+    folder.prints("prepare B=db.test 3=fd00::; rm -r c/a; prepare", "no member a");
 }
 
 #[test]
