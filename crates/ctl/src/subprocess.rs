@@ -5,6 +5,7 @@ use crate::command::Word;
 use crate::exit::Exit;
 use go::io_error_text;
 use go::quote;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -29,21 +30,42 @@ pub(crate) async fn run(
     env: Vec<(&'static str, OsString)>,
     input: Stdio,
 ) -> Result<(), SubprocessError> {
-    let words = words.to_vec();
-    let task = tokio::task::spawn_blocking(move || {
-        let mut words = words.iter().map(|word| OsStr::from_bytes(word));
-        let name = words.next().unwrap_or_default();
-        let status = Command::new(name).args(words).envs(env).stdin(input).status();
-        status.map_err(|error| start_error(name, &error))
+    run_until(words, env, input, std::future::pending()).await
+}
+
+/// Like [`run`], but sends SIGTERM to the program when `terminate` completes. It still waits until the program exits.
+pub(crate) async fn run_until(
+    words: &[Word],
+    env: Vec<(&'static str, OsString)>,
+    input: Stdio,
+    terminate: impl Future<Output = ()>,
+) -> Result<(), SubprocessError> {
+    let mut words = words.iter().map(|word| OsStr::from_bytes(word));
+    let name = words.next().unwrap_or_default();
+    let failed = |error| SubprocessError { code: 1, text: start_error(name, &error) };
+    let mut child =
+        Command::new(name).args(words).envs(env).stdin(input).spawn().map_err(failed)?;
+    let pid = Pid::from_child(&child);
+    // With `NOWAIT`, the process keeps its id until `wait`, so the signal cannot reach another process.
+    let mut exited = tokio::task::spawn_blocking(move || {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options)).is_ok()
     });
-    match task.await.expect("running a program does not panic") {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(SubprocessError {
+    tokio::select! {
+        _ = &mut exited => {}
+        () = terminate => {
+            // This fails if the program has changed its user. The caller can then only wait.
+            let _ = kill_process(pid, Signal::TERM);
+            drop(exited.await);
+        }
+    }
+    match child.wait().map_err(failed)? {
+        status if status.success() => Ok(()),
+        status => Err(SubprocessError {
             // Compat: Go reports -1 for a signal, which is 255 as an exit code.
             code: status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255),
             text: exit_status_text(status),
         }),
-        Err(text) => Err(SubprocessError { code: 1, text }),
     }
 }
 
@@ -92,6 +114,13 @@ impl From<SubprocessError> for Exit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_program_can_be_terminated() {
+        let words = [b"sleep".to_vec(), b"20".to_vec()];
+        let error = run_until(&words, Vec::new(), Stdio::null(), async {}).await.unwrap_err();
+        assert_eq!(error.text, "signal: terminated");
+    }
 
     #[test]
     fn signals_are_named_as_in_go() {

@@ -4,16 +4,16 @@
 //! Each client creates a key below `<name>/`, with the lease of its session. These keys form a queue: the client with
 //! the oldest key has the lock, or is the leader. The session is lost when the client can no longer keep its lease.
 
-use crate::command::{Call, Word};
+use crate::command::{Call, Word, is_etcd_program};
 use crate::exit::Exit;
 use crate::stop::Stop;
 use crate::subprocess;
 use api::etcdserverpb::RangeResponse;
+use api::mvccpb::event::EventType;
 use client::Client;
 use client::concurrency::{CancelReason, QueueEntry, Session, steps};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::pin::pin;
 use std::process::Stdio;
 
 /// The time to live of a candidate's session, in seconds. If the leader's process is killed, the next candidate leads
@@ -30,8 +30,8 @@ pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
     lock_with(call, &client, &name, &program).await
 }
 
-/// Acquires a lock, and keeps it while `program` runs. If the session is lost, prints a note and lets the program
-/// continue. If `program` is empty, keeps the lock until a signal arrives, and fails if the session is lost.
+/// Acquires a lock, and keeps it while `program` runs. If `program` is empty, keeps the lock until a signal arrives.
+/// Fails if the lock is lost earlier.
 async fn lock_with(
     call: &mut Call,
     client: &Client,
@@ -57,19 +57,44 @@ async fn lock_with(
     // The program's standard input is empty (`Stdio::null`).
     // Compat: `stop` is not awaited while the program runs. So a SIGINT or SIGTERM has no effect unless the program
     // receives it too.
-    let mut running = pin!(subprocess::run(program, env, Stdio::null()));
-    let ended = tokio::select! {
-        ended = &mut running => ended,
-        _ = session.lost() => {
-            let text = "Note: the lock is lost, and other clients can acquire it while the command runs";
-            call.io.print_error(text);
-            running.await
+    let mut is_lost = false;
+    let terminate = async {
+        tokio::select! {
+            _ = session.lost() => {}
+            () = deletion(client, &queue_entry.key, revision) => {}
         }
+        is_lost = true;
+        if is_etcd_program(call.program) {
+            // Compat: commands that were written for etcdctl do not expect a signal.
+            call.io.print_error(
+                "Note: the lock is lost, and other clients can acquire it while the command runs",
+            );
+            std::future::pending::<()>().await;
+        }
+        call.io.print_error("Note: the lock is lost, so the command receives SIGTERM");
     };
-    // Compat: as in etcdctl, the key is deleted even if the session was lost. If the deletion fails, `lock` fails too.
-    // If the program has also failed, `lock` reports the program's error.
+    let ended = subprocess::run_until(program, env, Stdio::null(), terminate).await;
+    let lost = || Exit::error("the lock was lost while the command ran");
+    if is_lost {
+        return Err(lost());
+    }
+    // Compat: as in etcdctl, `lock` fails if the deletion fails, and prefers the program's error.
     let unlocked = client.delete(queue_entry.key).await;
-    ended.map_err(Exit::from).and(unlocked.map(drop).map_err(Exit::from))
+    ended?;
+    // The program can exit before the loss is noticed.
+    if unlocked?.deleted == 0 { Err(lost()) } else { Ok(()) }
+}
+
+/// Completes when a key is deleted after `revision`. Never completes if the watch fails.
+async fn deletion(client: &Client, key: &[u8], revision: i64) {
+    if let Ok(mut watcher) = client.watch(key).revision(revision + 1).await {
+        while let Ok(response) = watcher.next().await {
+            if response.events.iter().any(|event| event.r#type() == EventType::Delete) {
+                return;
+            }
+        }
+    }
+    std::future::pending().await
 }
 
 /// Returns the result of `waiting`, which acquires a lock or wins an election. If the session is lost first, fails at
@@ -93,7 +118,7 @@ async fn canceled_by_signal(stop: Stop) -> CancelReason {
 }
 
 /// Prints the key of a lock or an election, and waits until a signal arrives. The caller must then delete the key.
-/// Fails with the message `lost_text` if the session is lost first.
+/// Fails with the message `lost_text` if the session or the key is lost first.
 ///
 /// After an error, the caller does not delete the key: the session is usually lost, and a delete request would only
 /// delay the error message. The key is then deleted when its lease expires.
@@ -110,6 +135,7 @@ async fn keep_until_signal(
     tokio::select! {
         _ = stop.wait() => Ok(()),
         _ = session.lost() => Err(Exit::error(lost_text)),
+        () = deletion(client, &queue_entry.key, queue_entry.revision) => Err(Exit::error(lost_text)),
     }
 }
 
@@ -163,15 +189,20 @@ mod tests {
     use tokio::task::{spawn_blocking, yield_now};
     use tokio::time::{advance, sleep, timeout};
 
-    #[tokio::test(start_paused = true)]
-    async fn a_program_continues_with_a_note_after_its_lock_is_lost() {
+    /// Runs `lock` with a program that runs until the test closes a pipe, and calls `lose` while it runs. Then closes the
+    /// pipe, after the time `delay`. Returns the result and the notes.
+    async fn lose_lock(
+        name: &'static str,
+        lose: impl FnOnce(&FakeServer) -> i64,
+        delay: Duration,
+    ) -> (Result<(), Exit>, String) {
         let folder = tempfile::tempdir().expect("the temporary folder is created");
         let pipe = folder.path().join("pipe");
         nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).expect("the pipe is created");
         let (server, errors) = (FakeServer::default(), Output::default());
         let (mut call, _) = call("lock k --ttl 60");
+        call.program = name;
         call.io.errors = Box::new(errors.clone());
-        // `cat` runs until the pipe is closed.
         let program = [b"cat".to_vec(), pipe.as_os_str().as_bytes().to_vec()];
         let client = connect(&server);
         let locking = lock_with(&mut call, &client, b"k", &program);
@@ -181,28 +212,49 @@ mod tests {
                 .await
                 .expect("the task does not panic")
                 .expect("the program reads the pipe");
-            // The session has lease 1. The client notices the loss at its next renewal, after 20 seconds. The yields
-            // let `lock_with` print the note before the program exits.
-            server.expire(1);
-            advance(Duration::from_secs(30)).await;
+            lose(&server);
+            advance(delay).await;
+            // The yields let `lock_with` notice the loss before the program exits.
             for _ in 0..1000 {
                 yield_now().await;
             }
             drop(writer);
         };
-        assert_eq!(tokio::join!(locking, losing).0, Ok(()));
-        let note =
-            "Note: the lock is lost, and other clients can acquire it while the command runs\n";
-        assert_eq!(errors.text(), note);
+        (tokio::join!(locking, losing).0, errors.text())
     }
 
-    /// `lock` without a program, and `elect`, must fail when their lease expires. Another client can then acquire the
+    #[tokio::test(start_paused = true)]
+    async fn lock_fails_if_it_is_lost_while_its_program_runs() {
+        let lost = Err(Exit::error("the lock was lost while the command ran"));
+        // The session has lease 1.
+        let expire = |server: &FakeServer| server.expire(1);
+        let (ended, notes) = lose_lock("etcdctl", expire, Duration::from_secs(30)).await;
+        assert!(ended == lost && notes.contains("other clients can acquire it"), "{notes}");
+
+        let delete = |server: &FakeServer| server.delete("k/1");
+        let (ended, notes) = lose_lock("quoratectl", delete, Duration::ZERO).await;
+        assert!(ended == lost && notes.contains("SIGTERM"), "{notes}");
+    }
+
+    #[test]
+    fn a_loss_that_only_the_release_shows_is_an_error() {
+        let test_server = TestServer::start();
+        // In the default response, no key was deleted.
+        let response = api::etcdserverpb::DeleteRangeResponse::default();
+        test_server.server.queue_outcome("DeleteRange", Outcome::message(&response));
+        let ended = test_server.run(&["lock", "k", "true"], "");
+        assert!(ended.code == 1 && ended.errors.contains("was lost"), "{ended:?}");
+    }
+
+    /// `lock` without a program, and `elect`, must fail when they lose their lease or key. Another client can then acquire the
     /// lock, so a command that continued to run would wrongly appear to hold it.
     #[tokio::test(start_paused = true)]
     async fn lock_without_a_program_and_elect_fail_when_the_lease_expires() {
-        for (words, error) in
-            [("lock k", "session expired"), ("elect k me", "elect: session expired")]
-        {
+        for (words, is_deleted, error) in [
+            ("lock k", false, "session expired"),
+            ("lock k", true, "session expired"),
+            ("elect k me", false, "elect: session expired"),
+        ] {
             let server = FakeServer::default();
             let address = server.listen().await;
             let (mut call, output) = call(&format!("{words} --endpoints {address}"));
@@ -218,9 +270,9 @@ mod tests {
                 while output.text().is_empty() {
                     yield_now().await;
                 }
-                server.expire(1);
+                if is_deleted { server.delete("k/1") } else { server.expire(1) }
             };
-            let (ended, ()) = tokio::join!(holding, losing);
+            let (ended, _) = tokio::join!(holding, losing);
             assert_eq!(ended, Ok(Err(Exit::error(error))), "{words}");
         }
     }

@@ -111,7 +111,10 @@ pub(super) static LOCK: Command = Command::leaf(
      \n\
      The environment of the command contains ETCD_LOCK_KEY, the key of the lock, and ETCD_LOCK_REV, a\n\
      revision that increases with each holder. The standard input of the command is empty. The exit\n\
-     code is that of the command. Put -- before a command with flags.",
+     code is that of the command. Put -- before a command with flags.\n\
+     \n\
+     If the lock is lost while the command runs, the exit code is 1. Under the name quoratectl, the\n\
+     program also sends SIGTERM to the command.",
 )
 .examples(&["lock nightly -- rsync -a /data backup: # waits while another machine holds the lock"])
 .flags(&[Flag::number("ttl", "seconds until the lock is released if this program crashes").default("10")]);
