@@ -58,17 +58,23 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     if let Some(base) = events.drain(..omitted).next_back() {
         printer.skip(&base);
     }
-    if is_simple {
+    let shown = if is_simple {
         // Even an incomplete history has revisions that `revert` accepts.
-        return read.and(print_page(call, &client, &mut printer, events).await);
+        print_page(call, &client, &mut printer, events).await
+    } else if read.is_ok() {
+        // The other formats are one message.
+        let header = present.header;
+        call.show(&KeyHistory(&WatchResponse { header, events, ..WatchResponse::default() }))
+    } else {
+        Ok(())
+    };
+    let first = read?;
+    if first > 1 && omitted == 0 {
+        call.io.print_error(&format!(
+            "Note: the cluster is compacted at revision {first}, so earlier changes can be missing"
+        ));
     }
-    read?;
-    // The other formats are one message.
-    call.show(&KeyHistory(&WatchResponse {
-        header: present.header,
-        events,
-        ..WatchResponse::default()
-    }))
+    shown
 }
 
 async fn print_page(
@@ -135,9 +141,9 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         _ => return Err(Exit::bad_args("revert requires a key and an optional revision")),
     };
     if to.is_some_and(|revision| revision < 1) {
-        call.io.print_error(
-            "Warning: a revision below 1 means the current one. Omit the revision to undo the last change.",
-        );
+        return Err(Exit::bad_args(
+            "the revision must be at least 1: omit it to undo the last change",
+        ));
     }
     let client = call.connect().await?;
     let present = client.get(&key[..]).await?;

@@ -42,13 +42,14 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// Appends all changes that are not compacted to `events`, oldest first. If the key existed at the last compaction,
     /// the list starts with its value at that time. After an error, the latest changes can be missing.
+    /// Returns the first revision that it has read, which is 1 without a compaction.
     ///
     /// Whenever the list has grown by a page, `shorten` can take events from it.
     pub(super) async fn read(
         &self,
         events: &mut Vec<Event>,
         mut shorten: impl AsyncFnMut(&mut Vec<Event>),
-    ) -> Result<(), Exit> {
+    ) -> Result<i64, Exit> {
         let (mut first, mut can_restart) = (1, true);
         loop {
             let shorten = async |events: &mut Vec<Event>| {
@@ -64,7 +65,7 @@ impl Changes<'_> {
                 // The next watch reports the revision of this new compaction.
                 Err(Error::Refused(EtcdError::Compacted)) if first > 1 && can_restart => first = 1,
                 is_complete => {
-                    return is_complete?.then_some(()).ok_or_else(|| Exit::error(UNCONFIRMED));
+                    return is_complete?.then_some(first).ok_or_else(|| Exit::error(UNCONFIRMED));
                 }
             }
             events.clear();

@@ -32,13 +32,17 @@ fn the_history_starts_at_the_compaction() {
     ];
     assert_eq!(test_server.succeed(&["history", "a"], ""), all.concat());
     // The value at the compacted revision can still be read.
-    server.compact(3);
-    assert_eq!(test_server.succeed(&["history", "a"], ""), all[1..].concat());
-    server.compact(4);
-    assert_eq!(test_server.succeed(&["history", "a"], ""), all[2..].concat());
-    server.compact(6);
-    assert_eq!(test_server.succeed(&["history", "a"], ""), all[3]);
-    assert_eq!(test_server.succeed(&["history", "c"], ""), "");
+    for (revision, first) in [(3, 1), (4, 2), (6, 3)] {
+        server.compact(revision);
+        let result = test_server.run(&["history", "a"], "");
+        assert_eq!((result.code, result.output), (0, all[first..].concat()));
+        assert!(
+            result.errors.contains(&format!("compacted at revision {revision},")),
+            "{revision}"
+        );
+    }
+    let result = test_server.run(&["history", "c"], "");
+    assert!(result.output.is_empty() && result.errors.contains("compacted"), "{result:?}");
 }
 
 #[test]
@@ -53,7 +57,7 @@ fn the_history_is_read_again_after_a_concurrent_compaction() {
     // revision. The first succeeds (a delay of 0). The second fails as if another compaction had just happened.
     server.queue_outcome("Range", Outcome::Delay(millis(0)));
     server.queue_outcome("Range", Outcome::Fail(EtcdError::Compacted));
-    assert_eq!(test_server.succeed(&["history", "a"], ""), "3        PUT     \"2\"\n");
+    assert_eq!(test_server.run(&["history", "a"], "").output, "3        PUT     \"2\"\n");
 }
 
 #[test]
@@ -103,11 +107,11 @@ fn a_revert_fails_if_the_key_changes_concurrently() {
 }
 
 #[test]
-fn a_revert_to_revision_zero_keeps_the_value_and_warns() {
+fn a_revert_to_revision_zero_is_rejected() {
     let test_server = TestServer::start();
     test_server.server.put("a", "1");
     let result = test_server.run(&["revert", "a", "0"], "");
-    assert!(result.code == 0 && result.errors.contains("means the current one"), "{result:?}");
+    assert!(result.code == 128 && result.errors.contains("at least 1"), "{result:?}");
     assert_eq!(test_server.succeed(&["get", "a"], ""), "a\n1\n");
 }
 

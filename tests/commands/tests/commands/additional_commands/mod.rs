@@ -52,7 +52,8 @@ fn keys_have_a_history_and_can_be_reverted() {
     // Earlier values are not available after the compaction, but the value at the compacted revision is.
     check_output(&server, "compaction 5", "compacted revision 5\n");
     let history = "5        PUT     \"better\"\n6        DELETE\n7        PUT     \"better\"\n";
-    check_output(&server, "history a", history);
+    let note = "Note: the cluster is compacted at revision 5, so earlier changes can be missing\n";
+    check_output(&server, "history a", &[history, note].concat());
     check_output(&server, "put b 1", "OK\n");
     check_output(&server, "revert b", "Deleted the key, because it did not exist before\n");
     check_output(&server, "get b", "");

@@ -240,7 +240,8 @@ fn test_routes(program: &Program, etcd_proxy: &Program) {
                 removed.chain(after.difference(&before).map(|fact| format!("+{fact}"))),
             );
             let has_right_output = match line.split_once(' ') {
-                Some(("history", _)) => output.lines().count() == 2 && output.contains("\"old\""),
+                // Two changes, and the note about the compaction.
+                Some(("history", _)) => output.lines().count() == 3 && output.contains("\"old\""),
                 // Without Quorate's services, the command cannot know whether the stored rule has an effect.
                 Some(("limit", rest)) if rest.starts_with("set") => {
                     output.contains("ignores limits")
