@@ -10,18 +10,28 @@ use api::mvccpb::KeyValue;
 use backup::{Goal, Replayed};
 use bytes::Bytes;
 use snapshot::Snapshot;
+use std::io;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 pub(crate) const FROM: Flag =
     Flag::text("from", "snapshot file, or continuous backup: a folder or s3://bucket/prefix");
 
+pub(crate) const SKIP_HASH_CHECK: Flag = Flag::switch(
+    "skip-hash-check",
+    "accepts a file without a hash, such as a copy of etcd's member/snap/db",
+);
+
 const PAGE_KEYS: u8 = 64;
 
 pub(crate) enum Source {
     Backup(Selection),
-    /// Without a revision, it means the last one.
-    File(PathBuf, Option<i64>),
+    File {
+        path: PathBuf,
+        /// `None` for the last one.
+        revision: Option<i64>,
+        needs_hash: bool,
+    },
 }
 
 /// One range of keys at one revision.
@@ -53,15 +63,19 @@ impl Source {
         let reason =
             if location.is_some() { "is not for a snapshot file" } else { "requires --from" };
         reject_flags(call, &[TIMELINE.name, PRIVATE_KEY_FILE.name], reason)?;
-        Ok(match (location, goal) {
-            (None, _) => None,
-            (Some(path), Goal::Newest) => Some(Self::File(path.into(), None)),
-            (Some(path), Goal::Revision(revision)) => Some(Self::File(path.into(), Some(revision))),
+        let Some(path) = location else {
+            return reject_flags(call, &[SKIP_HASH_CHECK.name], reason).map(|()| None);
+        };
+        let revision = match goal {
+            Goal::Newest => None,
+            Goal::Revision(revision) => Some(revision),
             _ => return Err(Exit::bad_args("a snapshot file has no times: omit --at")),
-        })
+        };
+        let needs_hash = !call.switch(SKIP_HASH_CHECK.name);
+        Ok(Some(Self::File { path: path.into(), revision, needs_hash }))
     }
 
-    /// A continuous backup must be of the cluster with this id. A snapshot does not record its cluster.
+    /// A continuous backup must be of the cluster with this id. For a snapshot, see [`OldState::members`].
     pub(crate) async fn open(
         self,
         key: Bytes,
@@ -84,7 +98,7 @@ impl Source {
                     },
                 })
             }
-            Self::File(path, revision) => {
+            Self::File { path, revision, needs_hash } => {
                 let (snapshot, revision) =
                     Snapshot::open(&path, &key, &end, revision).map_err(|error| {
                         Exit::error(format!(
@@ -93,6 +107,13 @@ impl Source {
                             go::error_text(&*error)
                         ))
                     })?;
+                if needs_hash && !snapshot.has_hash {
+                    return Err(Exit::error(format!(
+                        "--from: cannot use {}: it has no hash, so damage would go unnoticed. If it is a copy of \
+                         etcd's member/snap/db, which can lack the last writes, add --skip-hash-check",
+                        path.display()
+                    )));
+                }
                 Ok(OldState {
                     revision,
                     description: format!("the snapshot has revision {revision}"),
@@ -103,19 +124,25 @@ impl Source {
     }
 }
 
-/// Returns the last revision in a snapshot file, or `None` if this program cannot read it.
-pub(crate) fn snapshot_revision(path: &Path) -> Option<i64> {
-    Snapshot::open(path, b"", b"", None).ok().map(|(_, revision)| revision)
+/// Returns the last revision in a snapshot file, or `None` if the file is missing or damaged.
+pub(crate) fn snapshot_revision(path: &Path) -> io::Result<Option<i64>> {
+    match Snapshot::open(path, b"", b"", None).map_err(|error| error.downcast::<io::Error>()) {
+        Ok((_, revision)) => Ok(Some(revision)),
+        Err(Ok(error)) if error.kind() != io::ErrorKind::NotFound => Err(*error),
+        Err(_) => Ok(None),
+    }
 }
 
 impl OldState {
-    pub(crate) fn warn_if_unchecked(&self, io: &mut crate::Io) {
-        if matches!(&self.keys, Keys::File(snapshot) if !snapshot.has_hash) {
-            io.print_error("Warning: the file has no hash, so damage can go unnoticed. A member's own file can also lack the last writes.");
+    /// Returns the ids of the members that a snapshot file lists. They are its only record of its cluster.
+    pub(crate) fn members(&self) -> Result<Vec<u64>, Exit> {
+        match &self.keys {
+            Keys::Backup { .. } => Ok(Vec::new()),
+            Keys::File(snapshot) => snapshot.members().map_err(|error| Exit::from_error(&*error)),
         }
     }
 
-    /// A snapshot does not record its cluster, so this more likely shows a wrong file than a wish to delete.
+    /// This more likely shows a wrong file or key than a wish to delete.
     pub(crate) fn is_file_without_keys(&self) -> bool {
         matches!(&self.keys, Keys::File(snapshot) if snapshot.is_empty())
     }

@@ -5,7 +5,7 @@ use super::key_note::{KeyNote, LEASE_ENDED};
 use super::pages::Pages;
 use super::restored_objects::RestoredObjects;
 use super::times::{requested_time, revision_at};
-use super::undo_from::undo_from;
+use super::undo_from::{check_same_cluster, undo_from};
 use super::{one_argument, utf8_name};
 use crate::backups::{Selection, reject_flags};
 use crate::command::Call;
@@ -75,7 +75,12 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let revision = call.number("revision");
     let time = requested_time(call, call.is_set("revision"))?;
     let source = Source::of_flags(call, Selection::goal(call, "at", "revision")?)?;
-    if time.is_none() && !call.is_set("revision") && !matches!(source, Some(Source::File(..))) {
+    let is_from_file = matches!(source, Some(Source::File { .. }));
+    if !is_from_file {
+        let reason = "is only for a snapshot file; in a continuous backup, --timeline selects another cluster";
+        reject_flags(call, &["other-cluster"], reason)?;
+    }
+    if time.is_none() && !call.is_set("revision") && !is_from_file {
         return Err(Exit::error(
             "required flag(s) \"revision\" not set: specify --revision or --at",
         ));
@@ -132,7 +137,9 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
             )
             .await?;
         call.io.print_error(&format!("Note: {}", old.description));
-        old.warn_if_unchecked(&mut call.io);
+        if !call.switch("other-cluster") {
+            check_same_cluster(&client, header.unwrap_or_default().member_id, &old).await?;
+        }
         if old.is_file_without_keys() {
             return Err(Exit::error(
                 "the snapshot has no such key, so nothing was changed: check the file, the key and --prefix",

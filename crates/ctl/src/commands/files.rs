@@ -125,7 +125,6 @@ async fn export_pages(
     handle_signals()?;
     let range = Get::new(prefix).prefix().into_request();
     let mut old = source.open(range.key, range.range_end, None).await?;
-    old.warn_if_unchecked(&mut call.io);
     while let page @ [_, ..] = &old.next_page()?[..] {
         print(&mut call.io, lines(page))?;
     }

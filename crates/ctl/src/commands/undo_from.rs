@@ -23,6 +23,26 @@ const LISTED_KEYS_MAX: usize = 1000;
 /// The number of keys in a request for `--diff`, whose response must list all changes.
 const DIFF_KEYS_MAX: usize = 16;
 
+/// Fails if a snapshot lists members, and the cluster has none of them. `responder` is the id of one present member.
+pub(super) async fn check_same_cluster(
+    client: &Client,
+    responder: u64,
+    old: &OldState,
+) -> Result<(), Exit> {
+    let listed = old.members()?;
+    // A gRPC proxy passes on the id of the responder, but lists only proxies as members.
+    if listed.is_empty() || listed.contains(&responder) {
+        return Ok(());
+    }
+    if client.member_list(false).await?.members.iter().any(|member| listed.contains(&member.id)) {
+        return Ok(());
+    }
+    Err(Exit::error(
+        "the snapshot lists none of this cluster's members, so nothing was changed: check the file and the endpoints. \
+         If you mean to use another cluster's keys, or all members were replaced or restored since, add --other-cluster",
+    ))
+}
+
 /// Without a backup, the old state is the cluster's own at the requested revision.
 pub(super) async fn undo_from(
     call: &mut Call,

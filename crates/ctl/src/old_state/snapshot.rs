@@ -68,6 +68,17 @@ impl Snapshot {
         }
     }
 
+    /// Returns the ids of the members at the time of the snapshot.
+    pub(super) fn members(&self) -> Result<Vec<u64>> {
+        let Some(bucket) = self.reader.bucket(b"members")? else { return Ok(Vec::new()) };
+        let mut cursor = bucket.cursor()?;
+        let mut ids = Vec::new();
+        while let Some((name, _)) = cursor.next_item()? {
+            ids.push(u64::from_str_radix(str::from_utf8(name)?, 16)?);
+        }
+        Ok(ids)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }

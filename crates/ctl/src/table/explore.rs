@@ -68,6 +68,8 @@ pub(super) static UNDO: Command = Command::leaf(
     Flag::number("revision", "revision whose values to restore"),
     Flag::text("at", "time instead of a revision, such as 14:05 or \"10m ago\""),
     crate::old_state::FROM,
+    Flag::switch("other-cluster", "accepts a snapshot file that lists none of this cluster's members"),
+    crate::old_state::SKIP_HASH_CHECK,
     backups::TIMELINE,
     backups::PRIVATE_KEY_FILE,
     Flag::switch("prefix", "restores all keys with this prefix"),

@@ -1,5 +1,7 @@
 //! `snapshot rotate`: saves a backup to a new file in a folder, and deletes the oldest backups. Scheduled jobs use it in
 //! containers, which have no shell.
+//!
+//! Invariant: a backup with the highest revision remains. After a member has lost its data, the newer backups are empty.
 
 use super::{Source, save_as};
 use crate::command::{Call, path};
@@ -30,13 +32,13 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     delete_incomplete_backups(&folder);
     // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
     // With this order, the backup that is completed last always remains.
-    let surplus = surplus_backups(&folder, &new, keep);
+    let backups = earlier_backups(&folder, &new);
     let file = folder.join(&new);
     let may_be_old = match save_as(call, &file).await? {
         // A gRPC proxy can send the read and the request for the snapshot to different members.
         Source::Current(read) => {
-            surplus.as_ref().is_ok_and(|files| !files.is_empty())
-                && snapshot_revision(&file).is_some_and(|saved| saved < read)
+            backups.as_ref().is_ok_and(|files| files.len() >= keep)
+                && snapshot_revision(&file).ok().flatten().is_some_and(|saved| saved < read)
         }
         Source::Unconfirmed => true,
     };
@@ -47,8 +49,19 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         let why = io_error_text(&error);
         Exit::error(format!("could not delete old backups in {} ({why})", folder.display()))
     };
-    for file in surplus.map_err(failed)? {
-        match std::fs::remove_file(&file) {
+    let mut backups = backups.map_err(failed)?;
+    backups.push(file);
+    let (surplus, kept) = backups.split_at(backups.len().saturating_sub(keep));
+    let highest = with_highest_revision(surplus, kept)?;
+    for file in surplus {
+        if Some(file) == highest {
+            call.io.print(format!(
+                "Kept {}, because newer backups have lower revisions: the cluster has lost data, or was restored\n",
+                file.display()
+            ))?;
+            continue;
+        }
+        match std::fs::remove_file(file) {
             Ok(()) => call.io.print(format!("Deleted {}\n", file.display()))?,
             // A concurrent command has deleted it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -71,18 +84,48 @@ fn delete_incomplete_backups(folder: &Path) {
     }
 }
 
-/// Returns the backups to delete: all except `new` and the `keep - 1` newest others. `new` is never deleted, even if
-/// other backups have later times because the clock was set back. Such backups count as the oldest. Otherwise, they
-/// would stay until their time, and each run would delete the backup of the previous run instead.
-fn surplus_backups(folder: &Path, new: &str, keep: usize) -> io::Result<Vec<PathBuf>> {
+/// Returns the newest of the `surplus` backups with the highest revision, unless one of the `kept` ones reaches it.
+fn with_highest_revision<'a>(
+    surplus: &'a [PathBuf],
+    kept: &[PathBuf],
+) -> Result<Option<&'a PathBuf>, Exit> {
+    let revision_of = |file: &Path| {
+        snapshot_revision(file).map_err(|error| {
+            let why = go::path_error_text("read", file, &error);
+            Exit::error(format!(
+                "deleted no backup, because this one can have the newest data: {why}"
+            ))
+        })
+    };
+    let mut highest = None;
+    for file in surplus {
+        if let Some(revision) = revision_of(file)?
+            && highest.is_none_or(|(earlier, _)| earlier <= revision)
+        {
+            highest = Some((revision, file));
+        }
+    }
+    let Some((revision, file)) = highest else { return Ok(None) };
+    // The newest backup usually suffices, so the others are not read.
+    for other in kept.iter().rev() {
+        if revision_of(other)? >= Some(revision) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(file))
+}
+
+/// Returns the backups except `new`, oldest first. Backups can have later times than `new`, because the clock was set
+/// back. Such backups count as the oldest. Otherwise, they would stay until their time, and each run would delete the
+/// backup of the previous run instead.
+fn earlier_backups(folder: &Path, new: &str) -> io::Result<Vec<PathBuf>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let mut others = names.collect::<io::Result<Vec<_>>>()?;
     others.retain(|name| name.to_str().is_some_and(|name| is_backup(name) && name != new));
     others.sort();
     // Move the backups with future times (`false`) to the front. The sort is stable, so both groups stay sorted.
     others.sort_by_key(|name| name.to_str().is_some_and(|name| name < new));
-    let surplus = (others.len() + 1).saturating_sub(keep);
-    Ok(others.iter().take(surplus).map(|name| folder.join(name)).collect())
+    Ok(others.iter().map(|name| folder.join(name)).collect())
 }
 
 fn is_backup(name: &str) -> bool {
@@ -151,10 +194,8 @@ mod tests {
         for file in &files {
             fs::write(file, "").expect("the file is written");
         }
-        for keep in 1..=5 {
-            let surplus = surplus_backups(folder.path(), "2026-01-01T000000Z.db", keep);
-            assert_eq!(surplus.expect("the folder exists"), files[..5 - keep], "{keep}");
-        }
+        let backups = earlier_backups(folder.path(), "2026-01-01T000000Z.db");
+        assert_eq!(backups.expect("the folder exists"), files);
     }
 
     /// An output that simulates a concurrent command, which finishes when the tested command reports its new backup.
@@ -241,25 +282,66 @@ mod tests {
         }
     }
 
-    /// A database at revision 1.
-    struct NoKeys;
+    /// A database without keys, which is compacted at this revision.
+    struct NoKeys(i64);
 
     impl bolt::Source for NoKeys {
         fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
-            Ok(vec![b"key".to_vec()])
+            Ok(vec![b"key".to_vec(), b"meta".to_vec()])
         }
 
-        fn visit(&mut self, _: &[u8], _: &mut bolt::ItemCallback<'_>) -> bolt::Result<()> {
-            Ok(())
+        fn visit(&mut self, bucket: &[u8], add: &mut bolt::ItemCallback<'_>) -> bolt::Result<()> {
+            let revision = [&self.0.to_be_bytes()[..], b"_", &[0; 8]].concat();
+            if bucket == b"meta" { add(b"scheduledCompactRev", &revision) } else { Ok(()) }
+        }
+    }
+
+    fn image(revision: i64) -> Vec<u8> {
+        let mut image = Vec::new();
+        let page_bytes = bolt::PageBytes::new(4096).unwrap();
+        bolt::write_image(&mut NoKeys(revision), page_bytes, &mut image).unwrap();
+        [&image[..], digest(&SHA256, &image).as_ref()].concat()
+    }
+
+    #[test]
+    fn a_backup_with_the_highest_revision_remains() {
+        // The revisions of the earlier backups, and which of them remain beside a new one with revision 5.
+        for (revisions, expected) in [
+            ([3, 4, 5], [false, false, true]),
+            ([5, 5, 1], [false, false, true]),
+            ([9, 6, 1], [true, false, true]),
+            ([9, 9, 1], [false, true, true]),
+            ([8, 9, 9], [false, false, true]),
+        ] {
+            let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
+            let files = [2023, 2024, 2025]
+                .map(|year| folder.path().join(format!("{year}-01-01T000000Z.db")));
+            for (file, revision) in files.iter().zip(revisions) {
+                fs::write(file, image(revision)).unwrap();
+            }
+            let response = SnapshotResponse { blob: image(5).into(), ..Default::default() };
+            test_server.server.queue_outcome("Snapshot", Outcome::message(&response));
+            test_server
+                .succeed(&["snapshot", "rotate", folder.path().to_str().unwrap(), "--keep=2"], "");
+            assert_eq!(files.map(|file| file.exists()), expected, "{revisions:?}");
         }
     }
 
     #[test]
+    fn a_backup_that_cannot_be_read_is_not_deleted() {
+        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
+        let old = folder.path().join("2026-01-01T000000Z.db");
+        // Not even root can open a link to itself.
+        std::os::unix::fs::symlink(&old, &old).unwrap();
+        test_server.server.queue_outcome("Snapshot", snapshot());
+        let ended = test_server
+            .run(&["snapshot", "rotate", folder.path().to_str().unwrap(), "--keep=1"], "");
+        assert!(ended.code == 1 && old.is_symlink(), "{ended:?}");
+    }
+
+    #[test]
     fn a_backup_from_a_lagging_member_behind_a_proxy_replaces_no_other() {
-        let mut image = Vec::new();
-        bolt::write_image(&mut NoKeys, bolt::PageBytes::new(4096).unwrap(), &mut image).unwrap();
-        let blob = [&image[..], digest(&SHA256, &image).as_ref()].concat().into();
-        let response = SnapshotResponse { blob, ..Default::default() };
+        let response = SnapshotResponse { blob: image(1).into(), ..Default::default() };
         for (lags, backups) in [(true, 2), (false, 1)] {
             let (test_server, folder) = (TestServer::start(), tempfile::tempdir().unwrap());
             fs::write(folder.path().join("2026-01-01T000000Z.db"), "").unwrap();

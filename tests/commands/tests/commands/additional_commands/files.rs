@@ -153,19 +153,24 @@ fn keys_come_back_from_a_snapshot_file() {
         );
 
         let server = Server::start(&subject(), Options::without_sync());
-        assert_eq!(run_command(&server, &["undo", "a", "--from", &file], "").1, Some(0));
+        let (text, code) = run_command(&server, &["undo", "a", "--from", &file], "");
+        assert!(code == Some(1) && text.contains("add --other-cluster"), "{text}");
+        check_output(&server, "get a --from-key", "");
+        let undo =
+            |key| run_command(&server, &["undo", key, "--from", &file, "--other-cluster"], "");
+        assert_eq!(undo("a").1, Some(0));
         check_output(&server, "get a --from-key", "a\n2\n");
-        assert!(
-            run_command(&server, &["undo", "b", "--from", &file], "").0.contains("no such key")
-        );
+        assert!(undo("b").0.contains("no such key"));
+
         let mut bytes = std::fs::read(&file).unwrap();
+        std::fs::write(&file, &bytes[..bytes.len() - 32]).unwrap();
+        assert!(undo("a").0.contains("add --skip-hash-check"));
+        let export = ["export", "--from", &file, "--skip-hash-check"];
+        assert_eq!(run_command(&server, &export, "").1, Some(0));
         bytes[9000] ^= 1;
         for length in [bytes.len(), 10_000, 8192, 0] {
             std::fs::write(&file, &bytes[..length]).unwrap();
-            assert!(
-                run_command(&server, &["undo", "a", "--from", &file], "").0.contains("cannot use"),
-                "{length}"
-            );
+            assert!(undo("a").0.contains("as a snapshot"), "{length}");
         }
     }
 }
