@@ -81,8 +81,8 @@ export function importKeys() {
       if (kv && equal(kv.value, value)) return;
       if (kv && item.lacksValue) throw new Error(`The file has no values, so the import would erase that of ${toText(key) ?? toBase64(key)}. Create the file without --keys-only.`);
       if (lease && toText(key.subarray(folderLength(key))) === hexId(lease)) locks.push(key);
-      else if (kv) changes.push({ key, value, lease: "", revision: kv.revision });
       else if (lease && !await readLease(lease, {}, false)) expired.push(key);
+      else if (kv) changes.push({ key, value, lease: "", revision: kv.revision });
       else changes.push({ ...item, revision: 0 });
     });
     const overwritten = changes.filter(({ revision }) => revision).length;

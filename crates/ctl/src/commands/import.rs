@@ -1,8 +1,10 @@
 //! `import`: sets keys from JSON, as `export` and `etcdctl -w json` write it.
 //!
-//! The command parses one top-level JSON value at a time, so a file with many values can be larger than the memory.
+//! The command parses one top-level JSON value at a time, so an export can be larger than the memory. An input whose
+//! format is a guess stays in memory until all of it is checked.
 
 mod checked;
+mod format;
 mod reconcile;
 
 use super::key_note::KeyNote;
@@ -13,11 +15,10 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::progress::Progress;
 use api::etcdserverpb::LeaseGrantRequest;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use client::concurrency::steps::entry_key;
 use client::{Client, Error, EtcdError, Put};
-use serde_json::{Deserializer, Map, Value};
+use format::{Entry, Pair, Parser};
+use serde_json::{Deserializer, Value};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::io::{BufRead, Read};
@@ -30,6 +31,7 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::bad_flag_value("--lease-ttl must not be negative"));
     }
     let options = reconcile::Options::of_flags(call)?;
+    let parser = Parser::of_flags(call)?;
     let client = call.connect().await?;
     // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
@@ -50,8 +52,11 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     };
     let input = std::mem::replace(&mut call.io.input, Box::new(std::io::empty()));
     let result = match options {
-        Some(options) => reconcile::run(&mut import, &mut call.io, options, input).await,
-        None => import.run(parse(input)).await.map(|()| format!("{} keys set", import.count)),
+        Some(options) => reconcile::run(&mut import, &mut call.io, options, input, parser).await,
+        None => import
+            .run(parse(input, parser))
+            .await
+            .map(|()| format!("{} keys set{}", import.count, import.left_out())),
     };
     let Import { progress, batch, locks, missing_leases, has_consul_keys, restored, .. } = import;
     // Remove the progress from the terminal before the result is printed.
@@ -61,10 +66,8 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     }
     restored.print(&mut call.io);
     locks.print(&mut call.io, "left out, because they are locks (see --include-locks)");
-    missing_leases.print(
-        &mut call.io,
-        "the leases of these keys do not exist, so they are permanent unless they have another lease (see --lease-ttl)",
-    );
+    missing_leases
+        .print(&mut call.io, "left out, because their leases do not exist here (see --lease-ttl)");
     batch
         .kept_leases
         .print(&mut call.io, "these keys keep their present leases, which are not in the input");
@@ -88,7 +91,7 @@ struct Import {
     existing_leases: HashMap<i64, bool>,
     /// The locks that were left out.
     locks: KeyNote,
-    /// The keys whose lease does not exist.
+    /// The keys that were left out, because their lease does not exist.
     missing_leases: KeyNote,
     restored: RestoredObjects,
 }
@@ -140,7 +143,7 @@ impl Import {
         }
         if lease != 0 && !self.find_lease(lease).await? {
             self.missing_leases.add(key);
-            return Ok(Some(0));
+            return Ok(None);
         }
         Ok(Some(lease))
     }
@@ -213,132 +216,50 @@ impl Import {
         Err(Exit::invalid_input(self.error_at_line(line, reason)))
     }
 
+    /// Returns the end of the summary, which is empty if no key was left out.
+    fn left_out(&self) -> String {
+        match self.locks.count() + self.missing_leases.count() {
+            0 => String::new(),
+            count => format!(", {count} with a lease left out"),
+        }
+    }
+
     fn error_at_line(&self, line: usize, reason: &str) -> String {
         format!("line {line}: {reason}; {} keys were set before this error", self.count)
     }
 }
 
-/// A key of the input.
-#[derive(Debug, PartialEq, Eq)]
-struct Entry {
-    key: Vec<u8>,
-    /// `None` if the value is either empty or was omitted by `get --keys-only`. The key is then set to the empty value,
-    /// unless that would erase another value.
-    value: Option<Vec<u8>>,
-    /// 0 if the key had no lease.
-    lease: i64,
-    is_of_consul: bool,
-}
-
-/// A key and its value, or the reason why they cannot be read.
-type Pair = Result<Entry, String>;
-
 /// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
-/// the line on which the value ends, and its keys with their values.
-fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
+/// the line on which the value ends, and its keys with their values. Until the format is certain, it receives only errors.
+fn parse(input: Box<dyn BufRead + Send>, mut parser: Parser) -> mpsc::Receiver<(usize, Vec<Pair>)> {
     // `export` writes one JSON object for each key, so the channel has capacity for a full batch of its output. The
     // thread can then parse the next batch while a transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
     tokio::task::spawn_blocking(move || {
         let line = Cell::new(1);
         let input = LineCounter { input, line: &line };
+        let mut pending = Vec::new();
         for value in Deserializer::from_reader(input).into_iter::<Value>() {
-            let parsed = match value {
-                Ok(value) => (line.get(), pairs(value)),
+            let (number, mut pairs) = match value {
+                Ok(value) => (line.get(), parser.pairs(value, false)),
                 Err(error) => (error.line(), vec![Err(without_position(&error))]),
             };
-            if sender.blocking_send(parsed).is_err() {
-                return;
+            if !parser.is_certain()
+                && let Some(position) = pairs.iter().position(Result::is_err)
+            {
+                return sender.blocking_send((number, vec![pairs.swap_remove(position)]));
             }
+            pending.push((number, pairs));
+            if parser.is_certain() {
+                pending.drain(..).try_for_each(|parsed| sender.blocking_send(parsed))?;
+            }
+        }
+        match parser.finish() {
+            Ok(()) => pending.into_iter().try_for_each(|parsed| sender.blocking_send(parsed)),
+            Err(reason) => sender.blocking_send((1, vec![Err(reason)])),
         }
     });
     receiver
-}
-
-/// Returns the keys and values of an object, of a list of objects, or of the whole response to `get -w json`.
-fn pairs(value: Value) -> Vec<Pair> {
-    match value {
-        Value::Array(items) => {
-            // `--keys-only` omits all values. So if one key of a list has a value, the omitted values are empty.
-            let omitted = items.iter().any(|item| item.get("value").is_some()).then(Vec::new);
-            let complete = |pair: Pair| {
-                pair.map(|entry| Entry { value: entry.value.or_else(|| omitted.clone()), ..entry })
-            };
-            items.into_iter().flat_map(pairs).map(complete).collect()
-        }
-        // If no key matches, the response has no field `kvs`.
-        Value::Object(mut response) if response.contains_key("header") => {
-            response.remove("kvs").map(pairs).unwrap_or_default()
-        }
-        Value::Object(object) => vec![pair(&object)],
-        _ => vec![Err(
-            "expected an object with the fields key and value, as in the output of `export`"
-                .to_owned(),
-        )],
-    }
-}
-
-/// Returns the key and the value of an object. Objects of etcdctl have the field `mod_revision`, and those of `export`
-/// do not.
-fn pair(object: &Map<String, Value>) -> Pair {
-    let lease = object.get("lease").unwrap_or(&Value::Null);
-    if object.get("flags").is_some_and(Value::is_u64)
-        && let Some(value) = object.get("value")
-    {
-        let value = decode(
-            "value",
-            value.as_str().unwrap_or(if value.is_null() { "" } else { "?" }),
-        )
-        .map_err(|reason| {
-            format!("{reason}; remove the field flags unless the input is from `consul kv export`")
-        })?;
-        return Ok(Entry {
-            key: field_bytes(object, "key")?,
-            value: Some(value),
-            lease: 0,
-            is_of_consul: true,
-        });
-    }
-    if !object.contains_key("mod_revision") {
-        let lease = lease.as_str().and_then(|id| u64::from_str_radix(id, 16).ok());
-        let (key, value) = (field_bytes(object, "key")?, Some(field_bytes(object, "value")?));
-        return Ok(Entry {
-            key,
-            value,
-            lease: lease.map_or(0, u64::cast_signed),
-            is_of_consul: false,
-        });
-    }
-    // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values.
-    let decoded = |name: &str| match object.get(name) {
-        None => Ok(None),
-        // A field that is not a string is replaced by the text "?", which `decode` rejects as invalid base64.
-        Some(text) => decode(name, text.as_str().unwrap_or("?")).map(Some),
-    };
-    // etcdctl writes a lease as a number, and the JSON API as a decimal string.
-    let lease = lease.as_i64().or_else(|| lease.as_str()?.parse().ok()).unwrap_or(0);
-    Ok(Entry {
-        key: decoded("key")?.unwrap_or_default(),
-        value: decoded("value")?,
-        lease,
-        is_of_consul: false,
-    })
-}
-
-/// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in
-/// the field with the suffix `64`, such as `key64`.
-fn field_bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
-    let encoded_name = format!("{name}64");
-    let (text, encoded) = (object.get(name), object.get(&encoded_name));
-    match (text.and_then(Value::as_str), encoded.and_then(Value::as_str)) {
-        (Some(text), None) => Ok(text.as_bytes().to_vec()),
-        (None, Some(encoded)) => decode(&encoded_name, encoded),
-        _ => Err(format!("the object needs one string field, {name} or {encoded_name}")),
-    }
-}
-
-fn decode(name: &str, text: &str) -> Result<Vec<u8>, String> {
-    STANDARD.decode(text).map_err(|why| format!("the field {name} is not valid base64: {why}"))
 }
 
 /// Returns the message for a syntax error without its line and column, because the caller adds the line.

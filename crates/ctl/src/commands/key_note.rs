@@ -24,6 +24,10 @@ impl KeyNote {
         }
     }
 
+    pub(super) fn count(&self) -> i64 {
+        self.others.saturating_add_unsigned(self.names.len() as u64)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty()
     }

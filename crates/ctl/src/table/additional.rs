@@ -8,7 +8,7 @@ use crate::backups::{PRIVATE_KEY_FILE, TIMELINE};
 use crate::command::Command;
 use crate::commands::{block_on, compare, files, history, import};
 use crate::flag::Flag;
-use crate::old_state::FROM;
+use crate::old_state::{FROM, SKIP_HASH_CHECK};
 
 pub(super) static HISTORY: Command = Command::leaf(
     |call| block_on(history::history(call)),
@@ -104,6 +104,7 @@ pub(super) static EXPORT: Command = Command::leaf(
     Flag::switch("skip-leased", "omits keys with a lease, such as locks and heartbeats"),
     Flag::number("rev", "revision to read; 0 for the latest"),
     FROM,
+    SKIP_HASH_CHECK,
     TIMELINE,
     PRIVATE_KEY_FILE,
 ])
@@ -117,14 +118,16 @@ pub(super) static IMPORT: Command = Command::leaf(
 )
 .details(
     "The command reads standard input. After an error, it prints the number of the line and exits.\n\
+     If it has to guess the format, it first checks the whole input, and rejects an ambiguous one.\n\
      \n\
-     A key that has a lease keeps it. Other keys get the lease in the input, if it exists. The command\n\
-     names the keys that become permanent. It also names locks, and leaves them out.\n\
+     A key that has a lease keeps it. Other keys get the lease in the input. The command names and\n\
+     leaves out locks, and the keys whose lease does not exist in this cluster.\n\
      \n\
      With --dry-run, --skip-equal, --prune or a prefix, it checks the whole input before its first\n\
      write. It leaves a key that another client changes at the same time, and then exits with 1.",
 )
 .flags(&[
+    Flag::text("format", "format of the input: export (text), etcdctl (base64) or consul (values in base64)"),
     Flag::number("lease-ttl", "creates missing leases with this time to live in seconds"),
     Flag::switch("include-locks", "also sets the keys of locks and elections"),
     Flag::switch("dry-run", "prints the differences, and changes nothing"),

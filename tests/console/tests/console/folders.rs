@@ -126,9 +126,18 @@ fn an_import_reads_the_output_of_etcdctl_and_erases_no_value() {
     choose_file(&browser, &output(json!([{"key": base64("/app/a"), "mod_revision": 2}])));
     browser.see("without --keys-only");
     let kvs = json!([{"key": base64("/app/b"), "value": base64("new"), "mod_revision": 2, "lease": lease}]);
-    choose_file(&browser, &(output(kvs) + r#"[{"key": "/app/a", "value": "}\"["}]"#));
-    browser.click("Import 2 keys");
-    browser.see("Imported 2 keys");
+    let list = r#"[{"key": "/app/a", "value": "}\"["}]"#;
+    choose_file(&browser, &(output(kvs.clone()) + list));
+    browser.see("other fields than the earlier ones");
+    choose_file(&browser, r#"[{"key": "/app/a", "value": "MQ=="}]"#);
+    browser.see("cannot be imported here");
+    for file in [&output(kvs), r#"[{"key": "/app/c", "flags": 0, "value": "MQ=="}]"#, list] {
+        choose_file(&browser, file);
+        browser.click("Import 1 key");
+        browser.wait("!document.querySelector('dialog[open]')");
+        browser.click("Import");
+    }
+    assert_eq!(console.get("/app/c").unwrap(), "1");
     assert_eq!(console.get("/app/a").unwrap(), "}\"[");
     assert_eq!(
         console.call(0, "kv/range", &json!({"key": base64("/app/b")}))["kvs"][0]["lease"],

@@ -1,6 +1,6 @@
 //! [`Checked`]: the whole input of an import, valid and sorted. The keys are in memory, and the values in a temporary file.
 
-use super::{Entry, LineCounter, pairs, without_position};
+use super::{Entry, LineCounter, Parser, without_position};
 use crate::Exit;
 use crate::key_text::key_text;
 use crate::progress::Progress;
@@ -43,6 +43,7 @@ pub(super) fn invalid(line: impl std::fmt::Display, reason: &str) -> Exit {
 impl Checked {
     pub(super) fn read(
         input: Box<dyn BufRead + Send>,
+        parser: Parser,
         prefix: &[u8],
         progress: &mut Progress,
     ) -> Result<Self, Exit> {
@@ -52,6 +53,8 @@ impl Checked {
         let mut json = Deserializer::from_reader(LineCounter { input, line: &line });
         let mut reader = Reader {
             checked,
+            parser,
+            is_in_list: false,
             prefix,
             line: &line,
             progress,
@@ -81,6 +84,7 @@ impl Checked {
             reader.lacks_value = false;
             reader.has_value = false;
         }
+        reader.parser.finish().map_err(|reason| invalid(1, &reason))?;
         let mut checked = reader.checked;
         checked.values.flush().map_err(file_error)?;
         checked
@@ -113,6 +117,8 @@ impl Checked {
 /// Takes the objects of a list one by one, because a list can have all keys.
 struct Reader<'a> {
     checked: Checked,
+    parser: Parser,
+    is_in_list: bool,
     prefix: &'a [u8],
     line: &'a Cell<usize>,
     progress: &'a mut Progress,
@@ -128,7 +134,7 @@ impl Reader<'_> {
         if object.get("more") == Some(&Value::Bool(true)) {
             return Err(invalid(line, "the list is incomplete: create it without --limit"));
         }
-        for pair in pairs(object.into()) {
+        for pair in self.parser.pairs(object.into(), self.is_in_list) {
             let Entry { key, value, lease, is_of_consul } =
                 pair.map_err(|reason| invalid(line, &reason))?;
             let outside = || {
@@ -174,7 +180,9 @@ impl<'de> Visitor<'de> for &mut Reader<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let was_in_list = std::mem::replace(&mut self.is_in_list, true);
         while list.next_element_seed(&mut *self)?.is_some() {}
+        self.is_in_list = was_in_list;
         Ok(())
     }
 

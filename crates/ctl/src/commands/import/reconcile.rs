@@ -4,8 +4,8 @@
 //! - Nothing is written before the whole input is checked, and nothing is deleted before all keys are set.
 //! - A key changes only if it still has the revision at which it was compared.
 
-use super::Import;
 use super::checked::{Checked, Item, invalid};
+use super::{Import, Parser};
 use crate::backups::reject_flags;
 use crate::commands::key_note::KeyNote;
 use crate::commands::pages::Pages;
@@ -88,8 +88,9 @@ pub(super) async fn run(
     io: &mut Io,
     options: Options,
     input: Box<dyn BufRead + Send>,
+    parser: Parser,
 ) -> Result<String, Exit> {
-    let input = Checked::read(input, options.prefix.as_bytes(), &mut import.progress)?;
+    let input = Checked::read(input, parser, options.prefix.as_bytes(), &mut import.progress)?;
     import.has_consul_keys = input.has_consul_keys;
     let mut work = Reconciler {
         import,
@@ -104,6 +105,7 @@ pub(super) async fn run(
     };
     work.check(&input).await?;
     let result = work.reconcile(&input).await;
+    let left_out = work.import.left_out();
     let Reconciler {
         import: Import { count, progress, .. },
         io,
@@ -126,8 +128,10 @@ pub(super) async fn run(
     }
     busy.print(io, "left out, because another client has changed them at the same time");
     let summary = match options.preview {
-        Some(_) => format!("Would set {count} and delete {deleted} keys, {equal} unchanged"),
-        None => format!("{count} keys set, {deleted} deleted, {equal} unchanged"),
+        Some(_) => {
+            format!("Would set {count} and delete {deleted} keys, {equal} unchanged{left_out}")
+        }
+        None => format!("{count} keys set, {deleted} deleted, {equal} unchanged{left_out}"),
     };
     match result {
         Err(error) => Err(error.map_text(|text| format!("{text}; before this error: {summary}"))),

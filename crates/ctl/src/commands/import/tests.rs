@@ -8,7 +8,7 @@ use std::io::{BufReader, Write as _};
 use std::time::Duration;
 
 fn read(text: &str) -> Vec<Pair> {
-    pairs(serde_json::from_str(text).expect(text))
+    Parser::default().pairs(serde_json::from_str(text).expect(text), false)
 }
 
 fn ok_pair(key: &str, value: &str) -> Pair {
@@ -44,10 +44,15 @@ fn leases_are_read_in_all_formats() {
     for (text, lease) in [
         (r#"{"key":"a","value":"","lease":"10"}"#, 16),
         (r#"{"key":"a","value":"","lease":"ffffffffffffffff"}"#, -1),
+        (r#"{"key":"a","value":"","lease":10}"#, 10),
         (r#"{"key":"YQ==","mod_revision":2,"lease":10}"#, 10),
         (r#"{"key":"YQ==","mod_revision":"2","lease":"10"}"#, 10),
     ] {
         assert_eq!(read(text).remove(0).map(|entry| entry.lease), Ok(lease), "{text}");
+    }
+    for lease in [r#""0x10""#, "7.5e18", "true"] {
+        let text = format!(r#"{{"key":"a","value":"","lease":{lease}}}"#);
+        assert!(matches!(&read(&text)[..], [Err(_)]), "{text}");
     }
 }
 
@@ -114,7 +119,7 @@ fn a_key_is_set_without_waiting_for_the_next_line() {
 async fn the_input_is_closed_when_the_receiver_is_dropped() {
     let (reader, mut writer) = std::io::pipe().expect("the pipe is created");
     // The command drops the receiver like this after an error.
-    drop(parse(Box::new(BufReader::new(reader))));
+    drop(parse(Box::new(BufReader::new(reader)), Parser::default()));
     while writer.write_all(line("a", "1").as_bytes()).is_ok() {}
 }
 
@@ -206,4 +211,63 @@ fn pruning_keeps_the_keys_that_were_written_after_the_import_began() {
     let result = test_server.run(&["import", "--prefix=app/", "--prune"], &line("app/set", "3"));
     assert_eq!(test_server.succeed(&["get", "app/", "--prefix"], ""), "app/new\n2\napp/set\n3\n");
     assert!(result.code == 1 && result.errors.contains("app/new"), "{result:?}");
+}
+
+/// The command lines of an import that streams, and of one that compares.
+const BOTH_KINDS: [&[&str]; 2] = [&["import"], &["import", "--skip-equal"]];
+
+#[test]
+fn an_ambiguous_input_changes_nothing() {
+    let test_server = TestServer::start();
+    for input in [
+        // Consul's format without `flags`, in all objects or in one.
+        r#"[{"key":"app/port","value":"ODA4MA=="}]"#,
+        r#"[{"key":"a","value":"MQ==","flags":0},{"key":"b","value":"MQ=="}]"#,
+        r#"{"key":"a","value":"MQ==","Flags":0}"#,
+        // etcdctl's format without revisions.
+        r#"{"key":"YQ==","value":"MQ=="} {"key":"AAAA","value":""}"#,
+        r#"{"header":{},"kvs":[{"key":"YWJj","value":"YWJj"}]}"#,
+        // etcdctl's format after decoding.
+        r#"{"key":"app/port","value":"8080","mod_revision":2}"#,
+        r#"{"key":"YQ==","mod_revision":2,"value":""} {"key":"app/title","value":"","mod_revision":2}"#,
+    ] {
+        for words in BOTH_KINDS {
+            let result = test_server.run(words, input);
+            assert!(result.code == 3 && result.errors.contains("--format"), "{input}: {result:?}");
+            assert_eq!(test_server.succeed(&["get", "", "--prefix"], ""), "", "{input}");
+        }
+    }
+}
+
+#[test]
+fn a_clear_or_chosen_format_is_imported() {
+    for (flags, input, expected) in [
+        (&[][..], r#"{"key":"a","value":"MQ=="}"#, "a\nMQ==\n"),
+        (&[], r#"{"key":"YQ==","value":""} {"key":"b","value":""}"#, "YQ==\n\nb\n\n"),
+        (&[], r#"[{"key":"port","value":"8080"}]"#, "port\n8080\n"),
+        (&[], r#"[{"key":"a","value":"MQ=="},{"key":"b","value":"1"}]"#, "a\nMQ==\nb\n1\n"),
+        (&[], r#"[{"key":"a","value":"MQ==","flags":"0"}]"#, "a\n1\n"),
+        (&[], r#"{"key":"YQ==","value":"MQ==","create_revision":2}"#, "a\n1\n"),
+        (&["--format=consul"], r#"[{"key":"a","value":"MQ=="}]"#, "a\n1\n"),
+        (&["--format=etcdctl"], r#"{"key":"YQ==","value":"MQ=="}"#, "a\n1\n"),
+        (&["--format=export"], r#"{"key":"port","value":"8080","mod_revision":2}"#, "port\n8080\n"),
+    ] {
+        for words in BOTH_KINDS {
+            let test_server = TestServer::start();
+            let result = test_server.run(&[words, flags].concat(), input);
+            assert_eq!(test_server.succeed(&["get", "", "--prefix"], ""), expected, "{result:?}");
+        }
+    }
+}
+
+#[test]
+fn keys_whose_lease_does_not_exist_are_left_out_and_counted() {
+    let input = r#"{"key":"a","value":"","lease":"1"} {"key":"b","value":"","lease":"2"}"#;
+    for words in BOTH_KINDS {
+        let test_server = TestServer::start();
+        test_server.succeed(&["lease", "grant", "60"], "");
+        let result = test_server.run(words, input);
+        assert!(result.output.ends_with(", 1 with a lease left out\n"), "{result:?}");
+        assert_eq!(test_server.succeed(&["get", "", "--prefix"], ""), "a\n\n");
+    }
 }

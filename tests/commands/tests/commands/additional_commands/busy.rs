@@ -186,7 +186,7 @@ impl Folder<'_> {
         assert_eq!(leases(), [Some(lease), None]);
         self.wait(self.client.revoke(lease));
         self.succeed("import", &file, "(see --lease-ttl):\n  @service\n");
-        assert_eq!(leases(), [Some(0), None]);
+        assert_eq!(leases(), [None, None]);
         self.succeed("import --lease-ttl 500 --include-locks", &file, "keys set");
         assert_eq!(leases(), [Some(lease); 2]);
         assert_eq!(self.wait(self.client.time_to_live(lease, false)).granted_ttl, 500);
