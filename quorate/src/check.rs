@@ -143,8 +143,8 @@ fn changes(origin: &Origin, raw: &RawSettings, options: &Options, report: &mut R
         ),
         (
             is_before(6) && has_gateway,
-            "in JSON, the errors of watches and renewals have `code` instead of `grpc_code` and `http_code`, a request \
-             with a repeated field is rejected, and an unknown name such as \"not_equal\" is ignored: test the clients that use JSON",
+            "in JSON, the errors of watches and renewals have `code` instead of `grpc_code` and `http_code`, and a \
+             request with a repeated field is rejected: test the clients that use JSON",
         ),
         (
             is_before(5),

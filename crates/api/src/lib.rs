@@ -64,6 +64,9 @@ pub use grpc::Code;
 #[cfg(feature = "tonic")]
 pub use tonic::Code;
 
+/// The start of the reason with which a member turns clients away while it has no data, and waits beside a backup.
+pub const WAITS_FOR_RESTORE: &str = "waiting for a restore";
+
 #[cfg(all(test, feature = "tonic"))]
 mod tests {
     use grpc::Code;

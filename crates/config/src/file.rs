@@ -401,7 +401,7 @@ fn read_value(
                 let duration = go::format_nanos(nanos);
                 if (1..DURATION_WARNING_NANOS).contains(&nanos) {
                     let reason = format!("{nanos} means {duration}; add a unit, as in 5s");
-                    let message = "a duration in a configuration file is in nanoseconds";
+                    let message = Note::NANOSECONDS;
                     notes.push(Note { message, setting: key_path.to_owned(), reason });
                 }
                 Ok(Some(duration))

@@ -12,6 +12,8 @@ pub struct Note {
 }
 
 impl Note {
+    /// The message for a duration that probably lacks its unit.
+    pub const NANOSECONDS: &str = "a duration in a configuration file is in nanoseconds";
     pub(super) const UNKNOWN_KEY: &str = "unknown key in the configuration file; ignored";
 
     /// Creates a note about a flag. `flag` is its name without the leading `--`.

@@ -219,9 +219,9 @@ pub(super) static SNAPSHOT: Command = Command::group(
             "The name of the file is the time in UTC, as in 2026-05-31T180000Z.db. The command deletes only\n\
              files with such names, and only after the new backup is complete. It also deletes the\n\
              incomplete files of earlier commands that were killed. Backups with a time in the future count\n\
-             as the oldest.",
+             as the oldest. The backup with the highest revision is never deleted.",
         )
-        .examples(&["snapshot rotate /backups --keep 14 # the folder then has at most 14 backups"])
+        .examples(&["snapshot rotate /backups --keep 14 # keeps the 14 newest backups"])
         .flags(&[Flag::number("keep", "number of backups to keep, including the new one").default("7")])
         .only_in_quorate(),
     ],

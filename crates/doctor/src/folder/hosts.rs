@@ -21,7 +21,7 @@ pub enum State {
     Refusing,
     /// The network does not lead to its port, so a member may run there.
     Unreachable,
-    /// It accepts connections, but sends nothing. A member does that until it has joined or founded its cluster.
+    /// It accepts connections, but serves no call. A member does that until it has joined or founded its cluster.
     Waiting,
     /// It responds, but one side does not accept the other, for this reason.
     Unverified(String),
@@ -61,7 +61,10 @@ pub async fn observe_all(urls: Vec<String>, accesses: &[Config]) -> Vec<(String,
 async fn observe(url: &str, accesses: &[Config]) -> State {
     let mut attempts = FuturesUnordered::from_iter(accesses.iter().map(async |access| {
         shake_hands(url, access).await?;
-        examine(access.clone().only(url)).await.map_err(|error| State::Unverified(reason(error)))
+        examine(access.clone().only(url)).await.map_err(|error| match reason(error) {
+            reason if reason.contains(api::WAITS_FOR_RESTORE) => State::Waiting,
+            reason => State::Unverified(reason),
+        })
     }));
     let mut state = State::Refusing;
     while let Some(result) = attempts.next().await {

@@ -138,10 +138,10 @@ impl DuringRepair {
     fn reason(&self) -> String {
         let status = self.repairs.status();
         let texts = damage::describe(&status, self.mode);
-        if texts.is_empty() {
-            status.waits_for_restore.unwrap_or_else(|| "the member has not started yet".to_owned())
-        } else {
-            texts.join("; ")
+        match status.waits_for_restore {
+            _ if !texts.is_empty() => texts.join("; "),
+            Some(reason) => format!("{}: {reason}", api::WAITS_FOR_RESTORE),
+            None => "the member has not started yet".to_owned(),
         }
     }
 }

@@ -230,7 +230,9 @@ impl Plan {
         if let Some(key) = config::options(&raw).map_err(invalid)?.unknown_keys.first() {
             return Err(Exit::error(format!("unknown key {key}")));
         }
-        if let Some(note) = raw.notes().iter().find(|note| note.message.contains("nanoseconds")) {
+        if let Some(note) =
+            raw.notes().iter().find(|note| note.message == config::Note::NANOSECONDS)
+        {
             return Err(Exit::error(format!("{}: {}", note.setting, note.reason)));
         }
         let harm = if member.quota_bytes.is_some_and(|bytes| bytes < QUOTA_BYTES_MIN) {

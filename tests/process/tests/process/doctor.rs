@@ -213,7 +213,9 @@ async fn a_stalled_backup_an_expiring_certificate_and_a_damaged_record() {
     let location = folder.path().join("backup");
     std::fs::write(&location, "").unwrap();
     let mut patient = Patient::of_quorate(
-        Options::without_sync().flag(&format!("--backup-to={}", location.display())),
+        Options::without_sync()
+            .flag(&format!("--backup-to={}", location.display()))
+            .flag("--wait-for-restore=false"),
     )
     .await;
     patient.thresholds += ",backup-seconds=4";

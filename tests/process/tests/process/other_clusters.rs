@@ -53,7 +53,10 @@ async fn an_emptied_member_reports_its_former_peers_until_they_stop() {
     emptied.kill();
     emptied.delete_data();
     emptied.add_flag(&alone);
+    // It founds a cluster only if its peers are silent at that moment.
+    cluster.members.iter().for_each(Server::pause);
     block_in_place(|| emptied.restart());
+    cluster.members.iter().for_each(Server::resume);
 
     let peer_url = cluster.members[0].peer_url();
     wait_until(&emptied, || {

@@ -68,7 +68,8 @@ async fn clusters_that_share_a_target_keep_all_points() {
     block_in_place(|| old.members[0].restart());
     points.push(save(&backup, &old.members, "forced").await);
 
-    let empty = [block_in_place(|| Server::start(&subject(), backup.options()))];
+    let options = backup.options().flag("--wait-for-restore=false");
+    let empty = [block_in_place(|| Server::start(&subject(), options))];
     points.push(save(&backup, &empty, "by mistake").await);
     assert!(backup.restore(&["--dry-run"]).unwrap_err().contains("--timeline"));
     for (expected, point) in points {

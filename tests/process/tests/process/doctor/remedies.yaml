@@ -345,7 +345,7 @@
   text: lacks the last
   trouble: |
     touch backup
-    start 1 --backup-to=$DIR/backup --backup-interval=100ms
+    start 1 --backup-to=$DIR/backup --backup-interval=100ms --wait-for-restore=false
     doctor --endpoints=$CLIENT0 --threshold backup-seconds=2
   remedy: rm backup
 
@@ -353,7 +353,7 @@
   text: recently reported an error
   trouble: |
     touch file
-    start 1 --backup-to=$DIR/file
+    start 1 --backup-to=$DIR/file --wait-for-restore=false
   remedy: restart 0 --backup-to=$DIR/backup
 
 - check: earlier-backup

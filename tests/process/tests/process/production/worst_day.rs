@@ -44,6 +44,12 @@ fn an_empty_cluster_does_not_hide_its_backup() {
     // The new cluster has the same id, and passes the revision of the backup before it can read it.
     hosts.site.run("mv mount disk; touch mount; find disk -type f -printf '%P\n' | sort >objects");
     hosts.restart(1);
+    hosts.wait_for_log(1, "waits for the listing of its backup");
+    hosts.site.run("sed -i /wait-for-restore/s/true/false/ $NET.1/quorate.yml");
+    hosts.restart(1);
+    hosts.site.wait_for("quoratectl endpoint health", "is healthy");
+    hosts.site.run("sed -i /wait-for-restore/d $NET.1/quorate.yml");
+    hosts.restart(1);
     hosts.site.wait_for("for i in 1 2 3; do quoratectl put key new; done; echo written", "written");
     hosts.site.run("ln -s disk link; mv -T link mount");
     hosts
@@ -51,7 +57,7 @@ fn an_empty_cluster_does_not_hide_its_backup() {
         .wait_for(DOCTOR, "PROBLEM  The target of the backup has the data of another cluster");
     hosts.site.run("find disk -type f -printf '%P\n' | sort | diff - objects");
 
-    hosts.site.run("sed -i /wait-for-restore/s/true/false/ $NET.1/quorate.yml");
+    hosts.site.run("echo 'wait-for-restore: false' >>$NET.1/quorate.yml");
     for _ in 0..2 {
         hosts.restart(1);
         hosts.site.wait_for("ls mount/backup/*/*.base | wc -l", "2");
