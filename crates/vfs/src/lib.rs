@@ -214,7 +214,8 @@ pub trait File: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// The error of the system. The state of the data on disk is then unknown, even if a later sync succeeds. So the
-    /// caller must not retry, and must not write anything more to this file.
+    /// caller must not retry, and must not write anything more to this file. Linux keeps the unwritten pages in its
+    /// cache, and marks them as clean. So the next process must write them again before it relies on them.
     fn sync_data(&self) -> Result<()>;
 
     /// Syncs the content and all metadata.

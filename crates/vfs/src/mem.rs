@@ -12,6 +12,8 @@
 //! - A directory keeps the first n of its unsynced changes, because journaling file systems write them in order.
 //! - If the entry of a directory is lost, so are all files in the directory, even if they were synced.
 //! - A sector is never partially written. The format of the write-ahead log also assumes this.
+//! - After a failed sync, as on Linux, the unsynced sectors of the file stay readable, but later syncs skip them until
+//!   they are written again.
 //!
 //! Time is not simulated. A test can flip bits with [`MemFs::damage`]. The `seed` argument of `crash`
 //! determines all random choices.
@@ -158,6 +160,13 @@ impl MemFs {
     pub fn fail_power_after(&self, n: u64) {
         let mut disk = self.lock();
         disk.fault = Fault::PowerFailure { after: disk.operations + n };
+    }
+
+    /// Returns true if [`MemFs::fail_power_after`] has planned or caused a power failure. Then only [`MemFs::crash`]
+    /// returns a disk that works.
+    #[must_use]
+    pub fn loses_power(&self) -> bool {
+        matches!(self.lock().fault, Fault::PowerFailure { .. })
     }
 
     /// Returns the file system after a power failure at this moment. The original is not changed.
@@ -407,9 +416,12 @@ impl MemFile {
     fn sync(&self) -> Result<()> {
         self.record_access(Operation::Sync, 0, 0);
         let mut disk = self.fs.lock();
-        disk.count_or_fail(Operation::Sync, &self.path)?;
-        disk.file(self.id).sync();
-        Ok(())
+        let result = disk.count_or_fail(Operation::Sync, &self.path);
+        match result {
+            Ok(()) => disk.file(self.id).sync(),
+            Err(_) => disk.file(self.id).fail_sync(),
+        }
+        result
     }
 }
 

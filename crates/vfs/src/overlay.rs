@@ -2,7 +2,7 @@
 //!
 //! Offline commands, such as an export or a dump of the log, open a member's files through this view. They run the same
 //! code as the member, including repairs, but do not change the files. Locking a file that is open for writing locks
-//! the real file, so a running member is detected. The view needs as much memory as the pages that were written.
+//! the real file, so a running member is detected. The view needs as much memory as the pages that were changed.
 //!
 //! The view cannot rename directories, and does not support files that other processes change at the same time.
 
@@ -32,7 +32,7 @@ enum Node {
     File(Arc<Content>),
 }
 
-/// Size of a page in bytes. The first write to a page copies the whole page from the base into memory.
+/// Size of a page in bytes. The first change of a page copies the whole page from the base into memory.
 const PAGE_BYTES: u64 = 4096;
 
 impl OverlayFs {
@@ -283,17 +283,21 @@ impl Content {
         let (base_len, end) = (state.base_len, offset + bytes.len() as u64);
         for number in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
             let page_start = number * PAGE_BYTES;
+            let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
+            let slice_range =
+                |begin: u64| to_usize(from - begin, usize::MAX)..to_usize(to - begin, usize::MAX);
             let page = match state.pages.entry(number) {
                 Entry::Occupied(page) => page.into_mut(),
                 Entry::Vacant(entry) => {
                     let mut page = vec![0; to_usize(PAGE_BYTES, usize::MAX)];
                     self.read_base(base_len, &mut page, page_start)?;
+                    // Opening a log or a store writes up to a whole segment again, with the same bytes.
+                    if page[slice_range(page_start)] == bytes[slice_range(offset)] {
+                        continue;
+                    }
                     entry.insert(page)
                 }
             };
-            let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
-            let slice_range =
-                |begin: u64| to_usize(from - begin, usize::MAX)..to_usize(to - begin, usize::MAX);
             page[slice_range(page_start)].copy_from_slice(&bytes[slice_range(offset)]);
         }
         state.len = state.len.max(end);
@@ -394,6 +398,17 @@ mod tests {
         want.resize(12_000, 0);
         assert_eq!(overlay.read(path).unwrap(), want);
         assert_eq!(base.read(path).unwrap(), [7; 10_000]);
+    }
+
+    #[test]
+    fn unchanged_pages_take_no_memory() {
+        let (_, overlay) = base_and_overlay();
+        let path = Path::new("/d/f");
+        let file = overlay.open(path, OpenMode::Write).unwrap();
+        file.write_at(&[7; 10_000], 0).unwrap();
+        file.write_at(&[1], 5000).unwrap();
+        let content = overlay.content(&mut overlay.nodes(), path).unwrap().unwrap();
+        assert_eq!(Vec::from_iter(content.state().pages.keys().copied()), [1]);
     }
 
     #[test]

@@ -194,6 +194,8 @@ pub(super) struct FileNode {
     pub(super) durable: Vec<u8>,
     pub(super) live: Vec<u8>,
     pub(super) pending: Vec<Change>,
+    /// Numbers of the sectors that a failed sync has left. Their writes stay pending until they are written again.
+    pub(super) failed_sectors: BTreeSet<usize>,
     pub(super) locked: bool,
     /// Makes all reads of this file fail.
     pub(super) unreadable: bool,
@@ -240,13 +242,47 @@ impl FileNode {
             Change::Write(offset, bytes) => !sectors(*offset, bytes.len()).contains(sector),
             Change::SetLen(len) => (sector + 1) * SECTOR_BYTES <= *len || *len >= self.live.len(),
         });
+        self.failed_sectors.retain(|sector| match &change {
+            Change::Write(offset, bytes) => !sectors(*offset, bytes.len()).contains(sector),
+            Change::SetLen(len) => sector * SECTOR_BYTES < *len,
+        });
         change.apply(&mut self.live);
         self.pending.push(change);
     }
 
+    /// Makes the pending changes durable, except for the content of the failed sectors.
     pub(super) fn sync(&mut self) {
+        let failed = self.failed_sectors.iter().map(|sector| sector * SECTOR_BYTES);
+        let sector_at = |content: &[u8], at: usize| -> Vec<u8> {
+            content.iter().skip(at).take(SECTOR_BYTES).copied().collect()
+        };
+        let mut on_disk: Vec<_> = failed.map(|at| (at, sector_at(&self.durable, at))).collect();
         for change in self.pending.drain(..) {
+            if let Change::SetLen(len) = change {
+                on_disk.iter_mut().for_each(|(at, old)| old.truncate(len.saturating_sub(*at)));
+            }
             change.apply(&mut self.durable);
+        }
+        for (at, mut old) in on_disk {
+            let cached = sector_at(&self.durable, at);
+            old.resize(cached.len(), 0);
+            write(&mut self.durable, at, &old);
+            self.pending.push(Change::Write(at, cached));
+        }
+    }
+
+    /// Marks all written sectors as clean, as Linux does after a failed sync. Reads still return their content, and no
+    /// sync writes it. Only a crash shows which of them have reached the disk.
+    pub(super) fn fail_sync(&mut self) {
+        for change in &self.pending {
+            match change {
+                Change::Write(offset, bytes) => {
+                    self.failed_sectors.extend(sectors(*offset, bytes.len()));
+                }
+                Change::SetLen(len) => {
+                    self.failed_sectors.retain(|sector| sector * SECTOR_BYTES < *len)
+                }
+            }
         }
     }
 

@@ -83,8 +83,36 @@ fn a_failed_sync_makes_nothing_durable() {
     assert!(file.sync_data().is_err());
     let lost = (0..50).filter(|seed| contents(&fs.crash(*seed), "/f").unwrap().is_empty()).count();
     assert!((1..50).contains(&lost), "{lost}");
+    assert!(!fs.loses_power());
+}
+
+#[test]
+fn the_sectors_of_a_failed_sync_stay_readable_and_unsynced_until_they_are_written_again() {
+    let fs = MemFs::new();
+    let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
+    fs.sync_dir(Path::new("/")).unwrap();
+    file.write_at(&[1; 100], 0).unwrap();
     file.sync_data().unwrap();
-    assert_eq!(contents(&fs.crash(1), "/f").unwrap(), b"abcd");
+    file.write_at(&[2; 1436], 100).unwrap();
+    fs.fail_nth_sync(1);
+    file.sync_data().unwrap_err();
+    // Returns the lowest values that a crash leaves in the synced bytes, and in the rest of the three sectors.
+    let after_sync_and_crash = || {
+        file.sync_all().unwrap();
+        assert_eq!(contents(&fs, "/f").unwrap()[100..1536], [2; 1436]);
+        let lowest =
+            |at: usize| (0..50).map(|seed| contents(&fs.crash(seed), "/f").unwrap()[at]).min();
+        [0, 100, 600, 1100].map(|at| lowest(at).unwrap())
+    };
+    assert_eq!(after_sync_and_crash(), [1, 0, 0, 0]);
+    file.write_at(&[3], 1536).unwrap();
+    assert_eq!(after_sync_and_crash(), [1, 0, 0, 0]);
+    file.write_at(&[2], 1000).unwrap();
+    assert_eq!(after_sync_and_crash(), [1, 0, 2, 0]);
+    file.set_len(50).unwrap();
+    file.set_len(2000).unwrap();
+    file.sync_all().unwrap();
+    assert!((0..50).all(|seed| contents(&fs.crash(seed), "/f") == contents(&fs, "/f")));
 }
 
 #[test]
