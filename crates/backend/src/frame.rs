@@ -409,6 +409,11 @@ impl<'a> FrameScan<'a> {
         }
     }
 
+    /// Returns the bytes of the frame that the scan has just returned, which starts at `offset`.
+    pub(crate) fn last_frame(&self, offset: u64) -> &[u8] {
+        &self.window[usize_of(offset - self.window_at)..usize_of(self.at - self.window_at)]
+    }
+
     /// Searches for the magic number of a frame, from the current offset on. Moves the scan to it and returns its
     /// offset, or returns `None` if there is none. The bytes after it need not be a valid frame.
     ///

@@ -16,6 +16,9 @@
 //! An incomplete frame is usually a write that a power failure interrupted. It is removed, and a copy is kept as
 //! `<segment>.broken`, because a disk that has lost synced frames can look the same. If a later frame declares that the
 //! damaged frame was synced, [`open`] returns an error and removes nothing.
+//!
+//! After a failed sync, Linux keeps the unwritten pages in its cache, and marks them as clean. So the frames that no
+//! later frame declares as synced are written again, in place. Otherwise, no sync would bring them to the disk.
 
 use crate::compact::Compactor;
 use crate::flush::{Flusher, add_frame};
@@ -29,9 +32,11 @@ use crate::shared::{Shared, Slot};
 use crate::store::{Resume, Store};
 use crate::{Buckets, Error, Options, Reader, Result, Revision};
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use vfs::{File, Fs, OpenMode, copy_tail, unused_name};
+use vfs::{COPY_SYNC_BYTES, File, Fs, OpenMode, Operation, copy_tail, unused_name};
 
 /// The components of an open store.
 #[derive(Debug)]
@@ -324,6 +329,7 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
     // The offset at which an unfinished commit with several frames starts in this segment. It is reset to `None` when
     // the last frame of that commit is read.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
+    let mut durable = HEAD_BYTES as u64;
     let offset = loop {
         let offset = scan.offset();
         match scan.next()? {
@@ -343,6 +349,7 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
                 }
                 add_frame(&mut builder, &segment, &frame)?;
                 apply(&mut buckets, &frame);
+                durable = durable.max(frame.durable.into());
                 (position, frames) = (frame.position, frames + 1);
             }
             ScanResult::End => {
@@ -378,13 +385,16 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
         // `builder` and `buckets` include the removed parts, so the remaining frames are read again.
         return if start == HEAD_BYTES as u64 { Ok(None) } else { read_tail(fs, segment, head) };
     }
-    let footer = Footer::read(&*segment.file, first, len)?;
-    let sealed = footer.is_some_and(|footer| footer.frames_end == offset);
-    if !sealed && offset < len {
+    let footer =
+        Footer::read(&*segment.file, first, len)?.filter(|footer| footer.frames_end == offset);
+    let sealed = footer.is_some();
+    if let Some(footer) = footer {
+        footer.write(&*segment.file, first)?;
+    } else if offset < len {
         truncate_torn(fs, &segment, offset)?;
     }
-    // If the process was killed, the file can contain unsynced data. It was read from the page
-    // cache, and the store continues from it, so it must be durable.
+    // The store continues from data that may exist only in the page cache, so it must become durable.
+    write_again(&segment, durable..offset)?;
     segment.file.sync_data()?;
     let footer = builder.finish(position, offset);
     segment.set_frames_end(offset);
@@ -401,6 +411,28 @@ fn read_tail(fs: &dyn Fs, segment: StoreFile, head: HeadState) -> Result<Option<
         sealed,
         has_older_format,
     }))
+}
+
+/// Writes the checked frames in `range` again, without a sync. The system can evict an unwritten page at any time, so
+/// this checks them a second time, and writes only the bytes that it has checked.
+///
+/// Each error is a failed write, and no damage: the next start finds out what the disk has.
+fn write_again(segment: &StoreFile, range: Range<u64>) -> vfs::Result<()> {
+    let mut scan = FrameScan::new(&*segment.file, segment.name.first, range.start, range.end);
+    let mut checked = Vec::new();
+    while scan.offset() < range.end {
+        let offset = scan.offset();
+        if let Err(error) = scan.next_written(segment) {
+            let reason = format!("a second read has another result: {}", go::error_text(&error));
+            return Err(vfs::Error::new(Operation::Write, &segment.path, io::Error::other(reason)));
+        }
+        checked.extend_from_slice(scan.last_frame(offset));
+        if scan.offset() == range.end || checked.len() >= COPY_SYNC_BYTES {
+            segment.file.write_at(&checked, scan.offset() - checked.len() as u64)?;
+            checked.clear();
+        }
+    }
+    Ok(())
 }
 
 /// Returns an error if a later frame declares that the bytes at `offset` were synced. Then the damage there cannot be a

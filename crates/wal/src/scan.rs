@@ -64,6 +64,8 @@ pub(crate) struct Scan<'a> {
     metadata: Option<Bytes>,
     /// The term of the last hard state, or 0 before the first one.
     term: u64,
+    /// If the caller sets this, the scan appends the bytes of each frame that it has checked.
+    pub checked_bytes: Option<Vec<u8>>,
 }
 
 impl<'a> Scan<'a> {
@@ -82,6 +84,7 @@ impl<'a> Scan<'a> {
             crc,
             metadata: None,
             term: 0,
+            checked_bytes: None,
         })
     }
 
@@ -204,6 +207,10 @@ impl<'a> Scan<'a> {
         let bytes = self.buffer.read(file, offset + LENGTH_BYTES as u64, available)?;
         match check_frame(bytes, offset, size, running_crc) {
             FrameCheck::Valid(header, data) => {
+                if let Some(checked) = &mut self.checked_bytes {
+                    checked.extend_from_slice(&field.to_le_bytes());
+                    checked.extend_from_slice(bytes);
+                }
                 Ok(Some((header, data, LENGTH_BYTES as u64 + padded_bytes)))
             }
             FrameCheck::Incomplete(what) if may_be_torn => Err(self.torn(what)),

@@ -23,6 +23,7 @@
 pub(crate) mod scrub;
 
 mod locked;
+mod rewrite;
 
 pub use locked::Locked;
 
@@ -144,7 +145,8 @@ impl Wal {
 
     /// Opens the log in `dir` for appending, and returns its contents after the snapshot `start`. `start` is one of
     /// [`crate::valid_snapshot_entries`], or index 0 and term 0 for the start of the log. All segments from there on
-    /// are locked. Data that torn writes have left after the last record is erased.
+    /// are locked. Data that torn writes have left after the last record is erased. The records of the last segment are
+    /// written again and synced, because an earlier sync may have failed.
     ///
     /// # Errors
     /// After [`Error::Torn`], the caller should call [`crate::repair`] and try again. [`Error::Locked`] means that a
@@ -172,7 +174,14 @@ impl Wal {
             segment::lock(&*file, &path)?;
             segments.push(Segment { name, file: file.into() });
         }
-        Ok(Locked { fs, dir: dir.to_owned(), start: start.clone(), segments, synced: 0 })
+        Ok(Locked {
+            fs,
+            dir: dir.to_owned(),
+            start: start.clone(),
+            segments,
+            synced: 0,
+            closed_at: String::new(),
+        })
     }
 
     /// Appends entries, and then the hard state unless it is empty, in one write. Syncs if there are entries, or if

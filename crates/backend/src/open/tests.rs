@@ -233,3 +233,62 @@ fn a_multi_segment_commit_is_rolled_back_if_its_last_part_is_missing() {
         assert_eq!(store.opened.restored.count(), 41, "{kept:?}");
     }
 }
+
+/// The second commit is written in several parts, and fills its segment up to the end of a sector. So the syncs are those
+/// of that commit, of the footer, of the next head, and of the third commit.
+#[test]
+fn commits_after_a_failed_sync_and_a_restart_survive_a_power_failure() {
+    let options = Options { segment_bytes: 600_000, ..Options::default() };
+    for nth in 1..=4 {
+        let mut store = TestStore::new(options);
+        store.frame(100);
+        store.flush();
+        store.fs.fail_nth_sync(nth);
+        let has_failed = [600_400, 2000].into_iter().any(|bytes| {
+            store.frame(bytes);
+            let flusher = &mut store.opened.flusher;
+            flusher.step(std::time::Duration::ZERO, u64::MAX).and_then(|()| flusher.sync()).is_err()
+        });
+        assert!(has_failed, "sync {nth}");
+        drop(store.opened);
+        let mut store = TestStore::reopen(store.fs, options);
+        store.frame(100);
+        store.flush();
+        for seed in 0..10 {
+            let crashed = TestStore::reopen(Arc::new(store.fs.crash(seed)), options).opened;
+            assert_eq!(crashed.store.consistent_index(), store.opened.store.consistent_index());
+            for segment in crashed.reader.written_segments() {
+                let file = store.fs.crash(seed).open(&segment.path, OpenMode::Read).unwrap();
+                let damage =
+                    segment.find_damage(&*file, &mut |_| std::ops::ControlFlow::Continue(()));
+                assert_eq!(damage.unwrap(), None, "sync {nth}, seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_frames_after_the_durable_mark_are_written_again() {
+    let mut store = TestStore::new(Options::default());
+    for bytes in [100, 200] {
+        store.frame(bytes);
+        store.flush();
+    }
+    drop(store.opened);
+    store.fs.record();
+    let store = TestStore::reopen(store.fs, Options::default());
+    assert_eq!(store.accesses(Operation::Write), [(FIRST_FRAME as u64 + 100, 200)]);
+}
+
+#[test]
+fn frames_that_change_before_they_are_written_again_are_a_disk_error() {
+    let mut store = TestStore::new(Options::default());
+    store.frame(1000);
+    store.flush();
+    let segment =
+        StoreFile::open(&*store.fs, "/store".as_ref(), Name::new(0), OpenMode::Write).unwrap();
+    store.fs.damage(&segment.path, 512, &[0; 512]);
+    let error = write_again(&segment, HEAD_BYTES as u64..FIRST_FRAME as u64 + 1000).unwrap_err();
+    assert!(error.to_string().contains("a second read has another result"), "{error}");
+    assert!(!Error::from(error).is_damage());
+}

@@ -93,6 +93,10 @@ fn prepare(dirs: &Dirs) -> Result<Snapshotter, Fatal> {
     for dir in [&dirs.snap, &dirs.store] {
         dirs.fs.create_dir_all(dir).map_err(Fatal::disk(dir))?;
     }
+    // An earlier process may have stopped after it had created or renamed an entry, and before that was durable.
+    for dir in dirs.snap.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty()) {
+        dirs.fs.sync_dir(dir).map_err(Fatal::disk(dir))?;
+    }
     let snapshotter = dirs.snapshotter();
     log_failed_cleanup(snapshotter.remove_leftovers().map_err(Fatal::from));
     Ok(snapshotter)
@@ -392,8 +396,8 @@ fn open_with_incomplete_store(
         "the store lacks entries; looking for them in the log"
     );
     open_log_and_store(config, dirs, store_end).map_err(|error| {
-        if matches!(error, Fatal::Config { .. }) {
-            // This error already names the flag that must change.
+        if !error.is_damage() {
+            // The error has its own remedy, such as another flag or a working disk.
             return error;
         }
         warn!(error = go::error_text(&error), "failed to restore the missing entries from the log");

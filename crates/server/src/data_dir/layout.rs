@@ -90,6 +90,11 @@ impl Layout {
         self.member.join("log.spilled")
     }
 
+    /// Returns the file with the end of the log at a clean stop.
+    pub(crate) fn clean_stop(&self) -> PathBuf {
+        self.member.join("clean-stop")
+    }
+
     /// Returns the file with the findings of damage.
     pub(crate) fn journal(&self) -> PathBuf {
         self.member.join("repair")

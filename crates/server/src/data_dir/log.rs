@@ -1,6 +1,6 @@
 //! Reads the log, and starts it again from a store.
 
-use super::Dirs;
+use super::{Dirs, clean_stop};
 use crate::{Config, Fatal};
 use apply::StateMachine;
 use lineage::Position;
@@ -137,7 +137,8 @@ pub(crate) fn read(
     applied: u64,
     spill: &mut wal::Spill<'_>,
 ) -> Result<(Wal, wal::Contents, u64), Fatal> {
-    match locked.read_and_spill(dirs.wal_options, applied, spill) {
+    match locked.closed_at(clean_stop::read(dirs)).read_and_spill(dirs.wal_options, applied, spill)
+    {
         Err(error @ wal::Error::Torn { .. }) => {
             warn!(error = go::error_text(&error), "repairing the end of the log");
             wal::repair(&*dirs.fs, &dirs.wal)?;

@@ -4,6 +4,7 @@
 //!
 //! Invariant: after a power failure at any step of an operation, either the old or the new data is complete.
 
+pub(crate) mod clean_stop;
 pub(crate) mod failpoint_fs;
 pub(crate) mod history_file;
 pub(crate) mod install;

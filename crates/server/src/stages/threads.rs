@@ -8,6 +8,7 @@
 use crate::Fatal;
 use crate::background::thread;
 use crate::damage::records::forbid_waits_on_this_thread;
+use crate::data_dir::clean_stop::CleanStop;
 use crate::queues::inputs::StoreRequest;
 use crate::queues::wakeup::WakingSender;
 use crate::shared::Shared;
@@ -41,10 +42,11 @@ pub(crate) fn start(
     let StageReceivers { appends, wal_snapshots, log_nudges, log_parker, .. } = receivers;
     let durable = Arc::clone(&store.durable);
     let repairs = Arc::clone(&reporter.shared.repairs);
+    let clean_stop = CleanStop::begin(&reporter.shared.dirs);
     let wal_thread = reporter.thread("wal", move || {
         log::run(&log, &appends, &wal_snapshots, &log_nudges, &log_parker)?;
         lock(&log).end_damaged_segment(&repairs)?;
-        if let Some(last_index) = close_log(log)? {
+        if let Some(last_index) = close_log(log, clean_stop)? {
             // Closing has synced the log, so the store may now write all entries.
             durable.store(last_index, Ordering::Release);
         }
@@ -143,11 +145,11 @@ impl FailureReporter {
 
 /// Closes the log, and returns the index of its last entry. Does nothing and returns `None` if the log still has
 /// another owner or its mutex is poisoned, as after a panic of the driver while it used the log.
-fn close_log(log: Arc<Mutex<LogStage>>) -> Result<Option<u64>, Fatal> {
+fn close_log(log: Arc<Mutex<LogStage>>, clean_stop: CleanStop) -> Result<Option<u64>, Fatal> {
     let Some(Ok(log)) = Arc::into_inner(log).map(Mutex::into_inner) else { return Ok(None) };
     let wal = log.stage.into_wal();
     let last_index = wal.last_index();
-    wal.close()?;
+    clean_stop.close(wal)?;
     Ok(Some(last_index))
 }
 

@@ -414,6 +414,19 @@ async fn long_names_of_roles_are_rejected_before_they_are_proposed() {
 }
 
 #[tokio::test]
+async fn only_a_stop_with_a_synced_log_is_recorded_as_clean() {
+    let dir = tempfile::tempdir().expect("a place for files");
+    let record =
+        || std::fs::read_to_string(dir.path().join("member/clean-stop")).expect("it exists");
+    for unsafe_no_fsync in [false, true] {
+        let server = start(&Config { unsafe_no_fsync, ..config(dir.path()) }).await;
+        assert_eq!(record(), "");
+        server.stop().await;
+        assert_eq!(record().contains(".wal "), !unsafe_no_fsync);
+    }
+}
+
+#[tokio::test]
 async fn a_lost_log_is_reported_before_the_other_members_are_asked() {
     let dir = tempfile::tempdir().expect("a place for files");
     let config = config(dir.path());

@@ -1,5 +1,7 @@
 //! Reads a locked log, and prepares its last segment for new records.
 
+use super::rewrite::rewrite;
+use super::scrub::WrittenEnd;
 use super::{LOG_REMAINS_BYTES, Options, Wal, reserve};
 use crate::record::Encoder;
 use crate::repair::keep_copy;
@@ -20,6 +22,7 @@ pub struct Locked {
     pub(super) start: Snapshot,
     pub(super) segments: Vec<Segment>,
     pub(super) synced: u64,
+    pub(super) closed_at: String,
 }
 
 impl Locked {
@@ -28,6 +31,13 @@ impl Locked {
     #[must_use]
     pub fn synced_to(self, synced: u64) -> Self {
         Self { synced, ..self }
+    }
+
+    /// Declares that [`Wal::close`] has synced the log when its [`Wal::written_end`] had the text `end`. If the log
+    /// still ends there, its last segment is not written again.
+    #[must_use]
+    pub fn closed_at(self, end: String) -> Self {
+        Self { closed_at: end, ..self }
     }
 
     /// Reads the log and opens it for appending, like [`Wal::open`]. Returns the log, its contents, and the index up to
@@ -49,7 +59,7 @@ impl Locked {
         applied: u64,
         spill: &mut Spill<'_>,
     ) -> Result<(Wal, Contents, u64)> {
-        let Self { fs, dir, start, segments, synced } = self;
+        let Self { fs, dir, start, segments, synced, closed_at } = self;
         let mut scan = Scan::new(segment::sources(&dir, &segments))?;
         let mut replay = Replay::new(&start).applied(applied);
         let read = replay.read_and_spill(&mut scan, spill);
@@ -74,6 +84,12 @@ impl Locked {
             tracing::warn!(path = %path.display(), offset, "found data after the end of the log");
             keep_copy(&*fs, &dir, &path, &*tail.file)?;
         }
+        if closed_at != (WrittenEnd { name: tail.name, offset }).to_string() {
+            rewrite(&dir, tail, offset, crc)?;
+            // The process may have stopped between the rename of the segment and the sync of its name.
+            fs.sync_dir(&dir)?;
+        }
+        // This also syncs the records.
         zero_after(&*tail.file, offset, options.segment_bytes)?;
         let wal = Wal {
             fs,

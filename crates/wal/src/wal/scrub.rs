@@ -6,6 +6,7 @@ use super::Wal;
 use crate::scan::{Record, Scan, Source};
 use crate::segment::{self, Name};
 use crate::{Error, Result};
+use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -14,8 +15,8 @@ use vfs::{File, Fs};
 /// The end of the written records. The bytes before it do not change while the log is open.
 #[derive(Clone, Copy, Debug)]
 pub struct WrittenEnd {
-    name: Name,
-    offset: u64,
+    pub(super) name: Name,
+    pub(super) offset: u64,
 }
 
 /// A segment up to a [`WrittenEnd`].
@@ -44,6 +45,12 @@ impl Wal {
     #[must_use]
     pub fn written_end(&self) -> WrittenEnd {
         WrittenEnd { name: self.tail().name, offset: self.offset }
+    }
+}
+
+impl fmt::Display for WrittenEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.name, self.offset)
     }
 }
 

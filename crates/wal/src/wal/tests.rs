@@ -13,6 +13,8 @@ use vfs::{MemFs, Operation};
 
 const DIR: &str = "/wal";
 const SMALL: Options = Options { segment_bytes: 4096, sync: true };
+/// A segment that is written again in several parts.
+const LARGE: Options = Options { segment_bytes: 1 << 20, sync: true };
 
 fn create(fs: &Arc<MemFs>, options: Options) -> Wal {
     Wal::create(fs.clone(), Path::new(DIR), b"m", options).unwrap()
@@ -507,4 +509,80 @@ fn syncs_can_be_disabled() {
     wal.cut().unwrap();
     wal.close().unwrap();
     assert!(fs.recorded().iter().all(|access| access.operation != Operation::Sync));
+}
+
+/// Returns a log whose second entry has had a failed sync, and the text of its end before that entry.
+fn after_a_failed_sync() -> (Arc<MemFs>, String) {
+    let fs = Arc::new(MemFs::new());
+    let mut wal = create(&fs, LARGE);
+    wal.save(&HardState::default(), &[entry_with(1, 600_000)]).unwrap();
+    let end = wal.written_end().to_string();
+    fs.fail_nth_sync(1);
+    wal.save(&HardState::default(), &[entry_with(2, 2000)]).unwrap_err();
+    (fs, end)
+}
+
+fn open_closed_at(fs: &Arc<MemFs>, end: String) -> Result<Wal> {
+    let locked = Wal::lock(fs.clone(), Path::new(DIR), &Snapshot::default())?;
+    Ok(locked.closed_at(end).read(LARGE, 0)?.0)
+}
+
+#[test]
+fn entries_after_a_failed_sync_and_a_restart_survive_a_power_failure() {
+    for was_closed_earlier in [false, true] {
+        let (fs, end) = after_a_failed_sync();
+        let end = if was_closed_earlier { end } else { String::new() };
+        let mut wal = open_closed_at(&fs, end).unwrap();
+        wal.save(&HardState::default(), &[entry_with(3, 10)]).unwrap();
+        for seed in 0..10 {
+            let contents = read_all(&fs.crash(seed), Path::new(DIR), &Snapshot::default());
+            assert_eq!(contents.unwrap().entries.len(), 3, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_segment_whose_name_was_not_synced_survives_a_restart_and_a_power_failure() {
+    for nth in 1..10 {
+        let fs = Arc::new(MemFs::new());
+        let mut wal = create(&fs, SMALL);
+        fs.fail_nth(nth);
+        drop(wal.cut());
+        drop(wal);
+        fs.fail_nth_sync(0);
+        open(&fs, 0).0.save(&HardState::default(), &[entry_with(1, 10)]).unwrap();
+        for seed in 0..10 {
+            let contents = read_all(&fs.crash(seed), Path::new(DIR), &Snapshot::default());
+            assert_eq!(contents.unwrap().entries.len(), 1, "operation {nth}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_closed_log_is_not_written_again() {
+    let fs = Arc::new(MemFs::new());
+    let mut wal = create(&fs, LARGE);
+    fill_to(&mut wal, 512);
+    let end = wal.written_end().to_string();
+    wal.close().unwrap();
+    fs.record();
+    open_closed_at(&fs, end).unwrap();
+    assert!(fs.recorded().iter().all(|access| access.operation != Operation::Write));
+}
+
+/// Zeros take the place of evicted pages: at the start of the last record, and within it.
+#[test]
+fn records_that_change_before_they_are_written_again_are_a_disk_error() {
+    for zeros in [512..1536, 1024..1536] {
+        let fs = Arc::new(MemFs::new());
+        let mut wal = create(&fs, SMALL);
+        fill_to(&mut wal, 512);
+        fill_to(&mut wal, 1536);
+        fs.damage(&wal.position().0, zeros.start as u64, &vec![0; zeros.len()]);
+        let error = rewrite::rewrite(&wal.dir, wal.tail(), 1536, wal.encoder.crc).unwrap_err();
+        assert!(error.to_string().contains("a second read has another result"), "{error}");
+        fs.fail_next_reads(1);
+        let error = rewrite::rewrite(&wal.dir, wal.tail(), 1536, wal.encoder.crc).unwrap_err();
+        assert!(!error.is_unreadable(), "{error}");
+    }
 }

@@ -467,8 +467,9 @@ fn a_failed_preallocation_is_not_an_error() {
     };
     save(&mut wal);
     wal.close().unwrap();
-    // Fails the allocation of the remaining segment when the log is opened again.
-    fs.fail_nth(2);
+    // Fails the allocation of the remaining segment when the log is opened again. It follows the write of the records, the
+    // sync of the directory, and the truncation.
+    fs.fail_nth(4);
     let (mut wal, _) = open(&fs, &Snapshot::default()).unwrap();
     while !wal.wants_segment() {
         save(&mut wal);

@@ -41,3 +41,43 @@ fn leftovers_that_cannot_be_removed_stay() {
     directory.fs.set_removals_fail(true);
     assert_eq!(directory.start_twice("leftovers"), Ok(true));
 }
+
+/// Each operation of a first start fails once, and the member starts again without a power failure in between.
+#[test]
+fn writes_after_a_failed_first_start_survive_a_power_failure() {
+    let whole = Directory::new(Config::default());
+    whole.start().unwrap();
+    // The first two operations create the data directory, whose parent does not belong to the member.
+    for nth in 3..=whole.fs.operations() {
+        let directory = Directory::new(Config::default());
+        directory.fs.fail_nth(nth);
+        // A simulated write fails within a sector, which the log reports as damage.
+        if directory.start().is_err_and(|error| error_text(&error).contains("cannot write")) {
+            continue;
+        }
+        directory.fs.fail_nth_sync(0);
+        put(&mut directory.start().unwrap(), "key");
+        for seed in 0..10 {
+            let crashed =
+                Directory { fs: directory.fs.crash(seed), config: directory.config.clone() };
+            assert!(has(&crashed.start().unwrap(), "key"), "operation {nth}, seed {seed}");
+        }
+    }
+}
+
+/// Without its store, a member with snapshots opens its log twice.
+#[test]
+fn a_failed_write_of_a_start_is_no_damage() {
+    let directory =
+        Directory::filled(Config { max_wals: 100, max_snapshots: 100, ..with_snapshots() });
+    directory.remove("store");
+    let whole = directory.copy();
+    whole.open(&whole.config, None).unwrap();
+    for nth in 1..=whole.fs.operations() {
+        let copy = directory.copy();
+        copy.fs.fail_nth(nth);
+        let opened = copy.open(&copy.config, None);
+        assert!(!opened.is_err_and(|error| error.is_damage()), "operation {nth}");
+        assert!(!copy.names("").iter().any(|name| name == "repair"), "operation {nth}");
+    }
+}
