@@ -99,6 +99,7 @@ points! {
     Kills "kills",
     TornWrites "torn writes",
     FailedSyncs "failed syncs",
+    RestartsAfterFailedSyncs "restarts with the cache of a failed sync",
     Stalls "disk stalls",
     FrozenLeaders "leaders with a stalled disk",
     FrozenCandidates "candidates with a stalled disk",

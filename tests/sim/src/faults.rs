@@ -22,7 +22,7 @@ pub(crate) enum CrashKind {
     PowerCut,
     /// Killed: the data that it wrote remains.
     Kill,
-    /// Stopped by itself after a failed sync. The state of the disk is as uncertain as after a power failure.
+    /// Stopped by itself after a failed sync. Usually it restarts with the unwritten data still in the page cache.
     Failure,
 }
 
@@ -124,7 +124,8 @@ impl World {
             let _ = process.store.step(now + 200, durable);
         }
         drop(process);
-        if kind != CrashKind::Kill {
+        node.has_unwritten_cache = kind == CrashKind::Failure && !seed.is_multiple_of(4);
+        if kind != CrashKind::Kill && !node.has_unwritten_cache {
             node.fs = node.fs.crash(seed);
             node.store_fs = node.store_fs.crash(!seed);
         }

@@ -26,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) unfinished: Vec<Work>,
     /// Whether a bit on the disk was flipped since the last start.
     pub(crate) flipped: bool,
+    /// Whether the last process has stopped after a failed sync, and the machine has kept its page cache.
+    pub(crate) has_unwritten_cache: bool,
     pub(crate) stalled_until: Millis,
 }
 
@@ -50,6 +52,7 @@ impl Node {
             founders,
             unfinished: Vec::new(),
             flipped: false,
+            has_unwritten_cache: false,
             stalled_until: 0,
         }
     }

@@ -237,7 +237,7 @@ impl World {
     pub(crate) fn start(&mut self, id: u64) {
         let seed = self.rng.next();
         let is_interrupted = !self.recovering && self.now > 0 && self.rng.per_mille(60);
-        let completed_operations = is_interrupted.then(|| self.rng.below(10));
+        let completed_operations = is_interrupted.then(|| self.rng.below(13));
         let Some(node) = self.nodes.get_mut(&id) else { return };
         if !matches!(node.state, NodeState::Down) {
             return;
@@ -290,6 +290,11 @@ impl World {
         }
         self.oracle.restored(id, &process.kv);
         node.state = NodeState::Up(Box::new(process));
+        if std::mem::take(&mut node.has_unwritten_cache) && !self.recovering {
+            let delay = self.rng.below(400);
+            self.schedule(delay, Event::PowerFailure(id, incarnation));
+            self.coverage.hit(Point::RestartsAfterFailedSyncs);
+        }
         let phase = self.rng.below(TICK);
         self.schedule(phase, Event::Tick(id, incarnation));
         self.drive(id);

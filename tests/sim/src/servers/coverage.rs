@@ -7,6 +7,7 @@ crate::coverage::points! {
     InterruptedWork "writes interrupted by a crash",
     Kills "kills",
     FailedDisks "failed disks",
+    RestartsAfterFailedSyncs "restarts with the cache of a failed sync",
     Stalls "disk stalls",
     FrozenLeaders "leaders with a stalled disk",
     Pauses "pauses",

@@ -15,7 +15,7 @@ pub(crate) enum CrashKind {
     PowerCut,
     /// Killed: the data that it wrote remains.
     Kill,
-    /// Stopped by itself after a disk error. The state of the disk is as uncertain as after a power failure.
+    /// Stopped by itself after a disk error. Usually it restarts with the unwritten data still in the page cache.
     Failure,
 }
 
@@ -23,7 +23,7 @@ impl World {
     /// Starts a member from its disk.
     pub(crate) fn start(&mut self, n: u64) {
         let is_interrupted = self.has_faults() && self.now > 0 && self.rng.per_mille(100);
-        let (completed_operations, seed) = (self.rng.below(12), self.rng.next());
+        let (completed_operations, seed) = (self.rng.below(18), self.rng.next());
         let is_startable = |host: &Host| host.process.is_none() && !host.stays_down;
         if !self.hosts.get(&n).is_some_and(is_startable) || !self.can_start(n) {
             return;
@@ -53,7 +53,7 @@ impl World {
             Ok(member) => self.started(n, member),
             Err(error) if is_interrupted || host.will_fail => {
                 host.will_fail = false;
-                host.fs = host.fs.crash(seed);
+                host.after_disk_error(seed);
                 self.trace.note(
                     self.now,
                     format_args!("{n} is interrupted at its start: {}", go::error_text(&error)),
@@ -82,6 +82,11 @@ impl World {
         (host.compared, host.seen_applied, host.was_leader) = (0, u64::MAX, false);
         host.seen_configured = u64::MAX;
         let incarnation = host.incarnation;
+        if std::mem::take(&mut host.has_unwritten_cache) && self.has_faults() {
+            let delay = self.rng.below(1000);
+            self.schedule(delay, Event::PowerFailure(n, incarnation));
+            self.coverage.hit(Point::RestartsAfterFailedSyncs);
+        }
         self.trace.note(self.now, format_args!("{n} starts with a store at {index}: {raft:?}"));
         let phase = self.rng.below(self.plan.tick);
         self.schedule(phase, Event::Tick(n, incarnation));
@@ -243,8 +248,10 @@ impl World {
         drop(member);
         self.close_files(n);
         let Some(host) = self.hosts.get_mut(&n) else { return };
-        if kind != CrashKind::Kill {
-            host.fs = host.fs.crash(seed);
+        match kind {
+            CrashKind::PowerCut => host.fs = host.fs.crash(seed),
+            CrashKind::Kill => {}
+            CrashKind::Failure => host.after_disk_error(seed),
         }
         (host.stalled_until, host.paused_until) = (0, 0);
         // If the process was only killed, the scheduled fault of the disk remains.

@@ -42,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) has_joined: bool,
     /// Whether a sync of the disk will fail.
     pub(crate) will_fail: bool,
+    /// Whether the last process has stopped after a failed sync, and the machine has kept its page cache.
+    pub(crate) has_unwritten_cache: bool,
 }
 
 /// A request for the read index that waits for a quorum (`older_etcd.rs`).
@@ -72,6 +74,7 @@ impl Host {
             installed: false,
             has_joined: false,
             will_fail: false,
+            has_unwritten_cache: false,
         }
     }
 
@@ -84,6 +87,14 @@ impl Host {
         join_info: Option<JoinResponse>,
     ) -> Result<Member, server::Fatal> {
         Member::start(self.config.clone(), &self.disk(plan), Arc::clone(clock), join_info)
+    }
+
+    /// Continues after a disk error has stopped the process. Usually the machine keeps running.
+    pub(crate) fn after_disk_error(&mut self, seed: u64) {
+        self.has_unwritten_cache = !self.fs.loses_power() && !seed.is_multiple_of(4);
+        if !self.has_unwritten_cache {
+            self.fs = self.fs.crash(seed);
+        }
     }
 
     pub(crate) fn disk(&self, plan: &Plan) -> Disk {
