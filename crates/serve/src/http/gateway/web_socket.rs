@@ -55,6 +55,8 @@ pub(super) fn accept_upgrade(
                     encoded value of 16-byte in length";
         return super::error(StatusCode::BAD_REQUEST, text);
     };
+    // A message is sent as a whole. A response in parts would release its share of the memory budget before that.
+    let caller = Caller { accepts_parts: false, ..caller };
     let upgraded = hyper::upgrade::on(&mut request);
     let mut head = Request::new(());
     if let Some(token) = token(request.headers()) {
