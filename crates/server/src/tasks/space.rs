@@ -49,12 +49,16 @@ pub(crate) async fn reclaim(server: Server) {
     let (mut defragmented_at, mut examined_at) = (None, None);
     loop {
         sleep(PERIOD).await;
-        if shared.file_bytes() < nearly_full {
-            // The sender lives as long as the member.
-            let _ = applied.changed().await;
+        let usage = shared.usage();
+        if usage.file_bytes < nearly_full {
+            // Unwritten commits enlarge the files without a further entry.
+            if usage.overlay_bytes == 0 {
+                // The sender lives as long as the member.
+                let _ = applied.changed().await;
+            }
             continue;
         }
-        let (usage, compacted) = (shared.usage(), *shared.compacted.borrow());
+        let compacted = *shared.compacted.borrow();
         let is_compacting = compacted < server.view().compact_revision();
         // A defragmentation that has not helped is repeated only after a compaction, or after further writes.
         let has_changed = defragmented_at.is_none_or(|(revision, bytes)| {

@@ -36,7 +36,8 @@ async fn compacted_history_does_not_fill_the_quota() {
         put(&server, "key", vec![1; 1_000_000], 46).await.expect("the data in use fits");
         compact(&server).await;
     }
-    for _ in 0..200 {
+    // The quota counts only what the store has written, and a leader's store can lag by 256 MiB.
+    for _ in 0..500 {
         if let Err(error) = put(&server, "key", vec![1; 1_000_000], 1).await {
             return assert!(error.message().contains("database space exceeded"), "{error}");
         }

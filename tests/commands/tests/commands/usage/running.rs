@@ -93,7 +93,8 @@ fn an_interrupted_snapshot_leaves_no_file() {
 fn an_interrupted_check_deletes_its_keys_and_does_not_pass() {
     let server = start();
     for load in ["perf", "datascale"] {
-        let mut check = run(&server, &["check", load]);
+        // With the default of 10,000 keys, `datascale` can end before the signal on a fast machine.
+        let mut check = run(&server, &["check", load, "--load=m"]);
         let deadline = Instant::now() + TIMEOUT;
         while etcdctl(&server, &["get", "", "--prefix"]).succeeds().is_empty() {
             assert!(Instant::now() < deadline, "the check writes no keys");

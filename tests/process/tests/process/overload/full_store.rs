@@ -13,6 +13,17 @@ async fn overwrite(client: &Client) -> bool {
     client.put("key", vec![0; 200_000]).await.is_ok()
 }
 
+async fn wait_for_compaction(client: &Client) {
+    eventually("the compaction", async || {
+        client
+            .get("key")
+            .revision(2)
+            .await
+            .is_err_and(|error| error.to_string().contains("compacted"))
+    })
+    .await;
+}
+
 async fn alarms(client: &Client) -> Vec<u64> {
     client
         .alarms()
@@ -71,6 +82,20 @@ async fn the_optional_compaction_needs_no_operator() {
     for _ in 0..60 {
         eventually("the next write", async || overwrite(&client).await).await;
     }
-    assert!(client.get("key").revision(2).await.is_err());
-    assert!(cluster.equal_hashes().await > 60);
+    // The quota counts only what the store has written. So a fast client can finish before the first compaction.
+    wait_for_compaction(&client).await;
+    eventually("writes continue", async || overwrite(&client).await).await;
+    assert!(cluster.equal_hashes().await > 61);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_fills_after_the_last_write_is_compacted() {
+    let options = small_store().flag("--compact-near-quota");
+    let options = options.env("GOFAIL_FAILPOINTS", "beforeCommit=sleep(1000)");
+    let members = [block_in_place(|| Server::start(&subject(), options))];
+    let client = client(&members);
+    for _ in 0..16 {
+        assert!(overwrite(&client).await);
+    }
+    wait_for_compaction(&client).await;
 }
