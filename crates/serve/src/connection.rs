@@ -539,6 +539,8 @@ mod tests {
                 }
             };
             timeout(Duration::from_secs(20), reserved).await.expect("a large response");
+            sleep(2 * STALLED_CLIENT_TIMEOUT.get()).await;
+            assert!(budget.free() < free, "an unsent response keeps its share");
             // Another connection reserves memory for a response of `u64::MAX` bytes, which needs the entire budget.
             let other = Arc::default();
             let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
