@@ -15,7 +15,8 @@ use tokio::task::block_in_place;
 /// Asserts that `quorate check` reports an obstacle with this text.
 pub(crate) fn assert_predicted(member: &Server, text: &str) {
     let mut check = Command::new(subject().path);
-    let output = check.arg("check").args(member.command().get_args()).output().unwrap();
+    let output = check.arg("check").args(member.command().get_args()).output();
+    let output = output.expect("the program starts");
     let report = String::from_utf8_lossy(&output.stdout);
     let is_named = |line: &str| line.starts_with("OBSTACLE") && line.contains(text);
     assert!(!output.status.success() && report.lines().any(is_named), "{report}");
@@ -36,11 +37,15 @@ fn stop(member: &mut Server) {
 }
 
 fn copy_content(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-r").arg(from.join(".")).arg(to).status().unwrap().success());
+    assert!(Command::new("cp").arg("-rT").args([from, to]).status().expect("cp runs").success());
+}
+
+pub(crate) fn rename(from: &Path, to: &Path) {
+    assert!(Command::new("mv").arg("-T").args([from, to]).status().expect("mv runs").success());
 }
 
 async fn count_keys(member: &Server) -> i64 {
-    client(slice::from_ref(member)).get("").prefix().await.unwrap().count
+    client(slice::from_ref(member)).get("").prefix().await.expect("the member serves").count
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,11 +134,11 @@ async fn an_only_member_does_not_start_while_the_disk_of_its_log_is_missing() {
     member.kill();
     member.take_flag("--force-new-cluster");
 
-    fs::rename(&log, &unmounted).unwrap();
+    rename(&log, &unmounted);
     fs::create_dir(&log).unwrap();
     assert_predicted(&member, "has no log");
     assert_refused(&mut member, "has no log");
-    fs::rename(&unmounted, &log).unwrap();
+    rename(&unmounted, &log);
     member.add_flag("--force-new-cluster=true");
     member.restart();
     assert_eq!(count_keys(&member).await, 35);

@@ -2,7 +2,7 @@
 
 use super::{Backup, wait_until_saved};
 use crate::http::client::send_request;
-use crate::lost_disks::assert_predicted;
+use crate::lost_disks::{assert_predicted, rename};
 use crate::rejoin::{client, initial_cluster, prepare, start, wait_for_log};
 use quorate_process::{Server, subject};
 use std::{fs, slice};
@@ -16,7 +16,7 @@ fn status(member: &Server, path: &str) -> String {
 /// Returns a member whose backup has the key `k`, and that has lost its data.
 async fn emptied_member(backup: &Backup) -> Server {
     let mut member = Server::start(&subject(), backup.options());
-    client(slice::from_ref(&member)).put("k", "saved").await.unwrap();
+    client(slice::from_ref(&member)).put("k", "saved").await.expect("the member serves");
     wait_until_saved(slice::from_ref(&member)).await;
     member.kill();
     member.delete_data();
@@ -59,7 +59,7 @@ async fn a_failed_listing_is_repeated() {
         let backup = Backup::in_folder();
         let mut member = emptied_member(&backup).await;
         let disk = backup.folder.path().join("disk");
-        fs::rename(&backup.disk, &disk).unwrap();
+        rename(&backup.disk, &disk);
         // A file in the place of the folder cannot be listed.
         fs::write(&backup.disk, "").unwrap();
         member.spawn();
@@ -68,7 +68,7 @@ async fn a_failed_listing_is_repeated() {
         if has_backup {
             let link = backup.folder.path().join("link");
             std::os::unix::fs::symlink(&disk, &link).unwrap();
-            fs::rename(&link, &backup.disk).unwrap();
+            rename(&link, &backup.disk);
             wait_for_log(&member, WAITS).await;
         } else {
             fs::remove_file(&backup.disk).unwrap();
