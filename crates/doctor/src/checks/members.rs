@@ -77,11 +77,16 @@ pub(super) fn quorum(checks: &mut Checks<'_>) {
             .problem("damage", format!("The member at {} has lost its log, and cannot report on the others.", cluster.withdrawn.join(", ")))
             .evidence(absent)
             .remedy("Keep it running, and add the other members to --endpoints: they may still serve. See \"A deleted log\" in docs/repairs.md.");
+    } else if cluster.observed().next().is_none() && absent.contains(api::WAITS_FOR_RESTORE) {
+        checks
+            .problem("unreachable", "Members without data wait for a restore.")
+            .evidence(absent)
+            .remedy("If another member still has its data, start it, and add it to --endpoints. Otherwise, see \"All hosts are lost\" in docs/recovery.md.");
     } else if cluster.observed().next().is_none() && cluster.without_leader.is_empty() {
         checks
             .problem("unreachable", "No member responds.")
             .evidence(absent)
-            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. The endpoints must be those of members, not of a gRPC proxy. A member that waits for a restore or for its peers says so in its log.");
+            .remedy("Start the members, or correct --endpoints, --user and the flags for TLS. The endpoints must be those of members, not of a gRPC proxy. A member that waits for its peers says so in its log.");
     } else if !cluster.has_quorum() && cluster.members.iter().any(Member::has_deleted_log) {
         checks
             .problem("quorum", "The cluster accepts no writes, and running members may have the last copy of its data.")

@@ -7,7 +7,7 @@ use super::auto_join::joining_file;
 use super::auto_join::search::Obstacle;
 use super::backup_listing::BackupListing;
 use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
-use crate::membership::decisions::Start;
+use crate::membership::decisions::{Reply, Start};
 use crate::membership::neighbours::Neighbours;
 use crate::offline::{self, ProgressFilter, Restore};
 use crate::{Config, Fatal, Options};
@@ -125,6 +125,18 @@ impl Founding {
         log_failed_cleanup(remove_dir(&*dirs.fs, &unfinished));
         Ok(())
     }
+}
+
+/// Returns the reason to wait beside a backup if a listed member runs another cluster, as after its restore.
+pub(super) fn other_cluster(replies: &[Reply]) -> Option<Obstacle> {
+    replies.iter().find_map(|reply| match reply {
+        Reply::Cluster(cluster) => Some(Obstacle::NeedsRestore(format!(
+            "this member has no data, and {} runs a cluster that was restored, or was created with other flags. Restore \
+             this member from the same state, or start it with --initial-cluster-state=auto, so that it joins that cluster",
+            cluster.url
+        ))),
+        _ => None,
+    })
 }
 
 /// The usual remedies are for a member's own files.

@@ -8,7 +8,7 @@ use super::auto_join::search::{self, Obstacle as SearchObstacle};
 use super::bootstrap;
 use super::bootstrap::Files;
 use super::disk::Disk;
-use super::founding::Founding;
+use super::founding::{self, Founding};
 use super::table::{Cause, Log, Peers, Plan, Step, Store, next_step};
 use super::{etcd_directory, history_record, replaced, short_log, without_log};
 use crate::booted::Booted;
@@ -227,7 +227,9 @@ impl Opening {
             if let Some(obstacle) = obstacle {
                 let start = Start { config: &self.disk.config };
                 let others = Vec::from_iter(start.other_members().map(|(_, urls)| urls.clone()));
-                if !start.is_founded(neighbours.states(&others))? {
+                let replies = neighbours.states(&others);
+                if !start.is_founded(&replies)? {
+                    let obstacle = founding::other_cluster(&replies).unwrap_or(obstacle);
                     return Ok(Progress::Searching(obstacle));
                 }
             }
@@ -452,6 +454,10 @@ impl Opening {
         }
         if self.options.initial_snapshot.is_some() {
             replaced::mark_others(&*dirs.history_fs, &config.data_dir);
+        }
+        if let Err(error) = short_log::note_place(config, dirs) {
+            // A member must be able to start on a full disk, so that it can free space.
+            tracing::warn!(error = go::error_text(&error), "failed to save the place of the log");
         }
         repairs.opened(intent.is_forced());
         journal::save(dirs, repairs)?;

@@ -52,7 +52,7 @@ pub(crate) fn check_same_history(
     let reason = format!(
         "the store in {store} has continued without the log in {log}, and both have entries that the other \
          lacks. To keep what was written since then, start with the --wal-dir of the last start. To return \
-         to this log instead, move {store} away"
+         to this log instead, move {store} away, and start the member once with --force-new-cluster"
     );
     Err(Fatal::Config { field: "wal-dir", reason })
 }

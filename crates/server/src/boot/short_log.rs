@@ -1,12 +1,13 @@
 //! Refusals of an only member whose log lacks entries of its store. Such a member continues from its store (`recover.rs`),
 //! unless something shows that the log is not simply lost:
-//! - the log belongs in `--wal-dir`, whose disk may not be mounted. That disk has the last acknowledged writes;
+//! - the log belongs in `--wal-dir`, whose disk may not be mounted, or the last start had that flag and this one lacks it.
+//!   That log has the last acknowledged writes;
 //! - an earlier copy of the directory was copied over it. The operator expects the keys of that copy.
 //!
 //! With `--force-new-cluster`, the member continues in both cases.
 
 use crate::data_dir::log::only_member;
-use crate::data_dir::{Dirs, Layout};
+use crate::data_dir::{Dirs, Layout, replace_file};
 use crate::membership::intent::Intent;
 use crate::{Config, Fatal, offline};
 use member::Cluster;
@@ -21,15 +22,19 @@ pub(super) fn check_separate_log(
     dirs: &Dirs,
     store_end: u64,
 ) -> Result<(), Fatal> {
-    if intent.is_forced() || !has_separate_log(config) || !has_run(dirs, store_end)? {
+    let last_place = noted_place(dirs)?;
+    let may_be_elsewhere = has_separate_log(config) || last_place.is_some();
+    if intent.is_forced() || !may_be_elsewhere || !has_run(dirs, store_end)? {
         return Ok(());
     }
     let state = if dirs.has_log()? { "an outdated log" } else { "no log" };
+    let last_start = last_place.map(|dir| format!("; the last start had --wal-dir={dir}"));
     let reason = format!(
         "--wal-dir: {} has {state}, so this member would lack its last acknowledged writes. Mount the disk of the log, or \
-         correct --wal-dir. If the log is lost for good, start the member once with --force-new-cluster: it then continues \
+         correct --wal-dir{}. If the log is lost for good, start the member once with --force-new-cluster: it then continues \
          with the data in {}",
         dirs.wal.display(),
+        last_start.unwrap_or_default(),
         dirs.member.display()
     );
     Err(Fatal::Config { field: "wal-dir", reason })
@@ -59,12 +64,30 @@ pub(super) fn predict(config: &Config, intent: Intent, dirs: &Dirs) -> Result<()
     if !intent.is_forced() {
         check_not_overwritten(dirs)?;
     }
-    if has_separate_log(config)
+    if (has_separate_log(config) || noted_place(dirs)?.is_some())
         && let Some(store_end) = store_end_after_log(dirs)
     {
         check_separate_log(config, intent, dirs, store_end)?;
     }
     Ok(())
+}
+
+/// Records the place of a separate log, before the member acknowledges a write. Its store can be empty for a while.
+pub(super) fn note_place(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
+    let place = has_separate_log(config).then(|| dirs.wal.display().to_string());
+    let path = dirs.log_note();
+    match place {
+        _ if place == noted_place(dirs)? => Ok(()),
+        Some(place) => replace_file(&*dirs.history_fs, &path, place.as_bytes()),
+        None => dirs.history_fs.remove(&path).map_err(Fatal::disk(&path)),
+    }
+}
+
+fn noted_place(dirs: &Dirs) -> Result<Option<String>, Fatal> {
+    let path = dirs.log_note();
+    // The content is only for messages.
+    let read = || dirs.history_fs.read(&path).unwrap_or_default();
+    Ok(dirs.exists(&path)?.then(|| String::from_utf8_lossy(&read()).into_owned()))
 }
 
 fn has_separate_log(config: &Config) -> bool {

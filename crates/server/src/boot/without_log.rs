@@ -150,7 +150,7 @@ pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
     };
     let reason = format!(
         "{data} an earlier member, whose log is not in {}. If the log is in another directory, name \
-         it with --wal-dir. To start without the old data, as a new member of a running cluster does, move {} away. If \
+         it with --wal-dir, and mount its disk. To start without the old data, as a new member of a running cluster does, move {} away. If \
          no other member has the data, restore a backup",
         dirs.wal.display(),
         dirs.member.display()
@@ -159,7 +159,7 @@ pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
 }
 
 /// Returns a file that shows that a member has run in this directory, or `None`: etcd's database with data, a segment
-/// of the store, a snapshot, or a database that was renamed after its import.
+/// of the store, a snapshot, a database that was renamed after its import, or the note of a separate log.
 fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
     if let Some(database) = etcd_directory::database_with_data(dirs)? {
         return Ok(Some(database.path));
@@ -176,5 +176,5 @@ fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
             return Ok(Some(dir.join(name)));
         }
     }
-    Ok(None)
+    Ok(dirs.exists(&dirs.log_note())?.then(|| dirs.log_note()))
 }

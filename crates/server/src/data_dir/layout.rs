@@ -100,6 +100,11 @@ impl Layout {
         self.member.join("repair")
     }
 
+    /// Returns the file with the `--wal-dir` of the last start. It exists only if the log is not in its default place.
+    pub(crate) fn log_note(&self) -> PathBuf {
+        self.member.join("wal-dir")
+    }
+
     /// Returns the file with the times of revisions.
     pub(crate) fn times(&self) -> PathBuf {
         self.member.join("times")

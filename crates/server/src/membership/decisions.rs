@@ -145,15 +145,17 @@ impl Start<'_> {
     ///
     /// # Errors
     /// [`Fatal::Forgotten`] if this member has run in that cluster.
-    pub(crate) fn is_founded(&self, replies: Vec<Reply>) -> Result<bool, Fatal> {
+    pub(crate) fn is_founded(&self, replies: &[Reply]) -> Result<bool, Fatal> {
         let initial = InitialMembers::of_config(self.config)?;
         let is_own = |cluster: &KnownCluster| {
             // A restore with the same flags has the same id, and this member would lack its data.
             Some(cluster.id) == initial.log_metadata().cluster_id
                 && cluster.identity.as_ref().is_none_or(|identity| !identity.history.is_restored())
         };
-        let lists = Vec::from_iter(replies.into_iter().filter_map(|reply| match reply {
-            Reply::Cluster(cluster) if is_own(&cluster) => Some((cluster.members, cluster.version)),
+        let lists = Vec::from_iter(replies.iter().filter_map(|reply| match reply {
+            Reply::Cluster(cluster) if is_own(cluster) => {
+                Some((cluster.members.clone(), cluster.version))
+            }
             _ => None,
         }));
         check_new(self.config, &initial, &lists)?;

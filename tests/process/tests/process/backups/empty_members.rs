@@ -47,6 +47,9 @@ async fn an_empty_member_waits_beside_its_backup_and_stays_live() {
         assert!(status(&member, "/livez").contains(" 200 "), "{state}");
         assert!(status(&member, "/readyz").contains(" 503 "), "{state}");
         assert!(!member.data_dir().join("member").exists());
+        let endpoint = format!("--endpoints={}", member.client_address());
+        let report = backup.run("quoratectl", &[&endpoint, "doctor"]).unwrap_err();
+        assert!(report.contains("Members without data wait for a restore"), "{report}");
         member.stop();
     }
     member.add_flag("--wait-for-restore=false");
@@ -115,7 +118,7 @@ async fn empty_members_keep_waiting_beside_a_restored_one() {
     wait_for_log(&members[0], "serving peer traffic").await;
     for member in &mut members[1..] {
         member.spawn();
-        wait_for_log(member, WAITS).await;
+        wait_for_log(member, "runs a cluster that was restored").await;
     }
 }
 

@@ -25,6 +25,10 @@
   remedy: restart 0
 
 - check: unreachable
+  text: wait for a restore
+  elsewhere: process/tests/process/backups/empty_members.rs an_empty_member_waits_beside_its_backup_and_stays_live
+
+- check: unreachable
   text: is a learner
   trouble: |
     start 1

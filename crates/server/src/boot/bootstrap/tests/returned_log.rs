@@ -57,7 +57,10 @@ fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
             }
         }
         let wal_dir = directory.config.wal_dir.take();
-        let mut member = directory.start().expect("a single member starts without its log");
+        let error = directory.start_twice("without the flag").expect_err("the log is elsewhere");
+        assert!(error.contains("the last start had --wal-dir=/log"), "{error}");
+        let forced = Config { force_new_cluster: true, ..directory.config.clone() };
+        let mut member = directory.start_with(&forced, None).expect("the flag permits it");
         (0..10).for_each(|number| put(&mut member, &format!("new-{number}")));
         stop(member);
         directory.config.wal_dir = wal_dir;
@@ -116,4 +119,26 @@ fn data_that_has_run_needs_its_separate_log() {
         directory.config.force_new_cluster = true;
         assert_eq!(directory.start_twice("forced"), Ok(true));
     }
+}
+
+#[test]
+fn a_member_that_has_not_written_its_store_yet_needs_its_separate_log() {
+    let directory = Directory::filled(Config { wal_dir: Some("/log".into()), ..Config::default() });
+    directory.remove("store");
+    directory.fs.rename(Path::new("/log"), Path::new("/unmounted")).unwrap();
+    let error = directory.start_twice("only the note").expect_err("the log has all keys");
+    assert!(error.contains("mount its disk"), "{error}");
+    directory.fs.rename(Path::new("/unmounted"), Path::new("/log")).unwrap();
+    assert_eq!(directory.start_twice("mounted"), Ok(true));
+}
+
+#[test]
+fn a_log_can_move_to_its_default_place() {
+    let mut directory =
+        Directory::filled(Config { wal_dir: Some("/log".into()), ..Config::default() });
+    directory.fs.rename(Path::new("/log"), Path::new("/data/member/wal")).unwrap();
+    directory.config.wal_dir = None;
+    assert_eq!(directory.start_twice("moved"), Ok(true));
+    directory.remove("wal");
+    assert_eq!(directory.start_twice("lost in the default place"), Ok(true));
 }
