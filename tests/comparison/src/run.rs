@@ -97,7 +97,10 @@ impl Run<'_> {
 
     /// Lets the load generator start the server, on the data of an earlier server.
     fn run_with_start(&self, mut members: Vec<Server>, file: &Path, killed: bool) -> Result<Value> {
-        if !self.row.prepare.is_empty() {
+        if self.row.prepare.is_empty() {
+            // As in tests. With a fixed port, a new member first listens for former peers.
+            members[0].set_peer_address(([127, 0, 0, 1], 0).into());
+        } else {
             let cluster = Cluster::start_prepared(members);
             self.prepare(&cluster)?;
             members = cluster.members;
