@@ -28,6 +28,8 @@ health() {
     esac
     case $(request "$1" "$2" /readyz) in
     connected?HTTP/1.?" 200 "*) report serving "$(echo "$metrics" | grep -c '^etcd_network_known_peers{')" ;;
+    # The text is `api::WAITS_FOR_RESTORE`.
+    *"waiting for a restore"*) report waiting ;;
     *) report unready ;;
     esac
 }
