@@ -27,6 +27,8 @@ pub struct Options {
     pub ignores_backup: bool,
     /// Lets this member join again by itself after an operator has removed it.
     pub rejoins_after_removal: bool,
+    /// Whether clients on other machines need a certificate.
+    pub requires_client_certificates: bool,
     /// Whether the system chooses the port of each peer URL, so that no former peer can call this member.
     pub has_random_peer_port: bool,
     /// The time for which a learner that would promote itself leaves that to the program that has added it.

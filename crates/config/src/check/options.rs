@@ -38,6 +38,7 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
     options.has_random_peer_port = [Flag::ListenPeerUrls, Flag::InitialAdvertisePeerUrls]
         .into_iter()
         .any(|flag| urls(raw, flag).is_ok_and(|urls| urls.iter().all(|url| url.ends_with(":0"))));
+    options.requires_client_certificates = requires_client_certificates(raw);
     options.promotion_delay = duration(raw, Flag::PromotionDelay)?;
     raw.get(Flag::DiscardedRecovery).clone_into(&mut options.discarded_recovery);
     options.initial_snapshot = match raw.get(Flag::InitialSnapshot) {
@@ -68,6 +69,26 @@ pub fn options(raw: &RawSettings) -> Result<Options, ConfigError> {
         path => Some((path.into(), certificate_hosts(raw)?)),
     };
     Ok(options)
+}
+
+/// Returns true if the ports with TLS verify their clients, and other machines reach no port without TLS.
+fn requires_client_certificates(raw: &RawSettings) -> bool {
+    let verifies = raw.is_on(Flag::ClientCertAuth)
+        || [Flag::TrustedCaFile, Flag::ClusterKeyFile]
+            .iter()
+            .any(|flag| !raw.get(*flag).is_empty());
+    let urls = [Flag::ListenClientUrls, Flag::ListenClientHttpUrls]
+        .map(|flag| urls(raw, flag).unwrap_or_default())
+        .concat();
+    let addresses = Vec::from_iter(urls.iter().filter_map(|url| Address::parse(url).ok()));
+    let is_local = |address: &Address| {
+        !matches!(address.endpoint, Endpoint::Tcp(_))
+            || address.host() == "localhost"
+            || address.host().parse::<IpAddr>().is_ok_and(|host| host.is_loopback())
+    };
+    verifies
+        && addresses.iter().any(|address| address.secure)
+        && addresses.iter().all(|address| address.secure || is_local(address))
 }
 
 fn certificate_hosts(raw: &RawSettings) -> Result<Vec<String>, ConfigError> {
@@ -167,6 +188,20 @@ mod tests {
         assert_eq!(unsafe_choices("--name=a"), (false, false));
         assert_eq!(unsafe_choices("--wait-for-restore=false"), (true, false));
         assert_eq!(unsafe_choices("--stay-removed=false"), (false, true));
+    }
+
+    #[test]
+    fn client_certificates_are_required_unless_other_machines_reach_an_open_port() {
+        for (flags, urls, is_required) in [
+            ("--trusted-ca-file=ca", "https://10.0.0.1:1", true),
+            ("--client-cert-auth", "https://10.0.0.1:1,http://127.0.0.1:2", true),
+            ("--trusted-ca-file=ca", "https://10.0.0.1:1,http://10.0.0.1:2", false),
+            ("--trusted-ca-file=ca", "http://127.0.0.1:2", false),
+            ("--auto-tls", "https://10.0.0.1:1", false),
+        ] {
+            let options = of(&format!("{flags} --listen-client-urls={urls}")).unwrap();
+            assert_eq!(options.requires_client_certificates, is_required, "{flags} {urls}");
+        }
     }
 
     #[test]

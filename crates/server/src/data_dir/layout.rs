@@ -105,6 +105,11 @@ impl Layout {
         self.member.join("wal-dir")
     }
 
+    /// Returns the file with the peer URLs of members whose replacement is unfinished.
+    pub(crate) fn vacancies(&self) -> PathBuf {
+        self.member.join("vacancies")
+    }
+
     /// Returns the file with the times of revisions.
     pub(crate) fn times(&self) -> PathBuf {
         self.member.join("times")

@@ -13,6 +13,7 @@ pub(crate) mod log;
 pub(crate) mod received_stores;
 pub(crate) mod removed_data;
 pub(crate) mod store;
+pub(crate) mod vacancies;
 
 pub use layout::Layout;
 

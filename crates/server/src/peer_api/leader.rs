@@ -5,6 +5,7 @@ use super::promotion_check;
 use crate::leases::batches::ForwardedBatch;
 use crate::peer_messages::bodies::JSON;
 use crate::peer_messages::request_body;
+use crate::requests::admission::Proofs;
 use crate::{Error, NOT_A_LEARNER, RenewBatchResponse, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader};
@@ -136,6 +137,7 @@ pub(super) async fn promote(server: &Server, request: &Parts, id: &str) -> Respo
 pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
     let ticket =
         request.uri().query().and_then(|query| member::parse_id(query.strip_prefix("ticket=")?));
+    let has_certificate = request.extensions().get::<net::ClientCertificate>().is_some();
     let body = match read_body(request).await {
         Ok(body) => body,
         Err(failure) => return failure,
@@ -144,7 +146,7 @@ pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Respon
         Ok(new) if !new.peer_urls.is_empty() => new,
         _ => return http_error(StatusCode::BAD_REQUEST, "the body must be a member with peerURLs"),
     };
-    match server.admit_member(&new, ticket).await {
+    match server.admit_member(&new, Proofs { ticket, has_certificate }).await {
         Ok(cluster) => http_response(StatusCode::OK, JSON, member::members_json(cluster.members())),
         Err(Error::Api(api::Error::NotLeader)) => {
             let leader = *server.shared.raft.lead.borrow();

@@ -1,6 +1,10 @@
 //! The leader's half of an admission: it gives a member without data an entry in the list of members.
 //! `boot/auto_join/admission.rs` sends the request.
+//!
+//! Invariant: an admission needs as much as `member add`, unless the leader has `auto` itself. The only exception is the
+//! process at the peer URL of a member, which may replace that member.
 
+use crate::data_dir::vacancies;
 use crate::membership::decisions::shares_url;
 use crate::membership::join::was_active;
 use crate::queues::driver::Input;
@@ -10,6 +14,9 @@ use member::{Cluster, Member};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
+
+const NOT_ADDED: &str = "the cluster requires users or client certificates, so it does not let unknown servers join: add \
+    this one with `etcdctl member add <name> --learner --peer-urls=<its peer URLs>`. It then continues by itself";
 
 /// The knowledge of a leader about the member whose peer URL an applicant has.
 #[derive(Debug, Clone, Copy)]
@@ -22,6 +29,15 @@ pub(crate) struct Predecessor {
     /// Whether the applicant is the process at this member's URL. Silence there is no proof: the member may be
     /// restarting, and the applicant may be an old copy elsewhere.
     pub is_applicant_at_url: bool,
+}
+
+/// The proofs that come with a request for admission.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Proofs {
+    /// The secret that the applicant confirms at its peer URL.
+    pub ticket: Option<u64>,
+    /// Whether this member has verified the applicant's peer certificate.
+    pub has_certificate: bool,
 }
 
 /// The change that admits an applicant.
@@ -90,7 +106,7 @@ impl Server {
     pub(crate) async fn admit_member(
         &self,
         new: &Member,
-        ticket: Option<u64>,
+        proofs: Proofs,
     ) -> Result<Arc<Cluster>, Error> {
         if !self.leads() {
             return Err(api::Error::NotLeader.into());
@@ -99,8 +115,15 @@ impl Server {
         self.linearizable().await?;
         let cluster = self.cluster();
         let old = match predecessor_of(&cluster, new) {
-            Some(old) => Some(self.examine_predecessor(old, new, ticket).await?),
-            None => None,
+            Some(old) => Some(self.examine_predecessor(old, new, proofs).await?),
+            None if self.may_add(proofs) || self.is_being_replaced(new, proofs).await => None,
+            None => {
+                tracing::warn!(
+                    peer_urls = new.peer_urls.join(","),
+                    "rejected a server that has tried to join without being added"
+                );
+                return Err(Error::Other(NOT_ADDED.to_owned()));
+            }
         };
         match decide(&cluster, old, self.config().max_learners)? {
             Admission::Use(_) => return Ok(cluster),
@@ -124,11 +147,26 @@ impl Server {
         Ok(self.cluster())
     }
 
+    /// Returns true if the applicant may add any member.
+    fn may_add(&self, proofs: Proofs) -> bool {
+        let is_client_port_open =
+            !self.is_auth_enabled() && !self.shared.options().requires_client_certificates;
+        is_client_port_open || proofs.has_certificate || self.config().auto_join
+    }
+
+    /// Returns true if an earlier request of the applicant has already removed its old entry.
+    async fn is_being_replaced(&self, new: &Member, proofs: Proofs) -> bool {
+        let Some(ticket) = proofs.ticket else { return false };
+        let mut urls = vacancies::read(&self.shared.dirs);
+        urls.retain(|url| new.peer_urls.contains(url));
+        self.is_ticket_at(&urls, ticket).await
+    }
+
     async fn examine_predecessor(
         &self,
         old: &Member,
         new: &Member,
-        ticket: Option<u64>,
+        proofs: Proofs,
     ) -> Result<Predecessor, Error> {
         let (reply, positions) = oneshot::channel();
         self.send_to_driver(Input::LogPositions { id: old.id, reply })?;
@@ -136,10 +174,10 @@ impl Server {
             positions.await.map_err(|_| api::Error::Stopped)?.ok_or(api::Error::NotLeader)?;
         let has_been_active = has_been_active(&self.shared, old, new, matched);
         let runs = old.id == self.id() || self.transport.active_since(old.id).is_some();
-        let is_applicant_at_url = match ticket {
+        let is_applicant_at_url = match proofs.ticket {
             Some(ticket) => has_been_active && !runs && self.is_ticket_of(old.id, ticket).await,
-            // Compat: earlier releases send no ticket.
-            None => true,
+            // A member whose program does not serve the peer port during the start has no ticket.
+            None => self.may_add(proofs),
         };
         Ok(Predecessor { id: old.id, has_been_active, runs, is_applicant_at_url })
     }

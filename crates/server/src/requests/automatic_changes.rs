@@ -20,7 +20,7 @@ impl Server {
     ) -> Result<(), Error> {
         let result = match change {
             AutomaticChange::Add(member) => self.add_member(member).await.map(drop),
-            AutomaticChange::Remove(id) => self.remove_member(id).await.map(drop),
+            AutomaticChange::Remove(id) => self.remove_for_replacement(id).await.map(drop),
             AutomaticChange::Promote(id) => self.promote_member(id).await.map(drop),
             AutomaticChange::Update(id, urls) => {
                 self.update_member(id, urls.to_vec()).await.map(drop)

@@ -9,6 +9,7 @@
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
+use crate::data_dir::vacancies;
 use crate::membership::is_removal_of;
 use crate::queues::driver::{Input, LogPositions};
 use crate::requests::propose::{result_of, waiter};
@@ -69,6 +70,17 @@ impl Server {
     /// [`api::Error::MemberNotFound`], `MemberNotEnoughStarted`, `Unhealthy`, and those of
     /// [`Server::propose`].
     pub async fn remove_member(&self, id: u64) -> Result<Arc<Cluster>, Error> {
+        self.propose_removal(removal(id)).await
+    }
+
+    /// Removes a member that is about to join again with a new id.
+    pub(crate) async fn remove_for_replacement(&self, id: u64) -> Result<Arc<Cluster>, Error> {
+        let context = Some(Bytes::from_static(vacancies::REPLACEMENT));
+        self.propose_removal(ConfChange { context, ..removal(id) }).await
+    }
+
+    async fn propose_removal(&self, removal: ConfChange) -> Result<Arc<Cluster>, Error> {
+        let id = removal.node_id();
         if self.shared.config.strict_reconfig_check {
             let check = |cluster: &Cluster, available| {
                 let is_running = id == self.shared.id || self.transport.active_since(id).is_some();
@@ -77,7 +89,7 @@ impl Server {
             self.check_healthy(check).await?;
         }
         // Another voter can confirm this member's own removal before it is applied here.
-        Ok(Arc::new(self.configure(removal(id)).await?.without(id)))
+        Ok(Arc::new(self.configure(removal).await?.without(id)))
     }
 
     /// Changes the peer URLs of a member. Returns all members.

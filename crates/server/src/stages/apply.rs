@@ -15,6 +15,7 @@ mod stall;
 use crate::data_dir::install;
 use crate::data_dir::log::is_log_lost_between;
 use crate::data_dir::store::{self, OldStore};
+use crate::data_dir::vacancies;
 use crate::membership::is_removal_of;
 use crate::queues::driver::{Applied, Input};
 use crate::queues::inputs::{ApplyRequest, Defragmentation, Results, SnapshotState};
@@ -342,6 +343,9 @@ impl<O: EventHandler> ApplyStage<O> {
         if let Some(change) = &outcome.change {
             let id = change.node_id();
             self.log_change(&before, change);
+            if let Some(member) = self.machine.cluster().member(id).or(before.member(id)) {
+                vacancies::record(&self.shared.dirs, change, &member.peer_urls);
+            }
             if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
                 self.event_handler.member_removed(id);
             } else if let Some(member) = self.machine.cluster().member(id) {

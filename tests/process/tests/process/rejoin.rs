@@ -2,6 +2,7 @@
 
 mod mishaps;
 mod repairs;
+mod strangers;
 
 use client::Client;
 use quorate_process::{Options, Server, TIMEOUT, equal_hashes, subject};

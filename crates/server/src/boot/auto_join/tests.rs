@@ -15,6 +15,7 @@ use crate::data_dir::Dirs;
 use crate::membership::decisions::{Findings, Start};
 use crate::membership::join::JoinedCluster;
 use crate::peer_api::mock::MockMember;
+use crate::requests::admission::Proofs;
 use crate::tasks::promotion::promote_itself;
 use crate::test_clock::assert_takes;
 use crate::{Config, Error, Server};
@@ -295,14 +296,16 @@ async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
     // The learner has an entry and has never been active, so it is admitted without a second entry.
     let admitted = server
-        .admit_member(&member(&learner.url), None)
+        .admit_member(&member(&learner.url), Proofs::default())
         .await
         .expect("the learner is already a member");
     assert_eq!(admitted.members().len(), 2);
-    let second = server.admit_member(&member("http://h:9"), None).await;
+    let second = server.admit_member(&member("http://h:9"), Proofs::default()).await;
     assert_eq!(second.map(drop), Err(Error::Api(api::Error::TooManyLearners)));
     let own_url = server.config().advertise_peer_urls[0].clone();
-    let Err(Error::Other(running)) = server.admit_member(&member(&own_url), None).await else {
+    let Err(Error::Other(running)) =
+        server.admit_member(&member(&own_url), Proofs::default()).await
+    else {
         panic!("the URL of the running leader must be rejected")
     };
     assert!(running.contains("still runs: use another URL, or stop that member"), "{running}");
@@ -311,7 +314,7 @@ async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let voter = Member::new("voter", vec!["http://h:8".to_owned()], "", None);
     let voter = Member { client_urls: vec!["http://h:9".to_owned()], ..voter };
     set_members(&server, server.cluster().members().cloned().chain([voter]).collect());
-    let second = server.admit_member(&member("http://h:8"), None).await;
+    let second = server.admit_member(&member("http://h:8"), Proofs::default()).await;
     assert_eq!(second.map(drop), Err(Error::Api(api::Error::TooManyLearners)));
     server.stop().await;
 }
@@ -422,12 +425,21 @@ async fn a_member_is_removed_only_for_the_process_at_its_url() {
     set_members(&server, server.cluster().members().map(active).collect());
     let new = Member { peer_urls: vec![at_url.url.clone()], ..Member::default() };
     let before = server.cluster();
-    let Err(Error::Other(reason)) = server.admit_member(&new, Some(8)).await else {
+    let Err(Error::Other(reason)) =
+        server.admit_member(&new, Proofs { ticket: Some(8), ..Proofs::default() }).await
+    else {
         panic!("a copy was admitted")
     };
     assert!(reason.contains("does not reach this process"), "{reason}");
     let old = before.members().find(|member| member.is_learner).unwrap().id;
     assert!(server.cluster().member(old).is_some());
-    assert!(server.admit_member(&new, Some(7)).await.unwrap().member(old).is_none());
+    assert!(
+        server
+            .admit_member(&new, Proofs { ticket: Some(7), ..Proofs::default() })
+            .await
+            .unwrap()
+            .member(old)
+            .is_none()
+    );
     server.stop().await;
 }
