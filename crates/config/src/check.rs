@@ -91,6 +91,7 @@ const GRPC_KEEPALIVE_MIN_TIME: Duration = Duration::from_secs(5 * 60);
 /// # Errors
 /// [`ConfigError`].
 pub fn check(raw: &RawSettings) -> Result<ServerSettings, ConfigError> {
+    crate::protection::check_ignored(raw)?;
     let peer_urls = listen_urls(raw, Flag::ListenPeerUrls)?;
     let client_urls = listen_urls(raw, Flag::ListenClientUrls)?;
     let (config, gates) = member_config(raw)?;

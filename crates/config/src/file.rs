@@ -15,9 +15,10 @@ use super::kind::Kind;
 use super::normalize;
 use super::note::Note;
 use super::old_flags::Successor;
+use super::protection::IgnoredSetting;
 use super::raw_settings::{AnyFlag, CollectedSettings, FileSettings, RawSettings};
 use super::similar::nearest;
-use super::table::FLAGS;
+use super::table::{FLAGS, Flag};
 use saphyr::{ScalarStyle, Tag, Yaml, YamlLoader};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -304,6 +305,7 @@ fn read_map(
                 return Err(type_error(&key_path, &value, "bool"));
             }
         } else if !is_removed_flag_with_default(&key_path, &value) {
+            collected.ignored.extend(misplaced_protection(&key_path, &value));
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
             collected.enables_v2 |= key_path == "enable-v2";
             let misplaced =
@@ -324,6 +326,22 @@ fn read_map(
         }
     }
     Ok(())
+}
+
+/// Returns the protective setting that an unknown key requests, if the key has the name of such a flag.
+fn misplaced_protection(key_path: &str, value: &Value) -> Option<IgnoredSetting> {
+    let normalized = key_path.replace('_', "-");
+    let (map, key) = normalized.rsplit_once('.').unwrap_or(("", &normalized));
+    // In the map of a port, a key lacks the prefix of its flag.
+    let port = map.strip_suffix("transport-security").unwrap_or_default();
+    let flag = Flag::find(&format!("{port}{key}")).or_else(|| Flag::find(key))?;
+    let text = match value {
+        Value::Null | Value::Map(_) => return None,
+        Value::Bool(is_on) => is_on.to_string(),
+        Value::Text(text) | Value::Number(text) => text.clone(),
+        Value::List(items) => text_list(key_path, items.clone()).ok()?.join(","),
+    };
+    IgnoredSetting::new(flag, &text, format!("the key {key_path}"))
 }
 
 fn text_list(key_path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {

@@ -13,7 +13,7 @@
 //! `--help`, `hint.rs` suggestions for errors, and `sample.rs` a sample configuration file. `normalize.rs`
 //! removes quotes and spaces around values, and `secrets.rs` keeps passwords out of the log. `note.rs` has `Note`, a
 //! log message about a setting that may not have the expected effect. `similar.rs` has `nearest`, which finds the name
-//! that is most similar to a misspelled one.
+//! that is most similar to a misspelled one. `protection.rs` rejects protective settings that would have no effect.
 //!
 //! If etcd has the same error, the message is etcd's. All other messages name the flag and the expected value.
 //!
@@ -35,6 +35,7 @@ mod normalize;
 mod note;
 mod old_flags;
 mod parse;
+mod protection;
 mod raw_settings;
 mod sample;
 mod secrets;

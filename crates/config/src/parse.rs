@@ -8,6 +8,7 @@ use super::error::FlagError;
 use super::kind::Kind;
 use super::note::Note;
 use super::old_flags::OLD_FLAGS;
+use super::protection::{IgnoredSetting, PROTECTIVE_FLAGS};
 use super::raw_settings::{AnyFlag, CollectedSettings, RawSettings};
 use super::secrets::{redact, redact_args};
 use super::similar::nearest;
@@ -68,6 +69,7 @@ pub fn parse<T: Into<OsString>>(
                 );
                 raw.notes.push(Note::no_effect("--force-new-cluster".to_owned(), &reason));
             }
+            raw.ignored.extend(replaced_by_file(&collected, &env));
             raw
         }),
         None => {
@@ -86,6 +88,24 @@ pub fn parse<T: Into<OsString>>(
         }
     }
     .map(Action::Run)
+}
+
+/// Returns the protective flags and variables, which a configuration file replaces.
+fn replaced_by_file(collected: &CollectedSettings, env: &Env) -> Vec<IgnoredSetting> {
+    let mut ignored = Vec::new();
+    for flag in PROTECTIVE_FLAGS {
+        let mut add = |name: &str, value: &str| {
+            let source = format!("{name} beside a configuration file");
+            ignored.extend(IgnoredSetting::new(flag, value, source));
+        };
+        if let Some(value) = collected.flags.get(&flag) {
+            add(&format!("--{flag}"), value);
+        }
+        if let Some((name, value)) = env.get_key_value(&variable(flag.name())) {
+            add(name, &value.to_string_lossy());
+        }
+    }
+    ignored
 }
 
 /// Environment variables by name. Values are not decoded yet: those of unknown variables may be secrets of

@@ -9,6 +9,7 @@ use super::gates::Gates;
 use super::kind::Kind;
 use super::note::Note;
 use super::old_flags::{OLD_VALUES, Successor};
+use super::protection::IgnoredSetting;
 use super::table::{Effect, Flag};
 use super::{normalize, secrets};
 use std::borrow::Cow;
@@ -21,6 +22,8 @@ pub struct RawSettings {
     values: BTreeMap<Flag, String>,
     file: Option<FileSettings>,
     pub(super) notes: Vec<Note>,
+    /// The protective settings that were given, but not applied.
+    pub(super) ignored: Vec<IgnoredSetting>,
     /// Whether any source sets `enable-v2`.
     pub(super) enables_v2: bool,
 }
@@ -116,6 +119,7 @@ impl RawSettings {
         }
         self.values.extend(other.values);
         self.notes.extend(other.notes);
+        self.ignored.extend(other.ignored);
         self.enables_v2 |= other.enables_v2;
         self.file = other.file.or(self.file.take());
     }
@@ -137,10 +141,11 @@ impl RawSettings {
     /// adds notes about settings without effect, and rejects flags that request a removed feature.
     pub(super) fn apply(
         mut self,
-        CollectedSettings { flags, old_flags, notes, enables_v2 }: CollectedSettings,
+        CollectedSettings { flags, old_flags, notes, ignored, enables_v2 }: CollectedSettings,
     ) -> Result<Self, FlagError> {
         self.values = flags;
         self.notes = notes;
+        self.ignored = ignored;
         self.enables_v2 = old_flags.get("enable-v2").map_or(enables_v2, |value| value == "true");
         for (name, value) in old_flags {
             let setting = format!("--{name}");
@@ -202,6 +207,8 @@ pub(super) struct CollectedSettings {
     pub(super) old_flags: BTreeMap<&'static str, String>,
     /// Notes about these settings, for the log.
     pub(super) notes: Vec<Note>,
+    /// The protective settings under misplaced keys of a file.
+    pub(super) ignored: Vec<IgnoredSetting>,
     /// Whether a variable or a file sets `enable-v2`. They do not add removed flags to `old_flags`.
     pub(super) enables_v2: bool,
 }

@@ -9,6 +9,7 @@
 //! This module does not read the certificate and key files.
 
 use super::error::{ConfigError, start_error, verification_error};
+use super::protection::check_authorities;
 use super::raw_settings::RawSettings;
 use super::table::Flag;
 use super::values::{Url, convert, number};
@@ -92,7 +93,7 @@ pub(super) fn tls(
     }
     // Connections to other members also use these settings, so they are checked even if no URL has TLS.
     peer.check().map_err(|error| start_error(Flag::PeerCertFile, &error.to_string()))?;
-    Ok(Tls {
+    let tls = Tls {
         client,
         peer,
         client_auto,
@@ -100,7 +101,9 @@ pub(super) fn tls(
         self_signed_years: self_signed_years(raw)?,
         // `--socket-reuse-address` has no effect, because listeners always set `SO_REUSEADDR`.
         sockets: SocketOptions { reuse_port: on(Flag::SocketReusePort) },
-    })
+    };
+    check_authorities(raw, &tls, client_urls, peer_urls)?;
+    Ok(tls)
 }
 
 /// Returns the options that all ports share.
