@@ -17,6 +17,7 @@ pub mod parse;
 mod program;
 mod size;
 pub mod stop;
+mod terminal;
 pub mod typography;
 
 pub use command::{Call, Command, path};

@@ -4,6 +4,7 @@ use crate::command::{self, Call, Command, Run};
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::parse::{self, Parsed};
+use crate::terminal::escape_if_terminal;
 use crate::{completion, help};
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -65,7 +66,13 @@ impl Program {
                 })
                 .collect(),
         };
-        ExitCode::from(self.run_with(command_line, non_utf8_variables, offline, Io::of_process()))
+        let mut io = Io::of_process();
+        // Compat: etcd's programs pass all bytes to a terminal, and scripts under `docker exec -t` read from one.
+        if command_line.program != self.etcd_name {
+            io.output = escape_if_terminal(std::io::stdout());
+            io.errors = escape_if_terminal(std::io::stderr());
+        }
+        ExitCode::from(self.run_with(command_line, non_utf8_variables, offline, io))
     }
 
     /// Prints the possible completions of a command line for a shell, and returns the exit code. If the last word is a

@@ -43,7 +43,7 @@ fn failed(error: Error) -> Exit {
 
 fn warn(text: &str) {
     // An error cannot be reported without stderr.
-    let _ = writeln!(std::io::stderr(), "Warning: {text}");
+    let _ = writeln!(std::io::stderr(), "Warning: {}", crate::key_text::message_text(text));
 }
 
 fn open_argument(call: &Call) -> Result<Arc<dyn Target>, Exit> {

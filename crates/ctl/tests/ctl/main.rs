@@ -1,4 +1,5 @@
 //! Tests of `quoratectl` as a process.
 
 mod signals;
+mod stored_text;
 mod top;
