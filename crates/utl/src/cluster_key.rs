@@ -2,6 +2,7 @@
 
 mod rotation;
 
+use crate::names::path_word;
 use crate::new_files;
 use cli::{Call, Command, Exit, Flag, path};
 use net::{ClusterKey, Holder, PortKind};
@@ -142,6 +143,6 @@ fn proxy(call: &mut Call) -> Result<(), Exit> {
     ]
     .map(|(name, content)| (Path::new(call.text("out")).join(name), content));
     save(call, &files)?;
-    let [ca, cert, key] = files.each_ref().map(|(path, _)| path.display());
+    let [ca, cert, key] = files.each_ref().map(|(path, _)| path_word(path));
     call.io.print(format!("--cacert={ca} --cert={cert} --key={key} --trusted-ca-file={ca} --cert-file={cert} --key-file={key}\n"))
 }

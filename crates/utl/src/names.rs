@@ -18,3 +18,10 @@ pub(crate) fn check_host(host: &str) -> Result<(), Exit> {
         ))
     })
 }
+
+/// Returns a path as an argument of a printed command. The result never looks like a flag.
+pub(crate) fn path_word(path: &std::path::Path) -> String {
+    let path = path.to_string_lossy();
+    let start = if path.starts_with('-') { "./" } else { "" };
+    go::shell_word(&format!("{start}{path}"))
+}

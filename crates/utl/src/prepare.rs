@@ -56,12 +56,16 @@ const STATE_FLAGS: &[Flag] = &[
     Flag::text("discard", "for --cancel: the name of a recovery that may have served clients"),
 ];
 
-const MOVE_FLAGS: &[Flag] = &[Flag::switch(
-    "data-moved",
-    "accepts another data-dir or wal-dir of a member; you move its data before it starts",
-)];
+const CONSENT_FLAGS: &[Flag] = &[
+    Flag::switch(
+        "data-moved",
+        "accepts another data-dir or wal-dir of a member; you move its data before it starts",
+    ),
+    Flag::switch("unencrypted-backup", "accepts that the members stop encrypting their backup"),
+];
 
-static PREPARE_FLAGS: [Flag; FLAGS.len() + MOVE_FLAGS.len()] = Flag::concat(FLAGS, MOVE_FLAGS);
+static PREPARE_FLAGS: [Flag; FLAGS.len() + CONSENT_FLAGS.len()] =
+    Flag::concat(FLAGS, CONSENT_FLAGS);
 static RECOVER_FLAGS: [Flag; STATE_FLAGS.len() + FLAGS.len()] = Flag::concat(STATE_FLAGS, FLAGS);
 
 pub(crate) static PREPARE: Command = Command::leaf(prepare, "prepare", "<folder> [<name>=<host>...]", "Writes the files of a secure cluster, in a folder for each host")
@@ -92,6 +96,9 @@ fn prepare(call: &mut Call) -> Result<(), Exit> {
     plan.check_same_cluster(&folder)?;
     if !call.switch("data-moved") {
         plan.check_same_data_folders()?;
+    }
+    if !call.switch("unencrypted-backup") {
+        plan.check_keeps_encryption()?;
     }
     plan.write()?;
     next_steps::print(call, &folder, &plan, is_rebuilt)

@@ -55,7 +55,10 @@ pub(crate) fn salvage(call: &mut Call) -> Result<(), Exit> {
     }));
     summary.extend(warnings.iter().map(|warning| format!("Warning: {warning}.")));
     let except = if wal_dir.is_some() { ", and without --wal-dir" } else { "" };
-    summary.push(format!("Start the member with --data-dir {}{except}.", into.display()));
+    summary.push(format!(
+        "Start the member with --data-dir {}{except}.",
+        crate::names::path_word(&into)
+    ));
     // The warnings must also appear if the reader of the list has exited.
     let printed = call.io.print(list);
     call.io.print_error(&summary.join("\n"));

@@ -57,7 +57,8 @@ pub(super) async fn cancel(call: &mut Call, mut folder: Folder) -> Result<(), Ex
         earlier.set("discarded-recovery", &name);
     } else if let Some(sign) = sign_of_use(call, &folder, &name, &token)? {
         return Err(Exit::error(format!(
-            "{name} may have served clients: {sign}. To give up all writes since then, and return to the hosts' older data, add --discard {name}"
+            "{name} may have served clients: {sign}. To give up all writes since then, and return to the hosts' older data, add --discard {}",
+            go::shell_word(&name)
         )));
     }
 

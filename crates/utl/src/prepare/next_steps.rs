@@ -3,15 +3,12 @@
 use super::folder::Folder;
 use super::host::{Host, PASSWORD_FILE};
 use super::plan::{Action, HostChange, Plan, UNREPORTED};
+use crate::names::path_word;
 use cli::{Call, Exit};
 use doctor::folder::{ADMIN, CLUSTER_FILE, CONFIG_FILE, KEY_FILE, RESTARTS};
 use go::shell_word;
 use std::collections::BTreeSet;
 use std::path::Path;
-
-fn word(path: &Path) -> String {
-    shell_word(&path.to_string_lossy())
-}
 
 /// Returns one chain, so that a refusal stops the copy and the restart.
 ///
@@ -27,17 +24,17 @@ fn commands(folder: &Folder, Host { name, address }: &Host, action: Action) -> S
     );
     let copy = format!(
         "tar -c -C {} --owner=quorate:0 --group=quorate:0 {CONFIG_FILE} {KEY_FILE} {PASSWORD_FILE}{optional} | ssh {address} sudo tar -x -C {}",
-        word(&dir),
+        path_word(&dir),
         shell_word(&shell_word(&folder.file.dir("config-dir")))
     );
-    let compare = format!("quoratectl compare {} {name}={address}", word(&folder.path));
+    let compare = format!("quoratectl compare {} {name}={address}", path_word(&folder.path));
     let conditions = match action {
         Action::None | Action::Copy => return format!("  {compare} && {copy}\n"),
         Action::Restart => "--restart --step change",
         Action::Start => "--restart --step start",
         Action::EndWait => "--only-waiting --step start",
     };
-    let flags = word(&folder.path.join(ADMIN).join(RESTARTS).join(format!("{name}.flags")));
+    let flags = path_word(&folder.path.join(ADMIN).join(RESTARTS).join(format!("{name}.flags")));
     // Otherwise, ssh would read the following lines from the terminal.
     let restart = format!("ssh {address} sudo systemctl restart $(cat {flags}) quorate </dev/null");
     format!("  {compare} {conditions} && {copy} && {restart} && {compare} --step done\n")
@@ -149,7 +146,7 @@ pub(super) fn print(
     };
     call.io.print(format!(
         "{text}Then check the cluster:\n\n  . {}\n  quoratectl doctor\n\n{backup}\nThe settings are in {}. Keep {} safe: it gives access to all data.\n",
-        word(&Path::new(".").join(&folder.path).join(ADMIN).join("env")),
+        path_word(&Path::new(".").join(&folder.path).join(ADMIN).join("env")),
         folder.path.join(CLUSTER_FILE).display(),
         folder.path.display()))?;
     std::fs::remove_file(folder.admin.join(UNREPORTED)).map_err(|error| Exit::from_error(&error))

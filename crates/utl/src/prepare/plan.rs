@@ -58,6 +58,8 @@ pub(super) struct Plan {
     pub warnings: Vec<String>,
     /// Whether an earlier command may have changed hosts without reporting them.
     pub was_interrupted: bool,
+    /// A host that has encrypted its backup, and would continue it without encryption.
+    loses_encryption: Option<String>,
     files: Vec<(PathBuf, String)>,
     on_edit: OnEdit,
 }
@@ -80,6 +82,7 @@ impl Plan {
             hosts: Vec::new(),
             warnings: Vec::new(),
             was_interrupted: admin.join(UNREPORTED).exists(),
+            loses_encryption: None,
             files: vec![(admin.join(UNREPORTED), String::new())],
             on_edit,
         };
@@ -135,6 +138,16 @@ impl Plan {
         }
         plan.files.push((folder.path.join(CLUSTER_FILE), file.settings.to_string()));
         Ok(plan)
+    }
+
+    /// One missing line, as in an old copy of the cluster's file, would give all data to the readers of the backup.
+    pub(super) fn check_keeps_encryption(&self) -> Result<(), Exit> {
+        self.loses_encryption.as_ref().map_or(Ok(()), |name| {
+            Err(Exit::error(format!(
+                "{name} would no longer encrypt the backup, because {CLUSTER_FILE} has no {PUBLIC_KEY_SETTING}. Add \
+                 --{PUBLIC_KEY_SETTING} to keep the encryption, or --unencrypted-backup to end it"
+            )))
+        })
     }
 
     /// Only `recover` may move hosts to other data. An old copy of the cluster's file would return them to their earlier data.
@@ -301,8 +314,11 @@ impl Plan {
                     host.name
                 ));
             }
-            if has(PUBLIC_KEY_SETTING) && config.text(PUBLIC_KEY_SETTING).is_none() {
-                self.warnings.push("the backup will no longer be encrypted".to_owned());
+            if has(PUBLIC_KEY_SETTING)
+                && config.text(PUBLIC_KEY_SETTING).is_none()
+                && config.text("backup-to").is_some()
+            {
+                self.loses_encryption = Some(host.name.clone());
             }
             changed.extend(keys);
             let needs_restart = |name: &String| {

@@ -158,3 +158,26 @@ fn an_old_cluster_file_does_not_undo_a_recovery() {
     assert!(folder.run("cp before/cluster.yml c; prepare").unwrap_err().contains("other data"));
     folder.prints("rm c/cluster.yml; prepare; cat c/cluster.yml", "recovery: \"r\"");
 }
+
+#[test]
+fn a_backup_loses_its_encryption_only_on_request() {
+    let folder = Folder::new();
+    folder
+        .run("echo age1h03qyvc5uz83zuvfemfv7jssd0gpnhwcgxw6aj2n80u8qv4euvjsl2hx4r >key.pub; prepare --backup-public-key-file key.pub; cp -r c encrypted")
+        .unwrap();
+    let error = folder.run("cp before/cluster.yml c; prepare").unwrap_err();
+    assert!(error.contains("--unencrypted-backup"), "{error}");
+    folder.run("diff -r -x cluster.yml encrypted c").unwrap();
+    folder.prints("prepare --unencrypted-backup", "a has changed in backup-public-key-file");
+    folder.prints("prepare", "No host has changed");
+}
+
+#[test]
+fn printed_paths_are_words_of_a_shell() {
+    let folder = Folder::new();
+    folder.prints("\"$0\" prepare -- '-a b' a=10.0.0.1", "compare './-a b' a=");
+    folder.prints(
+        "\"$0\" cluster-key proxy c/admin/cluster.pem proxy.test --out 'a b'",
+        "--cacert='a b/ca.crt' ",
+    );
+}
