@@ -22,17 +22,7 @@ pub(crate) async fn doctor(call: &mut Call) -> Result<(), Exit> {
         .iter()
         .try_for_each(|text| thresholds.set(text))
         .map_err(|text| Exit::bad_flag_value(format!("--threshold: {text}")))?;
-    // The variables also apply to the printed commands, and a flag would conflict with them.
-    let own_flags = ["cacert", "cert", "key", "user"].into_iter().filter(|flag| call.is_set(flag));
-    let own_flags = String::from_iter(own_flags.map(|flag| {
-        let value = call.text(flag);
-        format!(
-            " --{flag}={}",
-            shell_word(
-                value.split_once(':').filter(|_| flag == "user").map_or(value, |(name, _)| name)
-            )
-        )
-    }));
+    let own_flags = super::credential_flags(call);
     let config = call.prepare_config()?;
     let access = Access::new(config.clone())?;
     let is_json = call.is_format(Format::Json);

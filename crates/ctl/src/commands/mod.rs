@@ -55,6 +55,20 @@ pub(crate) fn version(call: &mut Call) -> Result<(), Exit> {
     call.io.print(format!("{version}\nAPI version: {API_VERSION}\n"))
 }
 
+/// Returns the certificate flags and the user of this command line, without the password, for a printed command. Each
+/// flag starts with a space.
+///
+/// Call it before the environment variables are read. They also apply to the printed command, and a flag would conflict
+/// with them.
+fn credential_flags(call: &Call) -> String {
+    let flags = ["cacert", "cert", "key", "user"].into_iter().filter(|flag| call.is_set(flag));
+    String::from_iter(flags.map(|flag| {
+        let value = call.text(flag);
+        let name = value.split_once(':').filter(|_| flag == "user").map(|(name, _)| name);
+        format!(" --{flag}={}", go::shell_word(name.unwrap_or(value)))
+    }))
+}
+
 /// Runs a command that works on the files of a server. Its code is in `quorateutl`, and the separate program
 /// `quoratectl` lacks it.
 pub(crate) fn offline(call: &mut Call) -> Result<(), Exit> {

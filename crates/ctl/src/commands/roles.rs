@@ -1,11 +1,12 @@
 //! `role`: creates, deletes and shows roles, and changes their permissions.
 
-use super::{no_arguments, one_argument, utf8_name};
+use super::{credential_flags, no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
 use crate::output::{Confirmation, RoleList, RolePermissions};
 use api::authpb::{Permission, permission};
 use client::{Client, prefix_end};
+use go::shell_word;
 
 /// The end of a range without an upper bound.
 const NO_END: &[u8] = b"\0";
@@ -79,36 +80,65 @@ pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let kind = permission::Type::from_str_name(&given.to_uppercase());
     let kind = kind.ok_or_else(|| Exit::bad_args(format!("invalid permission type: {given}")))?;
     let (key, end) = range(call, keys)?;
+    let steps = replacement_steps(call, &role, &given, keys);
     let client = call.connect().await?;
     let response = client.role_grant_permission(&role, kind, key.clone(), end.clone()).await?;
-    let header = response.header;
-    call.show(&Confirmation { text: format!("Role {role} updated"), response, header })?;
     if kind != permission::Type::Readwrite {
         let granted = Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() };
-        if let Some(warning) = remaining_permission(&client, &role, &granted).await {
-            call.io.print_error(&format!("Warning: {warning}"));
-        }
+        check_is_replaced(&client, &role, &granted, &steps).await?;
     }
-    Ok(())
+    let header = response.header;
+    call.show(&Confirmation { text: format!("Role {role} updated"), response, header })
 }
 
-/// Returns a warning if a grant has not replaced the earlier permission for its range. Compat: if several permissions of a
-/// role start at the same key, members replace only the first of them.
-async fn remaining_permission(client: &Client, role: &str, granted: &Permission) -> Option<String> {
-    let Ok(response) = client.role_get(role).await else {
-        return Some(
-            "could not check whether an earlier permission remains: see `role get`".to_owned(),
-        );
-    };
+/// Fails if a grant has not replaced the earlier permission for its range. Compat: if several permissions of a role
+/// start at the same key, members replace only the first of them.
+///
+/// The command does not run the `steps` itself, because the role's users have no access between them.
+async fn check_is_replaced(
+    client: &Client,
+    role: &str,
+    granted: &Permission,
+    steps: &str,
+) -> Result<(), Exit> {
+    let response = client.role_get(role).await.map_err(|error| {
+        Exit::from(error).map_text(|text| {
+            format!("the permission is granted, but an earlier one may remain: {text}. Repeat the command")
+        })
+    })?;
     let earlier = response.perm.iter().find(|other| {
         (&other.key, &other.range_end) == (&granted.key, &granted.range_end)
             && other.perm_type != granted.perm_type
-    })?;
-    Some(format!(
-        "the role still has its earlier permission {} for these keys. Run `role revoke-permission` for the same keys, and \
-         then repeat this command",
-        earlier.perm_type().as_str_name().to_lowercase()
-    ))
+    });
+    earlier.map_or(Ok(()), |earlier| {
+        Err(Exit::error(format!(
+            "the role still has its earlier permission {} for these keys, in addition to the new one. Run both \
+             commands to replace it. Between them, the role has neither permission:\n{steps}",
+            earlier.perm_type().as_str_name().to_lowercase()
+        )))
+    })
+}
+
+/// Returns the two command lines that revoke all permissions for a range, and grant one.
+fn replacement_steps(call: &Call, role: &str, kind: &str, keys: &[Word]) -> String {
+    let mut program = call.program.to_owned();
+    if call.is_set("endpoints") {
+        program += &format!(" --endpoints={}", shell_word(&call.list("endpoints").join(",")));
+    }
+    program += &credential_flags(call);
+    let flags = ["prefix", "from-key"].into_iter().filter(|flag| call.switch(flag));
+    let flags = String::from_iter(flags.map(|flag| format!(" --{flag}")));
+    let role = shell_word(role);
+    let keys = Vec::from_iter(keys.iter().map(|key| key_word(key))).join(" ");
+    format!(
+        "  {program} role revoke-permission{flags} -- {role} {keys}\n  \
+         {program} role grant-permission{flags} -- {role} {kind} {keys}"
+    )
+}
+
+/// Returns a key, which can be invalid UTF-8, as one word of a shell.
+fn key_word(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| format!("$'{}'", key.escape_ascii()), shell_word)
 }
 
 /// The error message for a wrong number of arguments to `role grant-permission`.

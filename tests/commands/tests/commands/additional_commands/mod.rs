@@ -3,6 +3,7 @@
 mod busy;
 mod files;
 mod routes;
+mod secrets;
 
 use process::{Options, Program, Run, Server, subject};
 use std::io::Write as _;
@@ -108,25 +109,44 @@ fn keys_are_exported_edited_and_imported() {
 }
 
 #[test]
-fn a_grant_warns_if_the_wider_permission_remains() {
+fn a_grant_fails_if_the_wider_permission_remains_and_prints_the_steps() {
     let server = Server::start(&subject(), Options::without_sync());
-    check_output(&server, "role add r", "Role r created\n");
-    for line in ["readwrite a", "read a", "readwrite a --prefix"] {
-        check_output(&server, &format!("role grant-permission r {line}"), "Role r updated\n");
+    for (role, key) in [("r", "a"), ("-it's $HOME", "-a b;*")] {
+        assert_eq!(run_command(&server, &["role", "add", "--", role], "").1, Some(0));
+        let grant = |flag, kind| {
+            run_command(&server, &["role", "grant-permission", flag, "--", role, kind, key], "")
+        };
+        for (flag, kind) in
+            [("--prefix=false", "readwrite"), ("--prefix=false", "read"), ("--prefix", "readwrite")]
+        {
+            assert_eq!(grant(flag, kind), (format!("Role {role} updated\n"), Some(0)));
+        }
+        let (output, code) = grant("--prefix", "read");
+        assert_eq!(code, Some(1), "{output}");
+        let (error, steps) = output.split_once('\n').unwrap();
+        assert!(error.starts_with("Error: the role still has its earlier permission readwrite"));
+        let script = format!("quoratectl() {{ \"$0\" \"$@\"; }}\n{steps}");
+        let pasted = Command::new("bash")
+            .args(["-ec", &script, env!("CARGO_BIN_EXE_quorate-commands")])
+            .env("ETCDCTL_ENDPOINTS", server.client_address().to_string())
+            .output()
+            .unwrap();
+        assert!(pasted.status.success(), "{steps}: {pasted:?}");
+        let permissions = run_command(&server, &["role", "get", "--", role], "").0;
+        assert!(permissions.contains(&format!("(prefix {key})")), "{permissions}");
+        assert!(permissions.ends_with("KV Write:\n"), "{permissions}");
     }
-    let narrow = ["role", "grant-permission", "r", "read", "a", "--prefix"];
-    let (output, code) = run_command(&server, &narrow, "");
-    assert!(
-        code == Some(0) && output.contains("still has its earlier permission readwrite"),
-        "{output}"
-    );
-    // The remedy of the warning.
-    assert_eq!(
-        run_command(&server, &["role", "revoke-permission", "r", "a", "--prefix"], "").1,
-        Some(0)
-    );
-    check_output(&server, &narrow.join(" "), "Role r updated\n");
-    assert!(run_command(&server, &["role", "get", "r"], "").0.ends_with("KV Write:\n"));
+}
+
+#[test]
+fn printed_commands_quote_their_arguments() {
+    let server = Server::start(&subject(), Options::without_sync());
+    assert_eq!(run_command(&server, &["put", "--", "-a b", "v"], "").1, Some(0));
+    let (output, _) = run_command(&server, &["check", "perf", "--prefix=-a b"], "");
+    assert!(output.contains("del --prefix -- '-a b'"), "{output}");
+    let add = ["member", "add", "$(id)", "--learner", "--peer-urls=http://127.0.0.1:1"];
+    let (output, _) = run_command(&server, &add, "");
+    assert!(output.contains("ETCD_NAME='$(id)'\nETCD_INITIAL_CLUSTER='"), "{output}");
 }
 
 #[test]
