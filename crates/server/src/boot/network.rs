@@ -110,7 +110,10 @@ pub(crate) async fn open(
             Progress::Opened(opened) => return Ok(*opened),
             Progress::Searching(obstacle) => {
                 log.record(&obstacle);
-                repairs.waits_for_restore(obstacle.restore_reason());
+                // The reason stays after another obstacle, because the open ports report it to the operator's tools.
+                if let Some(reason) = obstacle.restore_reason() {
+                    repairs.waits_for_restore(reason);
+                }
                 let has_failed = matches!(obstacle, Obstacle::UnlistedBackup { error: Some(_) });
                 sleep(if has_failed { LISTING_PAUSE } else { SEARCH_PAUSE }).await;
             }

@@ -310,8 +310,8 @@ impl Repairs {
     }
 
     /// Reports why the start waits for a restore, or that it has another reason to wait.
-    pub(crate) fn waits_for_restore(&self, reason: Option<String>) {
-        self.update(|status| status.waits_for_restore = reason);
+    pub(crate) fn waits_for_restore(&self, reason: String) {
+        self.update(|status| status.waits_for_restore = Some(reason));
     }
 
     fn update(&self, change: impl FnOnce(&mut RepairStatus)) {
