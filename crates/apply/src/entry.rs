@@ -183,6 +183,15 @@ pub fn request_id(data: &Bytes) -> u64 {
     request.header.map_or(request.id, |header| header.id)
 }
 
+/// Returns an encoded request without the secrets of a login, or `None` if it is no login. The result has the same id,
+/// and like the login, it changes nothing in the store.
+#[must_use]
+pub fn without_login(data: &Bytes) -> Option<Vec<u8>> {
+    let request = LoginRequest::decode(data.clone()).ok()?;
+    request.authenticate.as_ref()?;
+    Some(LoginRequest { authenticate: Some(Bytes::new()), ..request }.encode_to_vec())
+}
+
 /// Encodes a request for the log. Escaped names get their original bytes back.
 #[must_use]
 pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
@@ -206,6 +215,17 @@ struct ShallowRequest {
     id: u64,
     #[prost(bytes = "bytes", optional, tag = "6")]
     txn: Option<Bytes>,
+}
+
+/// The fields of a request that a login uses. They stay encoded, because names need not be valid UTF-8.
+#[derive(Clone, PartialEq, Message)]
+struct LoginRequest {
+    #[prost(bytes = "bytes", optional, tag = "100")]
+    header: Option<Bytes>,
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(bytes = "bytes", optional, tag = "1012")]
+    authenticate: Option<Bytes>,
 }
 
 /// A transaction with operations that are not decoded yet.

@@ -45,7 +45,9 @@ pub use convert::{decode_record, range_query, range_response};
 pub use deferred::PLACEHOLDER;
 #[doc(hidden)]
 pub use entry::decode as decode_request;
-pub use entry::{EntryError, check_entry, check_new_name, encode_request, is_quick, request_id};
+pub use entry::{
+    EntryError, check_entry, check_new_name, encode_request, is_quick, request_id, without_login,
+};
 pub use image::{Image, ImageError, database_index, import, import_at_start};
 #[doc(hidden)]
 pub use image::{import_item, stream};

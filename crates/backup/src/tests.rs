@@ -412,3 +412,29 @@ fn only_the_right_key_opens_a_timeline() {
     site.private_keys.clear();
     assert!(error(&site, 6).contains("specify --private-key-file"));
 }
+
+#[test]
+fn a_backup_has_no_secret_of_a_login_and_continues_after_one() {
+    let (site, mut member) = (Site::new(), Member::new());
+    site.write(&mut member, 1..3);
+    let login = api::etcdserverpb::InternalAuthenticateRequest {
+        name: "root".into(),
+        password: "SecretPassword".into(),
+        simple_token: "HiddenLetters".into(),
+    };
+    let request = InternalRaftRequest { id: 99, authenticate: Some(login), ..<_>::default() };
+    member.append(Some(apply::encode_request(&request)));
+    site.idle(&mut member);
+    // The next writer identifies the timeline by the login.
+    member.process = None;
+    site.write(&mut member, 3..5);
+    assert_eq!(site.catalog().timelines().len(), 1);
+    assert_eq!(site.value(Goal::Newest, None), Ok(4));
+    for name in site.names() {
+        for block in block::download(&*site.target, name).unwrap() {
+            let items = block.unwrap().take_items(&[]).unwrap();
+            let text = String::from_utf8_lossy(&items);
+            assert!(!text.contains("SecretPassword") && !text.contains("HiddenLetters"), "{name}");
+        }
+    }
+}

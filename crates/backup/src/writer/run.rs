@@ -228,7 +228,12 @@ impl OpenRun {
         let (mut items, mut index, mut last_request) = (Vec::new(), 0, None);
         let read = self.tail.read((newest.position.index, newest.term), &mut |entry| {
             let request = block::request(entry).inspect(|_| last_request = Some(entry.clone()));
-            block::push_item(&mut items, request.map_or(&[], |request| request));
+            let request = request.cloned().unwrap_or_default();
+            // A token would let the reader of a backup act in the running cluster.
+            block::push_item(
+                &mut items,
+                apply::without_login(&request).as_deref().unwrap_or(&request),
+            );
             index = entry.index();
             index < last_index && items.len() < BACKUP_OBJECT_BYTES.get()
         });

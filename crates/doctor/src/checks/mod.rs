@@ -17,7 +17,7 @@ use crate::{Cluster, Finding, Member, Observation, Report, Thresholds, Verdict};
 use api::quoratepb::FactsResponse;
 
 /// The worst first, and causes before their effects.
-const CHECKS: [fn(&mut Checks<'_>); 37] = [
+const CHECKS: [fn(&mut Checks<'_>); 38] = [
     settings::folder,
     settings::shared_backup,
     other_clusters::strays,
@@ -44,6 +44,7 @@ const CHECKS: [fn(&mut Checks<'_>); 37] = [
     settings::authentication,
     settings::earlier_backup,
     settings::backup,
+    settings::backup_key,
     migration::v2_keys,
     migration::learners,
     settings::unknown_keys,

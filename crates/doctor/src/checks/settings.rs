@@ -121,6 +121,28 @@ pub(super) fn backup(checks: &mut Checks<'_>) {
     }
 }
 
+pub(super) fn backup_key(checks: &mut Checks<'_>) {
+    let cluster = checks.cluster;
+    let unencrypted = cluster.facts().find_map(|(member, _, facts)| {
+        let settings = &facts.shared_settings;
+        let bucket = settings.iter().find(|setting| setting.starts_with("--backup-to=s3://"))?;
+        let lacks_key = settings.iter().any(|setting| setting == "--backup-public-key-file=none");
+        lacks_key.then(|| format!("{} has {bucket}, and no key", member.name()))
+    });
+    if let Some(evidence) = unencrypted {
+        checks
+            .advice(
+                "backup-key",
+                "Each reader of the backup's bucket can read all values and password hashes.",
+            )
+            .evidence(evidence)
+            .remedy(format!(
+                "Create a key, and set {} (docs/continuous-backup.md).",
+                cluster.setting("backup-public-key-file")
+            ));
+    }
+}
+
 pub(super) fn clocks(checks: &mut Checks<'_>) {
     let clocks = Vec::from_iter(
         checks

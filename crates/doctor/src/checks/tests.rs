@@ -103,6 +103,19 @@ fn a_limit_hits_the_noisy_client_and_no_other() {
 }
 
 #[test]
+fn a_bucket_without_a_key_gets_advice() {
+    for (target, key, is_advised) in
+        [("s3://b/p", "none", true), ("s3://b/p", "1a2b", false), ("/folder", "none", false)]
+    {
+        let found = findings(|_, facts| {
+            facts.shared_settings =
+                vec![format!("--backup-to={target}"), format!("--backup-public-key-file={key}")];
+        });
+        assert_eq!(found.contains(&("backup-key", false)), is_advised, "{target} {key}");
+    }
+}
+
+#[test]
 fn differing_targets_of_the_backup_are_a_finding() {
     let mut differing = cluster(|_, _| {});
     for member in &mut differing.members {
