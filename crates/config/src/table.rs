@@ -308,7 +308,7 @@ flags! {
     AuthTokenTtl: Uint, "auth-token-ttl" = "300", "Idle time after which a token expires, in seconds";
     RootPasswordFile: Path, "root-password-file" = "",
         "Enable authentication with this password for root (not in etcd)";
-    AuthRecheckWatches: Switch, "auth-recheck-watches" = "false",
+    AuthRecheckWatches: Switch, "auth-recheck-watches" = "true",
         "Cancel watches whose user loses read permission (not in etcd)";
 }
 "Console" {

@@ -371,7 +371,7 @@ fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions
 }
 
 /// Returns true if ports with these options verify the certificates of their clients. Otherwise, a revocation list has
-/// no effect. Compat: an ineffective list is not an error, because etcd starts with one too.
+/// no effect.
 fn verifies_clients(options: &TlsOptions) -> bool {
     !options.lacks_cert_and_key() && options.requests_client_certificates()
 }

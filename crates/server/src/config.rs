@@ -214,7 +214,7 @@ impl Default for Config {
             max_learners: 1,
             strict_reconfig_check: true,
             unsafe_no_fsync: false,
-            recheck_watches: false,
+            recheck_watches: true,
             compaction_batch: 1000,
             compaction_pause: Duration::from_millis(10),
             auto_compaction: None,

@@ -226,7 +226,7 @@ fn all_flags_are_applied() {
         c.defragment_at_start = Some(2 << 20);
     });
     sets("--unsafe-no-fsync", &|c| c.unsafe_no_fsync = true);
-    sets("--auth-recheck-watches", &|c| c.recheck_watches = true);
+    sets("--auth-recheck-watches=false", &|c| c.recheck_watches = false);
     sets("--auto-compaction-mode=revision --auto-compaction-retention=9", &|c| {
         c.auto_compaction = Some(AutoCompaction::Revision(9));
     });

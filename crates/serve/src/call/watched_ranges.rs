@@ -1,4 +1,4 @@
-//! Tracks the key ranges of a stream's watchers, to check periodically that their users may still read them.
+//! Tracks the key ranges of a stream's watchers, to check after each change of permissions that their users may still read them.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ pub(crate) struct WatchedRange {
     pub range_end: Bytes,
 }
 
-/// A shared list of the ranges of one stream, whose permissions are checked periodically. The stream ends
+/// A shared list of the ranges of one stream, whose permissions are checked again. The stream ends
 /// when the permission for one of them is revoked. The list exists only if [`server::Config::recheck_watches`] is set.
 /// etcd checks permissions only when a watcher is created.
 #[derive(Clone, Default)]
@@ -37,8 +37,9 @@ impl State {
     }
 }
 
-/// Time between two checks whether the user of a watch may still read its keys.
-const WATCH_PERMISSION_INTERVAL: Duration = Duration::from_secs(1);
+/// Time from a change of users or roles to the check of the ranges. It limits the cost of frequent changes, and lets a
+/// script replace a permission in two steps.
+const CHECK_DELAY: Duration = Duration::from_secs(1);
 
 impl RecheckedRanges {
     /// Returns `None` if permissions are checked only once.
@@ -69,14 +70,18 @@ impl RecheckedRanges {
 
     /// Waits until the permission to read one of the ranges is revoked.
     pub(crate) async fn wait_until_revoked(self, server: Server) {
+        let mut changes = server.auth_changes();
+        // The first check covers changes before the subscription. An idle stream then costs nothing.
         loop {
-            tokio::time::sleep(WATCH_PERMISSION_INTERVAL).await;
+            tokio::time::sleep(CHECK_DELAY).await;
+            changes.mark_unchanged();
             let may_read = |range: &WatchedRange| {
                 server.may_still_read(&range.identity, &range.key, &range.range_end)
             };
             if !self.0.lock().all().all(may_read) {
                 return;
             }
+            changes.changed().await.expect("`server` keeps the sender");
         }
     }
 }
@@ -85,7 +90,6 @@ impl RecheckedRanges {
 mod tests {
     use super::*;
     use crate::testing::Member;
-    use server::Config;
 
     #[test]
     fn only_the_ranges_of_current_watchers_are_checked_again() {
@@ -112,24 +116,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_continues_while_its_user_may_read_the_keys() {
-        let config = Config { recheck_watches: true, ..Config::default() };
-        let member = Member::start_with(config).await;
-        let ranges = RecheckedRanges::default();
+    async fn a_watch_continues_until_its_user_may_not_read_the_keys() {
+        let member = Member::start().await;
+        let ranges = RecheckedRanges::new(&member.server).expect("the default checks again");
         let (identity, key) = (Identity::default(), Bytes::from_static(b"a"));
         ranges.record_request(Some(WatchedRange { identity, key, range_end: Bytes::new() }));
         tokio::time::pause();
-        let revoked = ranges.wait_until_revoked(member.server.clone());
-        // Long enough for four checks.
-        let duration = WATCH_PERMISSION_INTERVAL * 9 / 2;
-        assert!(tokio::time::timeout(duration, revoked).await.is_err());
+        let mut revoked = std::pin::pin!(ranges.wait_until_revoked(member.server.clone()));
+        assert!(tokio::time::timeout(CHECK_DELAY * 5, &mut revoked).await.is_err());
+        tokio::time::resume();
+        member.enable_auth().await;
+        tokio::time::pause();
+        assert!(tokio::time::timeout(CHECK_DELAY * 2, revoked).await.is_ok());
         tokio::time::resume();
         member.server.stop().await;
     }
 
     #[tokio::test]
     async fn a_watch_ends_at_the_first_check_after_its_permission_was_revoked() {
-        let interval = WATCH_PERMISSION_INTERVAL;
+        let interval = CHECK_DELAY;
         let member = Member::start().await;
         let ranges = RecheckedRanges::default();
         let (identity, key) = (Identity::default(), Bytes::from_static(b"a"));

@@ -49,7 +49,7 @@ pub(crate) struct Watch {
     caller: Caller,
     /// Removes the watchers when it is dropped.
     stream: WatchHandle,
-    /// The watched ranges, whose permissions are checked again periodically. `None` unless `recheck_watches` is set.
+    /// The watched ranges, whose permissions are checked again. `None` unless `recheck_watches` is set.
     ranges: Option<RecheckedRanges>,
     /// Counts watchers and events for the usage statistics.
     counter: WatchCounter,
@@ -210,7 +210,7 @@ impl Watch {
 struct Outbox<S: ResponseSink> {
     headers: Headers,
     sink: S,
-    /// The watched ranges whose permissions are checked periodically; `None` unless `recheck_watches` is set.
+    /// The watched ranges whose permissions are checked again; `None` unless `recheck_watches` is set.
     ranges: Option<RecheckedRanges>,
     /// Counts events for the usage statistics by client, key prefix and user. They count as soon as they are queued.
     counter: WatchCounter,

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Users and roles as last applied, and the logins that this member knows.
 pub(crate) struct Users {
@@ -15,6 +16,8 @@ pub(crate) struct Users {
     // Copies of two fields of `store`, which each request reads without a lock.
     is_enabled: AtomicBool,
     revision: AtomicU64,
+    /// Notifies after each change of `store`.
+    pub changes: watch::Sender<()>,
     pub tokens: Tokens,
     /// Whether new tokens end with the index of their login, as up to etcd 3.5.2, and not with the one before it.
     pub issues_old_tokens: AtomicBool,
@@ -27,6 +30,7 @@ impl Users {
             store: RwLock::new(Arc::clone(store)),
             is_enabled: store.is_enabled().into(),
             revision: store.revision().into(),
+            changes: watch::Sender::new(()),
             tokens: Tokens::new(token_ttl),
             issues_old_tokens: AtomicBool::new(false),
             passwords: Passwords::default(),
@@ -53,6 +57,7 @@ impl Users {
             *self.store.write() = Arc::clone(auth);
             self.revision.store(auth.revision(), Ordering::Release);
             self.is_enabled.store(auth.is_enabled(), Ordering::Release);
+            self.changes.send_replace(());
         }
     }
 

@@ -309,7 +309,7 @@ impl Repairs {
         });
     }
 
-    /// Reports why the start waits for a restore, or that it has another reason to wait.
+    /// Reports why the start waits for a restore.
     pub(crate) fn waits_for_restore(&self, reason: String) {
         self.update(|status| status.waits_for_restore = Some(reason));
     }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use prost::Message as _;
 pub(crate) use root_password::RootPassword;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// The end of a token that was issued without the log. No entry has this index.
 const LOCAL_TOKEN_SUFFIX: &str = ".0";
@@ -70,6 +70,12 @@ impl Server {
     #[must_use]
     pub fn auth(&self) -> Arc<AuthStore> {
         self.shared.auth()
+    }
+
+    /// Returns a receiver that is notified after each change of [`Server::auth`].
+    #[must_use]
+    pub fn auth_changes(&self) -> watch::Receiver<()> {
+        self.shared.users.changes.subscribe()
     }
 
     /// Checks the names of users and roles in a request before the request enters the log.

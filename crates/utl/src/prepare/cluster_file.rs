@@ -20,9 +20,6 @@ data-dir: /var/lib/quorate
 "#;
 
 const FIRST_SETTINGS: &str = "
-# A watch ends when its user is deleted, or loses the permission.
-auth-recheck-watches: true
-
 # Earlier values are kept for a day, or for less if the store is nearly full. For Kubernetes, which compacts by itself,
 # remove the first line.
 auto-compaction-retention: 24h
