@@ -359,15 +359,15 @@ data:
        {
          "id": 23,
          "type": "timeseries",
-         "title": "Written bytes by prefix",
-         "description": "The prefixes of the keys that clients write most. Only members of Quorate measure this.",
+         "title": "Written bytes",
+         "description": "The keys and values that clients write, by member. quoratectl top --by prefix shows the prefixes. Only members of Quorate measure this.",
          "gridPos": {"h": 8, "w": 24, "x": 0, "y": 38},
          "datasource": {"type": "prometheus", "uid": "${datasource}"},
          "targets": [
            {
              "refId": "A",
-             "expr": "sum by (prefix) (rate(quorate_usage_written_bytes_total{job=\"$job\", instance=~\"$instance\"}[$__rate_interval]))",
-             "legendFormat": "{{prefix}}"
+             "expr": "sum by (instance) (rate(quorate_usage_written_bytes_total{job=\"$job\", instance=~\"$instance\"}[$__rate_interval]))",
+             "legendFormat": "{{instance}}"
            }
          ],
          "fieldConfig": {"defaults": {"unit": "Bps", "min": 0}, "overrides": []},
@@ -1290,16 +1290,16 @@ spec:
     - alert: quorateSuddenGrowth
       annotations:
         description: Clients of {{ $labels.job }} write {{ $value | humanize }}B per
-          second to keys with the prefix {{ $labels.prefix }}, more than ten times as
-          much as on average of the last day. The store may soon be full. Find the client
-          with "quoratectl top --cluster --by prefix --sort written-bytes".
-        summary: Clients suddenly write much more to a prefix.
+          second, more than ten times as much as on average of the last day. The store
+          may soon be full. Find the prefix and the client with "quoratectl top --cluster
+          --by prefix --sort written-bytes".
+        summary: Clients suddenly write much more.
       expr: |
         (
-          sum by (job, prefix) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[10m])) > 1000 * 1000
+          sum by (job) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[10m])) > 1000 * 1000
         ) unless (
-          sum by (job, prefix) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[10m]))
-            < 10 * sum by (job, prefix) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[1d]))
+          sum by (job) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[10m]))
+            < 10 * sum by (job) (rate(quorate_usage_written_bytes_total{namespace="default",job="quorate-peers"}[1d]))
         )
       for: 10m
       labels:

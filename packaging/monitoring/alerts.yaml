@@ -247,24 +247,24 @@ groups:
             one member after the other, the leader last. Quorate frees the space by itself: if this lasts for hours,
             look for errors of the disk in its log.
 
-      # Only members of Quorate export this. With authentication, the only prefix is "(all)", the sum of all.
+      # Only members of Quorate export this.
       - alert: quorateSuddenGrowth
         expr: |
           (
-            sum by (job, prefix) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[10m])) > 1000 * 1000
+            sum by (job) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[10m])) > 1000 * 1000
           ) unless (
-            sum by (job, prefix) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[10m]))
-              < 10 * sum by (job, prefix) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[1d]))
+            sum by (job) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[10m]))
+              < 10 * sum by (job) (rate(quorate_usage_written_bytes_total{job=~".*(etcd|quorate).*"}[1d]))
           )
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: Clients suddenly write much more to a prefix.
+          summary: Clients suddenly write much more.
           description: >-
-            Clients of {{ $labels.job }} write {{ $value | humanize }}B per second to keys with the prefix
-            {{ $labels.prefix }}, more than ten times as much as on average of the last day. The store may soon be full.
-            Find the client with "quoratectl top --cluster --by prefix --sort written-bytes".
+            Clients of {{ $labels.job }} write {{ $value | humanize }}B per second, more than ten times as much as
+            on average of the last day. The store may soon be full.
+            Find the prefix and the client with "quoratectl top --cluster --by prefix --sort written-bytes".
 
       # Only members of Quorate export this. Earlier releases have only the counter, which stays until their restart.
       - alert: quorateMembersDiffer

@@ -115,10 +115,7 @@ mod tests {
         ] {
             assert_eq!(error_of(&member, method, &headers, b"\xff").await, error, "{method:?}");
         }
-        let page = Metrics::new(false)
-            .page(&member.server, &headers, crate::metrics::KeyPrefixes::Shown)
-            .await
-            .into_body();
+        let page = Metrics::new(false).page(&member.server, &headers).await.into_body();
         let page = page.collect().await.expect("a whole page").to_bytes();
         let page = String::from_utf8_lossy(&page);
         for api in ["watch", "lease-keepalive"] {

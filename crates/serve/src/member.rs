@@ -196,7 +196,6 @@ impl Opened {
             tasks.spawn(boxed(Arc::clone(grpc.resources.vitals.get_or_init(|| vitals)).record()));
         }
         let http = Http::new(server.clone(), Arc::clone(&metrics), settings.access)
-            .with_client_tls(&ports.client_tls)
             .with_profiles(settings.profiles);
         let http = match api.grpc_service() {
             Some(grpc) if settings.gateway => http.with_gateway(grpc),

@@ -1,4 +1,4 @@
-//! Selects the clients, key prefixes or users with the highest load, for responses and metrics.
+//! Selects the clients, key prefixes or users with the highest load.
 //!
 //! [`Usage`] has one table for each of these three groups. A row has the name of a client, prefix or user, and its
 //! counters (`Figures`).
@@ -10,18 +10,12 @@ use api::quoratepb::activity_request::Group;
 use api::quoratepb::{Activity, ActivityResponse};
 use std::collections::HashMap;
 
-/// Minimum growth, in written bytes, for which [`Usage::most_written_prefixes`] returns a prefix as fast-growing.
-/// Without this minimum, the metrics would have a new time series for each prefix that is written once.
-const GROWTH_BYTES_MIN: u64 = 1 << 20;
-
 /// A selected row.
 struct Selected {
     /// The number by which rows are compared.
     weight: f64,
     name: Box<[u8]>,
     figures: Figures,
-    /// See [`Row::inherited_bytes`].
-    inherited_bytes: u64,
 }
 
 /// The rows with the highest weights, and the sum of all rows.
@@ -37,18 +31,13 @@ impl Selection {
     }
 
     /// Adds a row with its figures of the current period if `only_recent` is true, and otherwise with all its figures.
-    fn add(&mut self, row: &Row, only_recent: bool, weight: impl Fn(&Figures) -> f64) {
+    fn add(&mut self, row: &Row, only_recent: bool) {
         let figures = row.figures(only_recent);
         if figures.is_empty() {
             return;
         }
         self.total.merge(&figures);
-        self.rows.push(Selected {
-            weight: weight(&figures),
-            name: row.name.clone(),
-            figures,
-            inherited_bytes: row.inherited_bytes,
-        });
+        self.rows.push(Selected { weight: figures.load(), name: row.name.clone(), figures });
         // There are never more than `2 * limit` rows in memory, or 64 if that is more.
         if self.rows.len() >= self.limit.saturating_mul(2).max(64) {
             self.remove_surplus();
@@ -78,7 +67,7 @@ impl Usage {
         let tables = &self.clients.tables;
         self.clients.flush_pending();
         let mut selection = Selection::new(limit);
-        let mut add = |row: &Row| selection.add(row, only_recent, Figures::load);
+        let mut add = |row: &Row| selection.add(row, only_recent);
         // `visit` returns an error bound: the maximum load that a row can lack, because tables have a limited size.
         let missing_load = match group {
             Group::Client => self.clients.visit(add),
@@ -96,42 +85,6 @@ impl Usage {
             error: missing_load.recent + older,
             ..ActivityResponse::default()
         }
-    }
-
-    /// Returns the prefixes with the most written bytes since the start of the member, and those whose written bytes
-    /// grow fastest: at most `limit` of each. A number grows only by bytes that were written since the previous call.
-    ///
-    /// Without the fast-growing prefixes, a new prefix would be missing until it has more written bytes than old
-    /// prefixes have collected in months.
-    ///
-    /// The growth is measured between calls of this function, independently of [`Usage::start_period`]. So each call
-    /// affects the result of the next one.
-    #[must_use]
-    pub fn most_written_prefixes(&self, limit: usize) -> Vec<(Box<[u8]>, u64)> {
-        let tables = &self.clients.tables;
-        self.clients.flush_pending();
-        let (mut since_start, mut growing) = (Selection::new(limit), Selection::new(limit));
-        tables.prefixes.visit(|_, row| {
-            let written = row.recent.written_bytes() + row.older.written_bytes();
-            let growth = written.saturating_sub(row.earlier_written_bytes);
-            // The baseline advances by only half of the growth, so that one caller does not hide it from another
-            // caller. `growth` is thus a decaying sum: the bytes since the previous call, plus half of its `growth`.
-            row.earlier_written_bytes += growth.div_ceil(2);
-            row.reported_bytes = written;
-            since_start.add(row, false, |_| byte_weight(written - row.inherited_bytes));
-            if growth >= GROWTH_BYTES_MIN {
-                growing.add(row, false, |_| byte_weight(growth));
-            }
-        });
-        let (mut rows, _) = since_start.finish();
-        let (growing, _) = growing.finish();
-        let is_new = |other: &Selected| rows.iter().all(|row| row.name != other.name);
-        let growing: Vec<Selected> = growing.into_iter().filter(is_new).collect();
-        rows.extend(growing);
-        let rows = rows
-            .into_iter()
-            .map(|row| (row.name, row.figures.written_bytes() - row.inherited_bytes));
-        rows.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     /// Returns the written bytes of all prefixes since the start of the member.
@@ -174,12 +127,6 @@ fn set_name(names: &mut HashMap<u32, Vec<u8>>, id: u32, name: &[u8]) {
     if let Some(slot) = names.get_mut(&id).filter(|name| name.is_empty()) {
         slot.extend_from_slice(name);
     }
-}
-
-/// Returns the weight of a row that is compared by a number of bytes.
-#[allow(clippy::cast_precision_loss, reason = "rows with almost equal weights can have any order")]
-fn byte_weight(bytes: u64) -> f64 {
-    bytes as f64
 }
 
 /// Returns the message for a row.

@@ -59,17 +59,6 @@ pub(crate) struct Row {
     pub recent: Figures,
     /// The figures of all earlier periods.
     pub older: Figures,
-    /// The part of the row's written bytes (`recent` plus `older`) that [`Usage::most_written_prefixes`] no longer
-    /// treats as new. That function uses the remaining bytes to find the prefixes that are now written most, and each
-    /// of its calls adds half of them to this field. The field starts at 0, and does not depend on the periods.
-    ///
-    /// [`Usage::most_written_prefixes`]: crate::Usage::most_written_prefixes
-    pub earlier_written_bytes: u64,
-    /// The written bytes at the last call of that function.
-    pub reported_bytes: u64,
-    /// The written bytes that other rows had reported before they were merged into this one. The metric omits them,
-    /// because their sudden appearance would look like new writes.
-    pub inherited_bytes: u64,
 }
 
 /// The loads in the current period, and before it.
@@ -96,9 +85,6 @@ impl Row {
     fn merge(&mut self, other: &Self) {
         self.recent.merge(&other.recent);
         self.older.merge(&other.older);
-        self.earlier_written_bytes += other.earlier_written_bytes;
-        self.reported_bytes += other.reported_bytes;
-        self.inherited_bytes += other.inherited_bytes;
     }
 }
 
@@ -163,11 +149,9 @@ impl<const SHARDS: usize> Table<SHARDS> {
             let mut shard = self.shard(hash);
             if let Some(row) = shard.try_merge(hash, row, self.limits) {
                 let removed = shard.remove_smaller_half().into_iter();
-                to_insert.extend(removed.map(|row| Row {
-                    name: (self.parent)(&row.name).into(),
-                    inherited_bytes: row.reported_bytes,
-                    ..row
-                }));
+                to_insert.extend(
+                    removed.map(|row| Row { name: (self.parent)(&row.name).into(), ..row }),
+                );
                 to_insert.push(row);
             }
         }
@@ -186,12 +170,12 @@ impl<const SHARDS: usize> Table<SHARDS> {
     }
 
     /// Passes each row to `visit`, with the hash of its name. Returns the maximum load that a row can lack.
-    pub(crate) fn visit(&self, mut visit: impl FnMut(u64, &mut Row)) -> Loads {
+    pub(crate) fn visit(&self, mut visit: impl FnMut(u64, &Row)) -> Loads {
         let _merging = self.lock_merging();
         let mut error_bound = Loads::default();
         for shard in &self.shards {
-            let mut shard = shard.lock();
-            shard.rows.iter_mut().for_each(|(hash, row)| visit(*hash, row));
+            let shard = shard.lock();
+            shard.rows.iter().for_each(|(hash, row)| visit(*hash, row));
             error_bound.recent = error_bound.recent.max(shard.error_bound.recent);
             error_bound.older = error_bound.older.max(shard.error_bound.older);
         }

@@ -98,37 +98,6 @@ fn the_total_includes_the_rows_that_the_limit_omits() {
     assert_eq!(bytes, [999, 998, 997]);
     let total = response.total.unwrap();
     assert_eq!((total.writes, total.written_bytes), (1000, 499_500));
-    let most_written = usage.most_written_prefixes(2);
-    assert_eq!(most_written, [(b"/999/"[..].into(), 999), (b"/998/"[..].into(), 998)]);
-}
-
-/// If only the totals since the start counted, an alert about sudden growth would miss a new prefix.
-#[test]
-fn a_new_prefix_that_grows_is_among_the_most_written() {
-    let usage = Usage::default();
-    let write = |prefix: &[u8], size: u64| usage.write(Sender::default(), prefix, size << 20);
-    // The two prefixes with the most written bytes, followed by up to two fast-growing ones. The sizes are in MiB.
-    let most_written = || -> Vec<_> {
-        let rows = usage.most_written_prefixes(2).into_iter();
-        rows.map(|(name, bytes)| (String::from_utf8_lossy(&name).into_owned(), bytes >> 20))
-            .collect()
-    };
-    let row = |name: &str, megabytes| (name.to_owned(), megabytes);
-    write(b"/a/", 3000);
-    write(b"/b/", 2000);
-    write(b"/c/", 1000);
-    let old = [row("/a/", 3000), row("/b/", 2000)];
-    // Each call halves the measured growth. After 12 calls, it is below the 1 MiB that count as fast-growing.
-    (0..12).for_each(|_| drop(most_written()));
-    assert_eq!(most_written(), old);
-    write(b"/new/", 15);
-    for _ in 0..3 {
-        // One call does not hide the growth from the next calls, which can come from other callers.
-        assert_eq!(most_written(), [&old[..], &[row("/new/", 15)]].concat());
-    }
-    (0..12).for_each(|_| drop(most_written()));
-    assert_eq!(most_written(), old);
-    assert_eq!(usage.written_bytes() >> 20, 6015);
 }
 
 #[test]
@@ -269,22 +238,12 @@ fn a_connection_remembers_four_leases() {
 }
 
 #[test]
-fn merged_rows_add_only_new_bytes_to_the_metric_of_their_parent() {
+fn the_written_bytes_include_those_of_merged_rows() {
     let usage = Usage::default();
-    let write = |prefix: &str, bytes| usage.write(Sender::default(), prefix.as_bytes(), bytes);
-    let metric = || {
-        usage
-            .most_written_prefixes(10)
-            .into_iter()
-            .find(|(name, _)| **name == *b"/old/")
-            .map(|(_, bytes)| bytes)
-    };
-    write("/old/", 1_000_000);
-    write("/old/a/", 100);
-    assert_eq!(metric(), Some(1_000_000));
-    write("/old/a/", 7);
-    (0..40_000).for_each(|number| write(&format!("/new/{number}/"), 10_000));
-    assert_eq!(metric(), Some(1_000_007));
+    for number in 0..40_000 {
+        usage.write(Sender::default(), format!("/new/{number}/").as_bytes(), 10);
+    }
+    assert_eq!(usage.written_bytes(), 400_000);
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Re
 }
 
 /// Returns the host of a request, if it is not allowed.
-pub(super) fn unknown_host<'a>(access: &Access, request: &'a Parts) -> Option<&'a str> {
+fn unknown_host<'a>(access: &Access, request: &'a Parts) -> Option<&'a str> {
     let host_header = request.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let uri_host = request.uri.authority().map(|authority| authority.as_str());
     let host = host_name(uri_host.or(host_header).unwrap_or_default());

@@ -390,9 +390,8 @@ mod tests {
         for _ in 0..2 {
             health(&member.server, &metrics, GET, "").await;
         }
-        let (headers, prefixes) = (http::HeaderMap::new(), crate::metrics::KeyPrefixes::Shown);
-        let page =
-            metrics.page(&member.server, &headers, prefixes).await.into_body().collect().await;
+        let headers = http::HeaderMap::new();
+        let page = metrics.page(&member.server, &headers).await.into_body().collect().await;
         let page = page.expect("a whole body").to_bytes();
         let page = String::from_utf8_lossy(&page);
         for line in ["etcd_server_health_success 1", "etcd_server_health_failures 2"] {

@@ -23,13 +23,12 @@ pub use config::Access;
 use crate::body::{Body, Response};
 use crate::call::caller::Caller;
 use crate::grpc_service::GrpcService;
-use crate::metrics::{KeyPrefixes, Metrics};
+use crate::metrics::Metrics;
 use crate::responses::{not_allowed, not_found, respond};
 use console_port::ConsolePort;
 use health::Probe;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
-use net::TlsOptions;
 use server::Server;
 use std::sync::Arc;
 use usage::Usage;
@@ -43,8 +42,6 @@ pub struct Http {
     is_client_port: bool,
     /// The allowed hosts and origins of the client ports.
     access: Arc<Access>,
-    /// Whether the client ports require a certificate.
-    needs_certificate: bool,
     /// The gRPC service for the JSON gateway, if that is enabled.
     grpc: Option<GrpcService>,
     /// The handler for the port of the web console, which serves nothing else; `None` for other ports.
@@ -62,7 +59,6 @@ impl Http {
     #[must_use]
     pub fn new(server: Server, metrics: Arc<Metrics>, access: Access) -> Self {
         Self {
-            needs_certificate: server.config().client_cert_auth,
             server,
             metrics,
             is_client_port: true,
@@ -71,11 +67,6 @@ impl Http {
             console: None,
             profiles: false,
         }
-    }
-
-    /// Adds the TLS options of the client ports.
-    pub(crate) fn with_client_tls(self, tls: &TlsOptions) -> Self {
-        Self { needs_certificate: tls.requests_client_certificates(), ..self }
     }
 
     /// Adds the JSON gateway, which calls `grpc`.
@@ -135,7 +126,7 @@ impl Http {
         let (head, body) = request.into_parts();
         // A metrics port has no access rules and no gateway.
         if !self.is_client_port {
-            return self.route(&head, caller, secure).await;
+            return self.route(&head).await;
         }
         let access = &self.access;
         if !secure && let Some(rejection) = access::reject_unknown_host(access, &head) {
@@ -150,7 +141,7 @@ impl Http {
             (Some((grpc, path)), _) if path::clean(&path) == path => {
                 gateway::handle(grpc, caller, &path, Request::from_parts(head, body)).await
             }
-            _ => self.route(&head, caller, secure).await,
+            _ => self.route(&head).await,
         };
         if let Some(origin) = allowed_origin {
             access::add_cors(response.headers_mut(), origin);
@@ -159,7 +150,7 @@ impl Http {
     }
 
     /// Responds to a request that is not for the gateway.
-    async fn route(&self, request: &Parts, caller: &Caller, secure: bool) -> Response {
+    async fn route(&self, request: &Parts) -> Response {
         let uri = &request.uri;
         let cleaned = path::clean(uri.path());
         if cleaned != uri.path() && request.method != Method::CONNECT {
@@ -173,10 +164,7 @@ impl Http {
         let probe = if segments.first() == Some(&"livez") { Probe::Live } else { Probe::Ready };
         match segments[..] {
             // Compat: accepts any method.
-            ["metrics"] => {
-                let prefixes = self.key_prefixes(request, caller, secure);
-                self.metrics.page(&self.server, &request.headers, prefixes).await
-            }
+            ["metrics"] => self.metrics.page(&self.server, &request.headers).await,
             ["health"] => health::health(&self.server, &self.metrics, is_get, query).await,
             ["livez" | "readyz"] => {
                 health::run_all(&self.server, &self.metrics, probe, is_get, query).await
@@ -206,13 +194,6 @@ impl Http {
             }
             _ => not_found(),
         }
-    }
-
-    /// Hides the prefixes of keys from a request that the client ports would reject.
-    fn key_prefixes(&self, request: &Parts, caller: &Caller, secure: bool) -> KeyPrefixes {
-        let lacks_certificate = self.needs_certificate && caller.credentials.common_name.is_none();
-        let has_unknown_host = !secure && access::unknown_host(&self.access, request).is_some();
-        if lacks_certificate || has_unknown_host { KeyPrefixes::Hidden } else { KeyPrefixes::Shown }
     }
 
     fn version(&self) -> Response {

@@ -73,13 +73,6 @@ pub struct Metrics {
     pub(crate) certificates: OnceLock<certificates::Certificates>,
 }
 
-/// Whether the page may contain prefixes of keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyPrefixes {
-    Shown,
-    Hidden,
-}
-
 /// The results of one health check.
 #[derive(Debug, Default, Clone, Copy)]
 struct CheckResults {
@@ -124,12 +117,7 @@ impl Metrics {
     }
 
     /// Returns the page, compressed with gzip if the `headers` of the request accept that.
-    pub(crate) async fn page(
-        &self,
-        server: &Server,
-        headers: &HeaderMap,
-        prefixes: KeyPrefixes,
-    ) -> Response {
+    pub(crate) async fn page(&self, server: &Server, headers: &HeaderMap) -> Response {
         let scrape = OpenScrape::start(&self.open_scrapes);
         let certificates = self.certificates.get().cloned().unwrap_or_default();
         let (process, expiries) =
@@ -142,11 +130,9 @@ impl Metrics {
         go_runtime::render(&mut page, &process);
         self.requests.render(&mut page);
         names::usage::limited_requests(&mut page, &self.requests.effects);
-        // The page requires no user.
-        let shows_prefixes = prefixes == KeyPrefixes::Shown && !server.is_auth_enabled();
         // With many prefixes, this takes milliseconds.
         block_in_place(|| {
-            names::usage::written_bytes(&mut page, &self.requests.usage, shows_prefixes);
+            names::usage::written_bytes(&mut page, &self.requests.usage);
         });
         self.render(&mut page);
         let help = "Time at which the first certificate of this member, or of a connected client, expires.";
@@ -247,42 +233,16 @@ fn compress(text: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HeaderMap, KeyPrefixes, Metrics, Page, compress};
+    use super::{HeaderMap, Metrics, Page, compress};
     use crate::testing::Member;
     use futures_util::FutureExt as _;
-    use http_body_util::BodyExt as _;
-    use server::Config;
     use std::io::Read as _;
-    use usage::Sender;
 
     #[tokio::test]
     async fn a_cancelled_scrape_is_not_counted_as_open() {
         let (member, metrics) = (Member::start().await, Metrics::new(false));
-        drop(metrics.page(&member.server, &HeaderMap::new(), KeyPrefixes::Shown).now_or_never());
+        drop(metrics.page(&member.server, &HeaderMap::new()).now_or_never());
         assert_eq!(metrics.open_scrapes.get(), 0);
-        member.server.stop().await;
-    }
-
-    #[tokio::test]
-    async fn prefixes_are_hidden_if_authentication_is_enabled() {
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
-        let (member, metrics) = (Member::start_with(config).await, Metrics::new(false));
-        metrics.requests.usage.write(Sender::default(), b"/customers/ann/", 7);
-        let shown = async || {
-            let page = metrics
-                .page(&member.server, &HeaderMap::new(), KeyPrefixes::Shown)
-                .await
-                .into_body()
-                .collect()
-                .await;
-            let text = page.expect("a page").to_bytes();
-            let text = String::from_utf8_lossy(&text);
-            let name = "quorate_usage_written_bytes_total";
-            text.lines().filter_map(|line| line.strip_prefix(name)).collect::<String>()
-        };
-        assert_eq!(shown().await, "{prefix=\"/customers/ann/\"} 7");
-        member.enable_auth().await;
-        assert_eq!(shown().await, "{prefix=\"(all)\"} 7", "the alerts need the sum");
         member.server.stop().await;
     }
 

@@ -269,22 +269,18 @@ async fn a_script_that_has_closed_its_connection_does_not_wait_for_a_lock_or_a_l
 }
 
 #[tokio::test]
-async fn the_metrics_port_shows_the_release_and_protects_keys_like_the_client_port() {
-    for (flag, is_shown) in [
-        ("--host-whitelist=known", true),
-        ("--host-whitelist=other", false),
-        ("--client-cert-auth", false),
-        ("--trusted-ca-file=ca.crt", false),
-    ] {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let address = free_address().to_string();
-        let flags = [format!("--listen-metrics-urls=http://{address}"), flag.to_owned()];
-        let (member, _) = start_serving(folder.path(), &flags).await;
-        member.client().put("/secret/a", "1").await.expect("a valid request");
-        let page = send_and_close(&address, "GET /metrics HTTP/1.0\r\nHost: known\r\n\r\n").await;
-        assert_eq!(page.contains("/secret/"), is_shown, "{flag}");
+async fn the_metrics_show_the_release_and_the_written_bytes_but_no_part_of_a_key() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let metrics_port = free_address().to_string();
+    let flags = [format!("--listen-metrics-urls=http://{metrics_port}")];
+    let (member, client_port) = start_serving(folder.path(), &flags).await;
+    member.client().put("/secret/a", "1").await.expect("a valid request");
+    for address in [metrics_port, client_port] {
+        let page = send_and_close(&address, "GET /metrics HTTP/1.0\r\n\r\n").await;
+        assert!(!page.contains("secret"), "{page}");
+        assert!(page.contains("\nquorate_usage_written_bytes_total 10\n"), "{page}");
         let release = api::version::QUORATE_VERSION;
         assert!(page.contains(&format!("quorate_server_version{{version=\"{release}\"}} 1")));
-        member.stop().await;
     }
+    member.stop().await;
 }

@@ -69,6 +69,7 @@ async fn page(access: &Access, url: &str, path: &str) -> Option<Vec<u8>> {
     Some(tokio::time::timeout(PAGE_TIMEOUT, access.get(url, path)).await.ok()??.into_body().into())
 }
 
+/// Members of earlier releases have prefixes of keys in their metrics.
 async fn metrics(access: &Access, url: &str, with_keys: bool) -> Vec<u8> {
     let page = page(access, url, "/metrics").await.unwrap_or_default();
     let page = String::from_utf8_lossy(&page);

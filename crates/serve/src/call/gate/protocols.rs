@@ -6,7 +6,7 @@ use crate::call::connection::Connection;
 use crate::config::Http2Limits;
 use crate::http::{Access, Http};
 use crate::methods::Method;
-use crate::metrics::{KeyPrefixes, Metrics};
+use crate::metrics::Metrics;
 use crate::spans::Tracer;
 use crate::testing::Member;
 use crate::{Api, Client};
@@ -207,7 +207,7 @@ async fn records(protocol: Protocol) -> Vec<String> {
         }
     }
     let Subject { member, metrics, log, .. } = subject;
-    let page = metrics.page(&member.server, &HeaderMap::new(), KeyPrefixes::Shown).await;
+    let page = metrics.page(&member.server, &HeaderMap::new()).await;
     let page = page.into_body().collect().await.expect("a whole page").to_bytes();
     let is_compared = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
     records.extend(String::from_utf8_lossy(&page).lines().filter(is_compared).map(str::to_owned));
