@@ -16,10 +16,11 @@ use super::gates::Gates;
 use super::raw_settings::RawSettings;
 use super::table::Flag;
 use super::tls::{Tls, tls};
-use super::values::{Url, convert, listen_urls, nanos, number, optional_listen_urls, set_of, urls};
+use super::values::{Url, convert, listen_urls, nanos, number, optional_listen_urls, set_of};
 use crate::client_api::{Access, AuditSettings, ConsoleSettings, Tracing};
 use crate::discovery::Discovery;
 use crate::log::Rotation;
+use member::parse_urls;
 use server::Config;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -234,14 +235,29 @@ fn http2_limits(raw: &RawSettings) -> Result<Http2Limits, ConfigError> {
     })
 }
 
-/// Returns the permitted origins of browser requests. Compat: as in etcd, each URL must have a host and a port,
-/// although browsers omit default ports.
+/// Returns the permitted origins of browser requests.
 fn origins(raw: &RawSettings) -> Result<BTreeSet<String>, ConfigError> {
-    match raw.get(Flag::Cors) {
-        "" => Ok(BTreeSet::new()),
-        "*" => Ok(set_of("*")),
-        _ => Ok(urls(raw, Flag::Cors)?.into_iter().collect()),
+    let origins = set_of(raw.get(Flag::Cors));
+    for origin in origins.iter().filter(|origin| *origin != "*" && !is_origin_without_port(origin))
+    {
+        parse_urls([&**origin]).map_err(|error| value_error(Flag::Cors, &error.to_string()))?;
     }
+    Ok(origins)
+}
+
+/// Returns true for `scheme://host`. The scheme can be any, because extensions of browsers have their own.
+fn is_origin_without_port(text: &str) -> bool {
+    let is_name = |name: &str, punctuation: &str| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
+    };
+    text.trim_end_matches('/').split_once("://").is_some_and(|(scheme, host)| {
+        let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        is_name(scheme, "+-.")
+            && address.map_or(is_name(host, "-._"), |address| is_name(address, ":."))
+    })
 }
 
 #[cfg(test)]

@@ -8,13 +8,13 @@ use crate::log::Rotation;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The hosts that HTTP requests may name, and the origins of permitted browser requests. An empty set, or one with `*`,
-/// permits all.
+/// The hosts that HTTP requests may name, and the origins of permitted browser requests. A set with `*` permits all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Permitted values of the `Host` header in requests without TLS, as a defence against DNS rebinding.
+    /// Permitted values of the `Host` header in requests without TLS, as a defence against DNS rebinding. If this
+    /// is empty, requests without `Origin` may name any host.
     pub hosts: BTreeSet<String>,
-    /// Permitted origins of browser requests (CORS).
+    /// Permitted origins of browser requests (CORS), besides the server's own.
     pub origins: BTreeSet<String>,
 }
 

@@ -296,8 +296,8 @@ flags! {
         "Validity of generated certificates, in years";
     PeerCrlFile: Path, "peer-crl-file" = "", "Revocation list of member certificates", key "";
     CipherSuites: List, "cipher-suites" = "", "TLS 1.2 cipher suites (Go's names); secure defaults if not set";
-    Cors: Text, "cors" = "*", "Allowed origins of browsers (CORS)";
-    HostWhitelist: Text, "host-whitelist" = "*", "Allowed host names in HTTP requests without TLS";
+    Cors: Text, "cors" = "", "Origins of web pages that may send requests, or * for all";
+    HostWhitelist: Text, "host-whitelist" = "", "Allowed host names in HTTP requests without TLS (empty: all)";
     TlsMinVersion: Text, "tls-min-version" = "TLS1.2", "Lowest version of TLS: TLS1.2 or TLS1.3";
     TlsMaxVersion: Text, "tls-max-version" = "", "Highest version of TLS; the newest if not set";
 }

@@ -47,6 +47,8 @@ pub use response::{ResponseBody, http_error, http_response, method_not_allowed};
 pub use serve::FallbackHandler as Others;
 #[deprecated(note = "use `NoFallback`")]
 pub use serve::NoFallback as NoOthers;
+#[doc(hidden)]
+pub use serve::reject_browser;
 pub use serve::{
     Accept, CONNECTIONS_MAX, FallbackHandler, NoFallback, OnRuntime, connections_max,
     open_files_max,

@@ -7,9 +7,10 @@ use crate::stream_thread::{StreamThread, run_on};
 use crate::transport::Transport;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{ACCEPT_LANGUAGE, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::{Boxed, boxed};
 use nix::sys::resource::{Resource, getrlimit};
@@ -217,7 +218,9 @@ async fn serve_connection(
         let busy = state.start_request();
         let thread = Arc::clone(&thread);
         async move {
-            if let Some(response) = go::http_invalid_host(&request) {
+            if let Some(response) =
+                go::http_invalid_host(&request).or_else(|| reject_browser(&request))
+            {
                 return Ok(response.map(|text| BusyBody { body: body(text), _busy: busy }));
             }
             let response = match transport.handle(request).await {
@@ -271,6 +274,20 @@ async fn serve_connection(
     if let Err(error) = result {
         debug!(error = go::error_text(&error), "a peer's connection ended");
     }
+}
+
+/// Returns an error response for a request of a browser, through which a page of any site could act as a member.
+///
+/// After DNS rebinding, a page's `GET` has no `Origin`, but can open a raft stream. Browsers add `Accept-Language` to
+/// each request, and a page cannot remove it. Members send neither header.
+pub fn reject_browser<B>(request: &Request<B>) -> Option<Response<Bytes>> {
+    let header =
+        [ORIGIN, ACCEPT_LANGUAGE].into_iter().find(|name| request.headers().contains_key(name))?;
+    warn!(header = header.as_str(), "rejected a request of a browser to the peer port");
+    let text = format!(
+        "the peer port serves no browsers, and no requests with the header {header}: use the client port"
+    );
+    Some(go::http_error(StatusCode::FORBIDDEN, &text))
 }
 
 #[cfg(test)]

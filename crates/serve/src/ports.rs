@@ -566,13 +566,17 @@ mod tests {
         let config = Config { data_dir, auto_join: true, ..Config::default() };
         let empty = EmptyMember::of(&config).await.expect("valid settings");
         let (port, address) = listen().await;
-        let start = async {
+        let get = async |header: &str| {
             let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
-            let request = b"GET /quorate/new-cluster HTTP/1.1\r\nHost: localhost\r\n\r\n";
-            stream.write_all(request).await.expect("an open connection");
+            let request = format!("GET /quorate/new-cluster HTTP/1.1\r\n{header}\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.expect("an open connection");
             let mut response = String::new();
             stream.read_to_string(&mut response).await.expect("a response");
             response
+        };
+        let start = async {
+            assert_eq!(get("Origin: http://site.example").await, "", "a browser gets no response");
+            get("Host: localhost").await
         };
         let ports = [port];
         let started = reject_peers_until_started(&ports, empty.as_ref(), start);

@@ -2,6 +2,17 @@
 //!
 //! Each row sets a field to the same value on both sides. Otherwise, responses are compared unchanged, except for the
 //! ids and terms that `server::Server` replaces.
+//!
+//! These differences concern only HTTP and settings, which `tests/process` compares. Their common reason is that a page
+//! of any site could otherwise read and change all keys through the operator's browser.
+//!
+//! | Difference | etcd | Quorate |
+//! |---|---|---|
+//! | a request whose `Origin` is neither in `--cors` nor the server's own | is executed | gets status 403 |
+//! | the `Access-Control-*` headers without `--cors`, or with an empty one | permit all origins | are absent |
+//! | the defaults of `--cors` and `--host-whitelist` | `*` | empty, so that `*` is a choice |
+//! | an origin without a port in `--cors`, as browsers send it | is invalid | means the default port |
+//! | a request to the peer port with `Origin` or `Accept-Language` | is executed | gets status 403 |
 
 use crate::Response;
 

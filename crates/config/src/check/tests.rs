@@ -29,7 +29,7 @@ fn defaults_configure_a_single_member() {
     assert_eq!(checked.client_urls[0].address.authority(), "127.0.0.1:2379");
     assert!(!checked.lock_memory);
     assert_eq!((checked.http_urls.len(), checked.metrics_urls.len()), (0, 0));
-    assert_eq!(checked.access, Access { hosts: set_of("*"), origins: set_of("*") });
+    assert_eq!(checked.access, Access::default());
     assert!(check(&raw("--memory-mlock")).expect("the flags are valid").lock_memory);
 }
 
@@ -407,4 +407,16 @@ fn discovery_flags_configure_the_discovery_service_or_the_srv_lookup() {
         includes_unresolved_hosts: false,
     };
     assert_eq!(checked(line).expect("the flags are valid").discovery, Some(Discovery::Srv(srv)));
+}
+
+#[test]
+fn an_origin_needs_no_port() {
+    let origins =
+        "https://a.example,http://b.example/,http://[::1],moz-extension://1-a,http://c:81,*";
+    let settings = checked(&format!("--cors={origins}")).expect("the origins are valid");
+    assert_eq!(settings.access.origins, set_of(origins));
+    for invalid in ["null", "https://", "https://*.example", "https://a.example/app", "://a"] {
+        let error = checked(&format!("--cors={invalid}")).expect_err(invalid);
+        assert!(error.to_string().contains("cors"), "{error}");
+    }
 }

@@ -38,7 +38,10 @@ impl Proxy {
             return messages::respond_http(responder, page).await;
         }
         let has_namespace = !self.keys.namespace.is_empty();
-        if self.keys.must_parse(&path) {
+        if !is_grpc {
+            // A web page can send such a request to any path, so only a member may execute it, which checks its origin.
+            call::forward(&self.members, request, responder).await;
+        } else if self.keys.must_parse(&path) {
             // `self.keys` is the handler that applies the namespace, the cache or the ordering of reads. It needs the
             // decoded request for this.
             let (head, body) = request.into_parts();

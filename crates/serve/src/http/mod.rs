@@ -124,12 +124,16 @@ impl Http {
             return console.handle(request, caller).await;
         }
         let (head, body) = request.into_parts();
-        // A metrics port has no access rules and no gateway.
+        // A metrics port has no access rules: it changes nothing, and sends no CORS headers.
         if !self.is_client_port {
             return self.route(&head).await;
         }
         let access = &self.access;
         if !secure && let Some(rejection) = access::reject_unknown_host(access, &head) {
+            return rejection;
+        }
+        let advertised = &self.server.config().advertise_client_urls;
+        if let Some(rejection) = access::reject_other_origin(access, advertised, &head, secure) {
             return rejection;
         }
         let allowed_origin = access::allowed_origin(access, &head);

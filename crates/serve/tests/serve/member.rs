@@ -284,3 +284,46 @@ async fn the_metrics_show_the_release_and_the_written_bytes_but_no_part_of_a_key
     }
     member.stop().await;
 }
+
+/// Sends a request, and returns the response when the server has closed the connection.
+async fn send(address: &str, request: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.expect("an open port");
+    stream.write_all(request.as_bytes()).await.expect("an open connection");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    response
+}
+
+#[tokio::test]
+async fn a_page_of_another_site_reaches_neither_the_client_port_nor_the_peer_port() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let flags = ["--cors=https://app.example".to_owned()];
+    let (member, address) = start_serving(folder.path(), &flags).await;
+    let put = async |origin: &str| {
+        let request = format!(
+            "POST /v3/kv/put HTTP/1.0\r\nHost: {address}\r\nOrigin: {origin}\r\nContent-Length: 14\r\n\r\n\
+             {{\"key\":\"YQ==\"}}"
+        );
+        send(&address, &request).await
+    };
+    for (origin, remedy) in [
+        ("https://site.example", "--cors=https://site.example"),
+        ("null", "add its origin to --cors"),
+    ] {
+        let response = put(origin).await;
+        assert!(response.contains(" 403 ") && response.contains(remedy), "{response}");
+    }
+    assert_eq!(member.client().get("a").await.expect("a valid request").count, 0);
+    let response = put("https://app.example").await;
+    assert!(response.contains("Access-Control-Allow-Origin: https://app.example"), "{response}");
+    let response = put(&format!("http://{address}")).await;
+    assert!(response.contains("revision") && !response.contains("Access-Control"), "{response}");
+    for (header, status) in
+        [("Accept: */*", " 200 "), ("Origin: null", " 403 "), ("Accept-Language: en", " 403 ")]
+    {
+        let request = format!("GET /version HTTP/1.0\r\n{header}\r\n\r\n");
+        let response = send(&member.peer_addresses()[0], &request).await;
+        assert!(response.contains(status), "{header}: {response}");
+    }
+    member.stop().await;
+}

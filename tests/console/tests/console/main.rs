@@ -18,6 +18,7 @@ mod leases;
 mod local;
 mod login;
 mod names;
+mod other_sites;
 mod overview;
 mod proxy;
 mod usage;

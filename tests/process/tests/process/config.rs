@@ -62,6 +62,12 @@ fn outcome(program: &Program, case: Case<'_>) -> Outcome {
         for ignored_field in ["ts", "caller", "git-sha", "go-version", "initial-cluster-token"] {
             fields.remove(ignored_field);
         }
+        // The default of these lists is `*` in etcd, and empty in Quorate.
+        for list in ["cors", "host-whitelist"] {
+            if fields[list] == serde_json::json!(["*"]) {
+                fields.insert(list.to_owned(), serde_json::json!([]));
+            }
+        }
         return Outcome::Started(fields);
     }
     let status = run.wait();

@@ -84,7 +84,8 @@ impl Restartable {
 
     /// Starts and stops the server. Returns its log lines without the fields in [`VARIABLE_FIELDS`].
     fn run_once(&self) -> Vec<Map<String, Value>> {
-        let mut run = self.start(&[], &[]);
+        // These are etcd's defaults, but not Quorate's.
+        let mut run = self.start(&["--cors=*", "--host-whitelist=*"], &[]);
         wait_until_started(&mut run);
         run.terminate();
         let status = run.wait();

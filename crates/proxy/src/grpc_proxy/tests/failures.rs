@@ -517,3 +517,33 @@ async fn the_log_contains_the_errors_of_connections() {
     });
     logged.await.expect("the proxy logs the invalid HTTP/2 frame");
 }
+
+/// A web page can send any bytes as `text/plain`. The proxy must not convert them to a gRPC call of its own.
+#[tokio::test(start_paused = true)]
+async fn only_a_member_executes_a_request_that_is_not_grpc() {
+    let (mut member, far) = duplex(1 << 16);
+    let (server, far) = (FakeServer::default(), Arc::new(parking_lot::Mutex::new(Some(far))));
+    let proxy = proxy(dial(&server), |proxy| {
+        proxy.keys.ordered = Some(Ordered::new(proxy.keys.call_client.clone()));
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
+        let dialer = Dialer::in_process(move || far.lock().take().unwrap_or_else(|| duplex(1).0));
+        let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
+        proxy.members = Members::new(vec![address], dialer.clone(), dialer, keep_alive);
+    });
+    let mut connection = Connection::open(&proxy, 1 << 16).await;
+    let request = Request::post("http://local.test/etcdserverpb.KV/Put")
+        .header("content-type", "text/plain")
+        .header("origin", "https://site.example");
+    let sent = connection.sender.send_request(request.body(()).expect("a valid request"), false);
+    let (_response, mut body) = sent.expect("the stream is open");
+    let put = PutRequest { key: "a".into(), ..PutRequest::default() };
+    body.send_data(frame(&put), true).expect("the stream is open");
+    let receiving = async {
+        let mut member = h2::server::handshake(&mut member).await.expect("the proxy connects");
+        let (request, _) = member.accept().await.expect("a request").expect("a valid request");
+        request.into_parts().0.headers
+    };
+    let headers = timeout(100 * SECOND, receiving).await.expect("the proxy forwards the request");
+    assert_eq!(headers["content-type"], "text/plain");
+    assert_eq!(headers["origin"], "https://site.example");
+}

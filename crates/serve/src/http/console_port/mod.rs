@@ -107,7 +107,7 @@ impl ConsolePort {
     /// Responds to a request of `caller`.
     pub(super) async fn handle(&self, request: Request<Body>, caller: &Caller) -> Response {
         self.respond(request, caller).await.unwrap_or_else(|rejection| {
-            tracing::debug!(?rejection, "rejected a request to the console");
+            tracing::warn!(?rejection, "rejected a request to the console");
             rejection.response().map(whole)
         })
     }

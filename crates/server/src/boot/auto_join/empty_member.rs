@@ -105,9 +105,9 @@ pub(crate) async fn serve_one_request(
     let served = async {
         let stream = incoming.open().await?;
         let service = service_fn(|request| {
-            ready(
-                respond(&request).ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused)),
-            )
+            let is_browser = peer::reject_browser(&request).is_some();
+            let response = if is_browser { None } else { respond(&request) };
+            ready(response.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused)))
         });
         let mut connection = http1::Builder::new();
         let connection = connection.keep_alive(false).title_case_headers(true);

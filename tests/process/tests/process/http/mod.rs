@@ -68,6 +68,11 @@ impl Pair {
     }
 }
 
+/// Returns options with etcd's default for `--cors`, which adds headers to each response.
+fn with_all_origins() -> Options {
+    Options::without_sync().flag("--cors=*")
+}
+
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts")
 }
@@ -79,7 +84,7 @@ fn get_path(path: &'static str) -> impl Fn(&Server) -> HttpResponse {
 
 #[test]
 fn paths_and_methods_have_the_same_responses_as_in_etcd() {
-    let Some(pair) = Pair::start(Options::without_sync) else { return };
+    let Some(pair) = Pair::start(with_all_origins) else { return };
     let paths = [
         "/version",
         "/version/",
@@ -199,7 +204,7 @@ fn compare_variables(pair: &Pair) {
 
 #[test]
 fn health_checks_during_alarms_and_without_quorum_equal_etcds() {
-    let Some(pair) = Pair::start(Options::without_sync) else { return };
+    let Some(pair) = Pair::start(with_all_origins) else { return };
     let runtime = runtime();
     let alarm = |server: &Server, action: AlarmAction, alarm: AlarmType| {
         let request = AlarmRequest { action: action as i32, member_id: 7, alarm: alarm as i32 };
@@ -266,12 +271,22 @@ fn separate_ports_have_the_same_responses_as_in_etcd() {
             send_request(address_of(http, server), "GET", "/version", &[&header])
         });
     }
-    for origin in ["http://a.example:80", "http://a.example", "http://z.example", ""] {
-        let header = format!("Origin: {origin}");
-        for method in ["GET", "OPTIONS"] {
-            pair.assert_equal(|server| {
-                send_request(address_of(http, server), method, "/version", &[&header])
-            });
+    for method in ["GET", "OPTIONS"] {
+        let request = |server: &Server, origin: &str| {
+            send_request(
+                address_of(http, server),
+                method,
+                "/version",
+                &[&format!("Origin: {origin}")],
+            )
+        };
+        pair.assert_equal(|server| request(server, "http://a.example:80"));
+        // etcd serves all of these, without the CORS headers.
+        let response = request(&pair.tested, "http://a.example");
+        let permission = "Access-Control-Allow-Origin: http://a.example".to_owned();
+        assert!(response.headers.contains(&permission), "{response:?}");
+        for origin in ["http://z.example", ""] {
+            assert_eq!(request(&pair.tested, origin).status, "HTTP/1.1 403 Forbidden");
         }
     }
     for path in ["/health", "/livez?verbose", "/readyz", "/version", "/debug/vars", "/", "//x"] {

@@ -19,7 +19,12 @@ fn with_client() -> Hosts {
 
 #[test]
 fn a_certificate_names_the_user_of_json_requests_that_are_its_holders_own() {
-    let site = &with_client().site;
+    let mut hosts = with_client();
+    // Without this, the member rejects other origins before it looks at the certificate.
+    hosts.site.run("echo \"cors: '*'\" >>$NET.1/quorate.yml");
+    hosts.restart(1);
+    let site = &hosts.site;
+    site.wait_for("quoratectl user list", "guest");
     let token = |user| {
         site.run(&format!(r#"{CURL} https://$NET.1:2379/v3/auth/authenticate -d '{{"name":"{user}","password":"word"}}' | sed 's/.*"token":"\([^"]*\).*/\1/'"#))
     };
