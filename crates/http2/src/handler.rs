@@ -38,7 +38,12 @@ pub trait Handler: Send + 'static {
         let _ = (call, len);
     }
 
-    /// Called after such a message was not paused. Returns a window for the connection, within which the client may send its
+    /// Called instead of [`Handler::message`] for a message that is too large or invalid. The call then ends with `status`.
+    fn message_rejected(&mut self, call: &mut Self::Call, status: &Status) {
+        let _ = (call, status);
+    }
+
+    /// Called after a large message was not paused. Returns a window for the connection, within which the client may send its
     /// next large messages without waiting, until a call is paused.
     #[doc(hidden)]
     fn wide_window(&mut self) -> Option<u32> {
@@ -98,6 +103,10 @@ impl<H: Handler> Handler for Option<H> {
 
     fn wide_window(&mut self) -> Option<u32> {
         self.as_mut()?.wide_window()
+    }
+
+    fn message_rejected(&mut self, call: &mut H::Call, status: &Status) {
+        self.as_mut().expect("only a handler opens fast calls").message_rejected(call, status);
     }
 
     fn half_closed(&mut self, call: &mut H::Call) {

@@ -239,6 +239,20 @@ impl Method {
         matches!(self, Self::Put | Self::Range | Self::Txn | Self::DeleteRange)
     }
 
+    /// Returns true for locks and elections, which consist of other calls with their own records.
+    pub(crate) fn has_inner_calls(self) -> bool {
+        matches!(
+            self,
+            Self::Lock
+                | Self::Unlock
+                | Self::Campaign
+                | Self::Proclaim
+                | Self::Leader
+                | Self::Observe
+                | Self::Resign
+        )
+    }
+
     /// Returns true for the calls that keep a cluster and its leases alive, and that an operator needs. No rule limits them.
     pub(crate) fn is_upkeep(self) -> bool {
         self.load() == Load::Ignored

@@ -1,7 +1,56 @@
-//! Converts errors of a member to gRPC statuses.
+//! Converts errors of a member to gRPC statuses, and finds the refusals among them.
 
 use grpc::{Code, Status};
 use server::Error;
+
+/// The reason for which a member refuses a request. Invalid requests, compacted revisions and failures of the cluster
+/// are no refusals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Permission,
+    Size,
+    /// The quota, a rule of the operator, or overload.
+    Limit,
+    Lease,
+}
+
+impl Cause {
+    /// Returns `None` if the error is no refusal.
+    pub(crate) fn of(status: &Status) -> Option<Self> {
+        use api::Error::{
+            AuthOldRevision, LeaseExist, LeaseNotFound, LeaseTtlTooLarge, RequestTooLarge,
+            TooManyOps, TooManyRequests, UserEmpty,
+        };
+        // Several errors have general codes, as in etcd, so only their texts identify them.
+        let is_any =
+            |errors: &[api::Error]| errors.iter().any(|error| status.message == error.text());
+        Some(match status.code {
+            Code::PermissionDenied | Code::Unauthenticated => Self::Permission,
+            Code::ResourceExhausted
+                if ["larger than", "more than"]
+                    .iter()
+                    .any(|words| status.message.contains(words)) =>
+            {
+                Self::Size
+            }
+            Code::ResourceExhausted => Self::Limit,
+            _ if is_any(&[UserEmpty, AuthOldRevision]) => Self::Permission,
+            _ if is_any(&[RequestTooLarge, TooManyOps]) => Self::Size,
+            _ if is_any(&[TooManyRequests]) => Self::Limit,
+            _ if is_any(&[LeaseNotFound, LeaseExist, LeaseTtlTooLarge]) => Self::Lease,
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Permission => "permission",
+            Self::Size => "size",
+            Self::Limit => "limit",
+            Self::Lease => "lease",
+        }
+    }
+}
 
 /// Converts the error of a request. Compat: as in etcd, an error that is not an `api::Error` has the code `Unknown`.
 pub(crate) fn status(error: Error) -> Status {

@@ -147,7 +147,10 @@ where
                     fast.has_message = true;
                     self.handler.message(&mut fast.call, message);
                 }
-                Err(status) => error = Some(status),
+                Err(status) => {
+                    self.handler.message_rejected(&mut fast.call, &status);
+                    error = Some(status);
+                }
             }
         }
         let announced = if fast.is_unary && error.is_none() && !was_announced {

@@ -12,9 +12,9 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
-    CompactionRequest, DowngradeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseRevokeRequest, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MemberUpdateRequest, MoveLeaderRequest, RangeRequest, ResponseHeader,
+    CompactionRequest, DowngradeRequest, LeaseGrantRequest, LeaseRevokeRequest, MemberAddRequest,
+    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
+    RangeRequest, ResponseHeader,
 };
 use api::quoratepb::{FullUndoRequest, HistoryRequest, ListRequest, SearchRequest};
 use bytes::Bytes;
@@ -69,14 +69,20 @@ struct UserAndRole {
 }
 
 impl Requester {
-    /// Adds the line of a failed renewal, if it was denied. Other renewals are too frequent for the log.
-    pub(crate) fn renewal_failed(self, id: i64, error: &Status) {
-        let request = LeaseKeepAliveRequest { id }.encode_to_vec().into();
-        if is_denied(error)
-            && let Ok(Some(call)) = self.call(Method::LeaseKeepAlive, &request)
-        {
-            call.completed(&Err(error.clone()), |(): &()| Vec::new());
-        }
+    /// Adds the line of a call that was rejected without a [`PendingCall`]. `request` is `None` if it was not read.
+    pub(crate) fn call_rejected(self, method: Method, request: Option<&Bytes>, error: &Status) {
+        let is_read = matches!(method, Method::Range | Method::Watch);
+        let other = if is_read { Class::Read } else { Class::Change };
+        let call = PendingCall {
+            identity: self.identity(),
+            method,
+            class: class(method, request.map_or(&[], |request| request)).unwrap_or(other),
+            request: request.cloned().unwrap_or_default(),
+            revocation: None,
+            requester: self,
+            is_completed: false,
+        };
+        call.completed(&Err(error.clone()), |(): &()| Vec::new());
     }
 
     /// Starts the audit record of a call, before the caller executes it. Returns `None` if the call has no line of its
@@ -208,14 +214,7 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         Method::Put | Method::Range | Method::Txn | Method::DeleteRange | Method::Watch => {
             return None;
         }
-        // These consist of other requests, which have their own lines.
-        Method::Lock
-        | Method::Unlock
-        | Method::Campaign
-        | Method::Proclaim
-        | Method::Leader
-        | Method::Observe
-        | Method::Resign => return None,
+        _ if method.has_inner_calls() => return None,
         Method::HealthCheck | Method::HealthList | Method::HealthWatch => {
             return None;
         }
@@ -257,6 +256,16 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
     })
 }
 
+/// Returns the fields of a request as a JSON object, except for passwords.
+pub(crate) fn describe_call(method: Method, request: &[u8]) -> String {
+    let mut text = Vec::new();
+    let mut fields = Fields::after_first(&mut text);
+    fields.raw(b"{");
+    describe(method, request, &mut fields);
+    fields.raw(b"}");
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 /// Adds the fields of a request, except for passwords.
 fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
     match method {
@@ -266,8 +275,8 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
         Method::LeaseGrant => {
             fields.number("ttl", decode::<LeaseGrantRequest>(request).ttl);
         }
-        // Both requests consist of the id.
-        Method::LeaseRevoke | Method::LeaseKeepAlive => {
+        // These requests start with the id.
+        Method::LeaseRevoke | Method::LeaseKeepAlive | Method::LeaseTimeToLive => {
             fields.id("lease", decode::<LeaseRevokeRequest>(request).id.cast_unsigned());
         }
         Method::Alarm => {

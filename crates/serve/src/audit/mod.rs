@@ -25,9 +25,9 @@ pub(crate) mod testing;
 mod write;
 mod writer;
 
-pub(crate) use call::PendingCall;
+pub(crate) use call::{PendingCall, describe_call};
 pub use rules::RuleError;
-pub(crate) use write::WriteResponse;
+pub(crate) use write::{WriteResponse, user_of_entry};
 
 use crate::config::AuditSettings;
 use crate::config::log::RotatingFile;

@@ -2,6 +2,7 @@
 //! decide whether the request is logged.
 
 use crate::audit::line::{Fields, push_bytes, push_comma, push_number};
+use crate::status::Cause;
 use api::Error;
 use grpc::{Code, Status};
 
@@ -24,7 +25,7 @@ pub(super) struct Subject<'a> {
     /// The name of the method without its service.
     pub method: &'static str,
     pub class: Class,
-    /// Whether the request was rejected because it is not authenticated, or its user lacks a permission.
+    /// Whether the request was refused for a [`Cause`].
     pub is_denied: bool,
 }
 
@@ -36,11 +37,9 @@ impl Subject<'_> {
     }
 }
 
-/// Returns true if a request was rejected because it is not authenticated, or its user lacks a permission.
+/// Returns true if a request was refused for a [`Cause`].
 pub(super) fn is_denied(status: &Status) -> bool {
-    // As in etcd, `UserEmpty` (a request without credentials) has the code `InvalidArgument`.
-    matches!(status.code, Code::PermissionDenied | Code::Unauthenticated)
-        || status.message == Error::UserEmpty.text()
+    Cause::of(status).is_some()
 }
 
 /// Adds the result of a request to its line. `Ok` contains the store's revision after the request, or 0 to omit the

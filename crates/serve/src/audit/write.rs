@@ -9,16 +9,16 @@
 //! it writes, the line lists those keys only if the audit rules (`rules.rs`) select one of them. So a client cannot
 //! hide the read of a selected key by adding a put to the transaction.
 
-use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
 use crate::audit::put::UserAndKey;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may_take_effect};
+use crate::audit::{AuditedClient, Requester};
 use crate::methods::Method;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, PutResponse, RequestOp, ResponseHeader, ResponseOp,
-    TxnRequest, TxnResponse,
+    DeleteRangeRequest, DeleteRangeResponse, InternalRaftRequest, PutResponse, RequestOp,
+    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 use bytes::Bytes;
 use grpc::Status;
@@ -63,6 +63,25 @@ impl WriteResponse for TxnResponse {
     fn txn(&self) -> Option<&TxnResponse> {
         Some(self)
     }
+}
+
+impl Requester {
+    /// Adds the line of a write that was not proposed.
+    pub(crate) fn write_rejected(
+        &self,
+        method: Method,
+        mut request: InternalRaftRequest,
+        error: &Status,
+    ) {
+        request.header = self.identity().unwrap_or_default().header();
+        self.client.write_completed(method, &apply::encode_request(&request), Err(error));
+    }
+}
+
+/// Returns the user of an encoded `InternalRaftRequest`, or an empty name.
+pub(crate) fn user_of_entry(entry: &Bytes) -> String {
+    let header = EntryFields::decode(entry.clone()).unwrap_or_default().header.unwrap_or_default();
+    String::from(auth::name_from_bytes(&header.username))
 }
 
 impl AuditedClient {

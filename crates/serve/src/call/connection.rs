@@ -50,6 +50,18 @@ pub enum Origin {
     Address(SocketAddr),
 }
 
+impl Origin {
+    /// Returns the text for the field `remote` of log lines.
+    pub(crate) fn text(self) -> String {
+        match self {
+            // Compat: the text of etcd.
+            Self::Unknown => "No remote client info.".to_owned(),
+            Self::Local => "@".to_owned(),
+            Self::Address(address) => address.to_string(),
+        }
+    }
+}
+
 impl Connection {
     /// Creates the state of a connection from a client at the address `remote`. The address is `None` for a unix socket
     /// or a client in this process.

@@ -15,9 +15,11 @@
 //! The keys that a request has read or written are known only after its execution. So they enter the usage statistics,
 //! the audit log and the log of slow requests from `services/`, which all protocols share. Writes wait for their turn
 //! there too (`services/write.rs`), so that the steps of a lock or an undo count, and its waiting does not.
+//! `refusals.rs` logs refused requests. `services/` passes it those for keys, watchers and renewals, and this file all others.
 
 use crate::audit::PendingCall;
 use crate::call::caller::{Caller, Field, Metadata};
+use crate::call::refusals::{Failure, is_health_check};
 use crate::call::resources::Resources;
 use crate::call::sending_on::{self, RepeatingClient};
 use crate::call::slow_requests::RequestDetails;
@@ -26,6 +28,7 @@ use crate::metrics::VersionId;
 use crate::metrics::call_counter::{CallCounter, StartedCall};
 use crate::overload::rules::has_only_rules;
 use crate::spans::{Operation, Span, Traced as _};
+use crate::status::Cause;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
@@ -68,7 +71,7 @@ pub(crate) enum Request<'a> {
     DeleteRange(&'a DeleteRangeRequest),
     /// The encoded request of another method.
     Other(&'a Bytes),
-    /// The requests of a stream arrive later.
+    /// The requests of a stream arrive later, or the request could not be read.
     Stream,
 }
 
@@ -196,6 +199,20 @@ impl Gate {
         &self.client
     }
 
+    /// Records that a message was refused before it was read completely.
+    pub(crate) fn message_refused(&self, record: &CallRecord, error: &Status) {
+        self.failure(record, error).record(Request::Stream);
+    }
+
+    fn failure<'a>(&'a self, record: &'a CallRecord, error: &'a Status) -> Failure<'a> {
+        Failure {
+            server: self.resources.server(),
+            caller: self.caller(record),
+            method: record.method,
+            error,
+        }
+    }
+
     /// Records a message to the client.
     pub(crate) fn sent(&self, record: &CallRecord, bytes: usize) {
         if let Some(counter) = &self.counter {
@@ -236,12 +253,21 @@ pub(crate) struct OpenCall {
     audit: Option<PendingCall>,
     /// The start of a call that is logged here if it is slow.
     timer: Option<Instant>,
+    request: KeptRequest,
+}
+
+/// The request of an [`OpenCall`], for the record of a refusal.
+enum KeptRequest {
+    Unread,
+    Other(Bytes),
+    /// The method records its refusals, or [`Gate::enter`] has recorded one.
+    NotNeeded,
 }
 
 impl OpenCall {
     pub(crate) fn new(mut gate: Gate, method: Method, metadata: &impl Metadata) -> Self {
         let record = gate.open(method, metadata);
-        Self { gate, record, audit: None, timer: None }
+        Self { gate, record, audit: None, timer: None, request: KeptRequest::Unread }
     }
 
     pub(crate) fn method(&self) -> Method {
@@ -275,6 +301,17 @@ impl OpenCall {
         }
         let requester = self.gate.caller(&self.record).audit_requester();
         let entered = self.gate.enter(&mut self.record, request);
+        if matches!(&entered, Err(error) if Cause::of(error).is_some()) {
+            self.request = KeptRequest::NotNeeded;
+            return entered;
+        }
+        self.request = match request {
+            Request::Stream => KeptRequest::Unread,
+            Request::Other(message) if !method.has_inner_calls() => {
+                KeptRequest::Other(message.clone())
+            }
+            _ => KeptRequest::NotNeeded,
+        };
         if let Request::Other(message) = request {
             // These are slow on purpose: they measure the load for a period, or wait for silent peers.
             let waits = matches!(
@@ -303,9 +340,26 @@ impl OpenCall {
         if let Some(audit) = self.audit.take() {
             audit.completed(result, encode);
         }
-        if let Err(status) = result {
-            self.close(status.code);
+        // A call can last long, and its message can keep a whole read buffer in memory.
+        let request = std::mem::replace(&mut self.request, KeptRequest::NotNeeded);
+        if let Err(error) = result {
+            match request {
+                KeptRequest::Unread => self.gate.message_refused(&self.record, error),
+                KeptRequest::Other(message) => {
+                    self.gate.failure(&self.record, error).log(Request::Other(&message))
+                }
+                KeptRequest::NotNeeded => {}
+            }
+            self.close(error.code);
         }
+    }
+
+    /// Records the error that ends a stream.
+    pub(crate) fn stream_failed(&mut self, error: &Status) {
+        if error.code == Code::ResourceExhausted {
+            self.gate.message_refused(&self.record, error);
+        }
+        self.close(error.code);
     }
 
     pub(crate) fn sent(&self, bytes: usize) {
@@ -398,8 +452,7 @@ impl<'a> Call<'a> {
     fn check_rules(self, method: Method, request: Request<'_>) -> Result<Duration, Status> {
         let is_exempt = match request {
             Request::Put(put) => has_only_rules(&put.key, b""),
-            // `etcdctl endpoint health` reads this key.
-            Request::Range(range) if range.key == "health" => range.range_end.is_empty(),
+            Request::Range(range) if is_health_check(range) => true,
             Request::Range(range) => has_only_rules(&range.key, &range.range_end),
             Request::DeleteRange(delete) => has_only_rules(&delete.key, &delete.range_end),
             _ => method.is_upkeep(),
@@ -411,6 +464,12 @@ impl<'a> Call<'a> {
         self.resources
             .rules
             .check_call(self.caller.connection.sender(&identity.unwrap_or_default()))
+            .inspect_err(|error| self.refused(method, request, error))
+    }
+
+    /// Records an error of a request that has no other record yet, if the error is a refusal.
+    pub(crate) fn refused(self, method: Method, request: Request<'_>, error: &Status) {
+        Failure { server: self.server(), caller: self.caller, method, error }.record(request);
     }
 
     pub(crate) fn resources(self) -> &'a Resources {

@@ -7,6 +7,7 @@ pub(crate) mod connection;
 pub(crate) mod count;
 pub(crate) mod encode;
 pub(crate) mod gate;
+pub(crate) mod refusals;
 pub(crate) mod request_queue;
 pub(crate) mod resources;
 pub(crate) mod response_size;

@@ -148,12 +148,6 @@ impl SlowRequestLog {
         if !self.is_slow(elapsed) {
             return;
         }
-        let remote = || match self.origin {
-            // Compat: the text of etcd.
-            Origin::Unknown => "No remote client info.".to_owned(),
-            Origin::Local => "@".to_owned(),
-            Origin::Address(address) => address.to_string(),
-        };
         let details = LazyCell::new(details);
         let time = |stage: fn(&StageTimes) -> Duration| {
             stages.map(|stages| go::format_duration(stage(stages)))
@@ -162,7 +156,7 @@ impl SlowRequestLog {
         tracing::warn!(
             "start time" = log::timestamp_of(start),
             "time spent" = go::format_duration(elapsed),
-            remote = remote(),
+            remote = self.origin.text(),
             // Compat: etcd logs the path of the method under this name.
             "response type" = format!("/{}", self.method),
             "request count" = details.request_count,

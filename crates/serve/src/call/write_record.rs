@@ -6,6 +6,8 @@ use crate::call::budget::MemoryShare;
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{CountedWrite, sender};
+use crate::call::gate::Request;
+use crate::call::refusals;
 use crate::call::resources::Resources;
 use crate::call::response_size::ResponseSize;
 use crate::call::slow_requests::{RequestDetails, SlowRequestLog};
@@ -28,6 +30,8 @@ pub(crate) trait Write:
     CountedWrite<Response: WriteResponse + Send> + ResponseSize + PossibleChanges + Send + 'static
 {
     const METHOD: Method;
+
+    fn as_request(&self) -> Request<'_>;
 
     /// Wraps the request in an `InternalRaftRequest`, whose encoding is the data of a raft entry. `header` identifies
     /// the user.
@@ -73,14 +77,6 @@ impl WriteRecord {
         Ok(Self { slow_log: resources.slow_log(method, &connection), connection, usage })
     }
 
-    /// Records a request that is not proposed.
-    pub(crate) fn rejected<W: Write>(&self, request: W, error: &Status) {
-        if let Some(audit) = &self.connection.audit {
-            let data = apply::encode_request(&request.into_raft_request(None));
-            audit.write_completed(W::METHOD, &data, Err(error));
-        }
-    }
-
     pub(crate) fn proposed(
         &self,
         resources: &Resources,
@@ -110,6 +106,9 @@ impl WriteRecord {
             self.count_more::<W>(data, is_slow, more_deleted);
         }
         self.slow_log.log_write(took, stages, || W::slow_log_details(data, result.ok()));
+        if let Err(error) = result {
+            refusals::log_entry(self.connection.origin(), W::METHOD, data, error);
+        }
         if let Some(audit) = &self.connection.audit {
             let result = result.map(|response| response as &dyn WriteResponse);
             audit.write_completed(W::METHOD, data, result);

@@ -148,9 +148,16 @@ impl Handler for Calls {
         if let Kind::Unary(responder) = std::mem::replace(&mut call.kind, Kind::Rejected) {
             match LargeRequest::start(&self.gate, responder.clone(), len) {
                 Ok(request) => call.kind = Kind::Large(responder, request),
-                Err(status) => responder.finish(status),
+                Err(status) => {
+                    self.gate.message_refused(&call.record, &status);
+                    responder.finish(status);
+                }
             }
         }
+    }
+
+    fn message_rejected(&mut self, call: &mut FastCall, status: &Status) {
+        self.gate.message_refused(&call.record, status);
     }
 
     fn wide_window(&mut self) -> Option<u32> {

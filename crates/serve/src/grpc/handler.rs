@@ -59,7 +59,7 @@ pub(crate) async fn execute(
                 let reply = std::task::ready!(responses.poll_response(call, context));
                 match &reply {
                     Some(Ok(reply)) => call.sent(reply.encoded_len()),
-                    Some(Err(status)) => call.close(status.code),
+                    Some(Err(status)) => call.stream_failed(status),
                     None => call.close(Code::Ok),
                 }
                 if !matches!(reply, Some(Ok(_))) {

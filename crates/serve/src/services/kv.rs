@@ -5,7 +5,7 @@
 //! `put_async`, `txn_async`, `delete_range_async` and `range_async` are the async versions for all other callers.
 
 use crate::call::encode::EncodedRange;
-use crate::call::gate::Call;
+use crate::call::gate::{Call, Request};
 use crate::call::resources::BudgetedResponse;
 use crate::call::sending_on::is_serializable;
 use crate::grpc::large_message::Delivered;
@@ -32,6 +32,7 @@ pub(crate) fn put(
     // Compat: the quota is checked before the request is validated.
     let quota = call.server().check_quota(apply::put_cost(&request)).map_err(status);
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
+        call.refused(Method::Put, Request::Put(&request), &error);
         return reject(call.server(), error, done);
     }
     call.resources().write(request, call.caller(), cancellation, done);
@@ -61,6 +62,7 @@ pub(crate) fn txn(
     let quota = server.check_quota(apply::txn_cost(&request)).map_err(status);
     let ops_max = server.config().max_txn_ops;
     if let Err(error) = quota.and_then(|()| Ok(check::txn(&request, ops_max)?)) {
+        call.refused(Method::Txn, Request::Txn(&request), &error);
         return reject(server, error, done);
     }
     if !apply::is_read_only(&request) {

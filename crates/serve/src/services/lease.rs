@@ -2,8 +2,10 @@
 
 use crate::call::caller::Caller;
 use crate::call::encode::CallResponse;
-use crate::call::gate::Call;
+use crate::call::gate::{Call, Request};
+use crate::call::refusals::Failure;
 use crate::call::session::{ResponseSink, StreamMethod};
+use crate::methods::Method;
 use crate::overload::changes::WAITING_TASK_BYTES;
 use crate::services::fill_revision;
 use crate::status::{status, wrong_reply_type};
@@ -16,6 +18,7 @@ use apply::Reply;
 use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
 use grpc::{Code, Status};
+use prost::Message as _;
 use server::metrics::Counter;
 use server::{Headers, Identity, Server};
 use tokio::sync::oneshot;
@@ -64,6 +67,8 @@ async fn renew_all(
     let renewed = |index: usize, ttl: Option<i64>| {
         if ttl.is_some() {
             record_client(caller, ids[index], identities[index].as_ref());
+        } else {
+            record_refused_renewal(server, caller, ids[index], &api::Error::LeaseNotFound.into());
         }
         // Compat: for a missing lease, the time to live is 0.
         respond(LeaseKeepAliveResponse { header, id: ids[index], ttl: ttl.unwrap_or(0) });
@@ -93,12 +98,13 @@ async fn check_renewal(
         return Ok(None);
     }
     let checked = check_keys(server, caller, [id], AuthStore::check_write).await;
-    if let Err(error) = &checked
-        && let Some(requester) = caller.audit_requester()
-    {
-        requester.renewal_failed(id, error);
-    }
-    checked.map(Some)
+    checked.map(Some).inspect_err(|error| record_refused_renewal(server, caller, id, error))
+}
+
+fn record_refused_renewal(server: &Server, caller: &Caller, id: i64, error: &Status) {
+    let request = LeaseKeepAliveRequest { id }.encode_to_vec().into();
+    Failure { server, caller, method: Method::LeaseKeepAlive, error }
+        .record(Request::Other(&request));
 }
 
 #[inline]
@@ -416,13 +422,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_denied_renewal_has_a_line_in_the_audit_log() {
+    async fn only_a_refused_renewal_has_a_line_in_the_audit_log() {
         let (member, log) = (Member::start().await, crate::audit::testing::TestLog::open(""));
-        renew(&member.server, &log.caller(), 30).await.expect("all clients may renew");
+        let anonymous = Caller::default();
+        let call = member.call(&anonymous, Method::LeaseGrant).await;
+        grant(call, LeaseGrantRequest { id: 29, ttl: 600 }).await.expect("a new lease");
+        for id in [29, 30] {
+            renew(&member.server, &log.caller(), id).await.expect("all clients may renew");
+        }
         member.enable_auth().await;
         renew(&member.server, &log.caller(), 31).await.expect_err("there is no user");
         let line = r#""LeaseKeepAlive","request":{"lease":"1f"},"result":"rejected","error":"etcdserver: user name is empty"}"#;
-        assert_eq!(log.lines(), [line]);
+        let missing = r#""LeaseKeepAlive","request":{"lease":"1e"},"result":"rejected","error":"etcdserver: requested lease not found"}"#;
+        assert_eq!(log.lines(), [missing, line]);
         member.server.stop().await;
     }
 }

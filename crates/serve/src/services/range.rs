@@ -9,10 +9,13 @@ use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{range_prefix, sender, visited_keys};
 use crate::call::encode::{EncodedRange, range_len};
+use crate::call::gate::Request;
+use crate::call::refusals::Failure;
 use crate::call::resources::{BudgetedResponse, Resources};
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats::{self, RangeResponseSize};
 use crate::grpc::large_message::{Delivered, LargeResponse};
+use crate::methods::Method;
 use crate::services::read::Read;
 use crate::status::{read_status, status};
 use api::etcdserverpb::{RangeRequest, RangeResponse};
@@ -168,6 +171,8 @@ impl Read for PendingRange {
                 });
             }
             Err(error) => {
+                Failure { server: &resources.server, caller, method: Method::Range, error: &error }
+                    .log(Request::Range(&self.request));
                 let measure = |(): &()| unreachable!("a failed range has no size");
                 let result = Err::<&(), _>(&error);
                 self.record_and_log(resources, &caller.connection, 0, 0, result, measure);

@@ -1,14 +1,17 @@
 //! Read-only transactions. `kv.rs` starts them, and `read.rs` calls their two steps: `prepare`
-//! identifies the user and reserves memory for a large response, and `execute` reads the keys. They do
+//! checks the user and reserves memory for a large response, and `execute` reads the keys. They do
 //! not go through the raft log.
 
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{read_prefix, read_size, sender};
+use crate::call::gate::Request;
+use crate::call::refusals::Failure;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;
 use crate::grpc::large_message::Delivered;
+use crate::methods::Method;
 use crate::services::read::Read;
 use crate::status::read_status;
 use api::etcdserverpb::response_op::Response;
@@ -41,10 +44,6 @@ impl ReadOnlyTxn {
         deferred: Option<&mut Vec<DeferredRange>>,
     ) -> Result<TxnResponse, Status> {
         let (server, request) = (&resources.server, self.request);
-        if server.is_auth_enabled() {
-            apply::Permissions::without_lease_checks(&server.auth(), identity.info())
-                .check_txn(&request)?;
-        }
         let mut operations = Operations::default();
         let mut response =
             apply::read_or_defer(&server.view(), &request, &mut operations, deferred);
@@ -89,7 +88,13 @@ impl Read for ReadOnlyTxn {
         resources: &Resources,
         caller: &Caller,
     ) -> Result<PreparedCall, Status> {
-        resources.prepare(&self.request, caller).await
+        let (server, prepared) =
+            (&resources.server, resources.prepare(&self.request, caller).await?);
+        if server.is_auth_enabled() {
+            apply::Permissions::without_lease_checks(&server.auth(), prepared.identity.info())
+                .check_txn(&self.request)?;
+        }
+        Ok(prepared)
     }
 
     fn execute(
@@ -102,7 +107,11 @@ impl Read for ReadOnlyTxn {
         // `share` is the memory that `prepare` has reserved for the response.
         let PreparedCall { identity, share, is_deferred } = match prepared {
             Ok(prepared) => prepared,
-            Err(error) => return done(Err(error)),
+            Err(error) => {
+                Failure { server: &resources.server, caller, method: Method::Txn, error: &error }
+                    .log(Request::Txn(&self.request));
+                return done(Err(error));
+            }
         };
         if is_deferred {
             let (resources, connection, mut ranges) =

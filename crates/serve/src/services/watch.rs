@@ -9,13 +9,16 @@
 use crate::call::caller::Caller;
 use crate::call::encode::{CallResponse, EventsResponse, events_bytes, field_len};
 use crate::call::gate::Call;
+use crate::call::refusals::Failure;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::watch_counter::WatchCounter;
 use crate::call::watched_ranges::{RecheckedRanges, WatchedRange};
 use crate::grpc::OVERHEAD_BYTES;
+use crate::methods::Method;
 use crate::overload::effects::{Action, Effects, MEMORY_BUDGET};
 use crate::overload::rules::Rules;
 use crate::overload::watch_memory::StreamMemory;
+use crate::status::status;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -162,6 +165,11 @@ impl Watch {
     fn create(&self, options: WatchOptions, identity: Result<Identity, Error>) {
         let checked = self.check(&options, identity);
         self.caller.audit_watch(&options, checked.as_ref().err());
+        if let Err(error) = &checked {
+            let error = &status(error.clone());
+            Failure { server: &self.server, caller: &self.caller, method: Method::Watch, error }
+                .log_watcher(&options);
+        }
         if let Ok(Some(range)) = &checked {
             self.counter.created(range);
         }

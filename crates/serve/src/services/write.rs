@@ -2,6 +2,8 @@
 //! log. `kv.rs` validates a request, and then calls [`Resources::write`].
 
 use crate::call::caller::Caller;
+use crate::call::gate::Request;
+use crate::call::refusals::Failure;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::RequestDetails;
 use crate::call::stats;
@@ -163,7 +165,7 @@ impl Resources {
         Ok((prepared, open))
     }
 
-    /// Proposes the request to raft. If `admitted` is an error, writes it to the audit log and passes it to `done`.
+    /// Proposes the request to raft. If `admitted` is an error, records it and passes it to `done`.
     fn propose<W: Write>(
         &self,
         request: W,
@@ -176,7 +178,10 @@ impl Resources {
         let (PreparedCall { identity, share, is_deferred }, open) = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
-                record.rejected(request, &error);
+                let failure =
+                    Failure { server: &self.server, caller, method: W::METHOD, error: &error };
+                failure.log(request.as_request());
+                failure.audit(request.as_request());
                 return done(Err(error));
             }
         };
@@ -235,6 +240,10 @@ macro_rules! write {
     ($request:ident, $field:ident, $method:ident, $response:ident, $op:ident, $details:path) => {
         impl Write for $request {
             const METHOD: Method = Method::$method;
+
+            fn as_request(&self) -> Request<'_> {
+                Request::$method(self)
+            }
 
             fn into_raft_request(self, header: Option<RequestHeader>) -> InternalRaftRequest {
                 InternalRaftRequest { header, $field: Some(self), ..InternalRaftRequest::default() }

@@ -45,6 +45,7 @@ mod parts;
 mod production;
 mod promotions;
 mod recipes;
+mod refusals;
 mod rejoin;
 mod released;
 mod restore;

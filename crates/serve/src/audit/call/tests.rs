@@ -13,6 +13,7 @@ use api::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, LeaseGrantResponse,
+    LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
 };
 
 /// A call, with its expected class and the expected part of its line.
@@ -37,7 +38,6 @@ fn rows() -> Vec<Row> {
         (Method::AuthEnable, Change),
         (Method::AuthDisable, Change),
         (Method::Snapshot, Sensitive),
-        (Method::LeaseTimeToLive, Read),
         (Method::LeaseLeases, Read),
         (Method::Status, Read),
         (Method::Hash, Read),
@@ -78,6 +78,12 @@ fn maintenance() -> Vec<Row> {
     let update = MemberUpdateRequest { id: 31, peer_urls };
     vec![
         row(Method::LeaseKeepAlive, Read, &LeaseKeepAliveRequest { id: 31 }, r#"{"lease":"1f"}"#),
+        row(
+            Method::LeaseTimeToLive,
+            Read,
+            &LeaseTimeToLiveRequest { id: 31, keys: true },
+            r#"{"lease":"1f"}"#,
+        ),
         row(Method::Compact, Change, &compaction, r#"{"revision":5}"#),
         row(
             Method::LeaseGrant,

@@ -20,6 +20,8 @@ use super::path::unescape;
 use super::remote::Remote;
 use crate::body::{Body, Response, in_parts, whole};
 use crate::call::caller::{Caller, Metadata as _};
+use crate::call::gate;
+use crate::call::refusals::Failure;
 use crate::grpc::handler::CallReplies;
 use crate::grpc_service::GrpcService;
 use crate::responses::{error, respond_with};
@@ -139,7 +141,12 @@ async fn call_method(
         let requests = request::messages(method, has_one_message, max, request.into_body());
         let requests = grpc.resources.budget().receive(&caller.connection, len, requests).await;
         // The call has not started yet, so even a streaming method returns this error in the unary format.
-        let (requests, share) = requests.map_err(|status| error_response(&status))?;
+        let (requests, share) = requests.map_err(|error| {
+            let (server, caller) = (grpc.resources.server(), &caller.with_metadata(&headers));
+            Failure { server, caller, method: grpc_method, error: &error }
+                .record(gate::Request::Stream);
+            error_response(&error)
+        })?;
         // A lock can wait for a long time.
         let _share = share.filter(|_| grpc_method.is_key_request());
         let replies = match remote {
