@@ -1,4 +1,4 @@
-//! Keeps the store below its quota, raises the NOSPACE alarm if that fails, and clears the alarm when there is room.
+//! Keeps the store below its quota, warns when it comes close, raises the NOSPACE alarm if that fails, and clears the alarm when there is room.
 //!
 //! Invariant: an alarm that an operator has activated stays. So a member notes each alarm that it raises in the file
 //! `member/no-space`, with the free bytes at that time as a decimal number.
@@ -10,7 +10,7 @@ use crate::requests::no_space::is_active;
 use crate::shared::Shared;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmType, CompactionRequest};
-use mvcc::{Read as _, SizeQuery};
+use mvcc::{KeySizes, Read as _, SizeQuery};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -25,6 +25,9 @@ const DEFRAGMENTATION_WAIT: Duration = Duration::from_secs(3);
 
 /// The share of the quota from which a store is nearly full.
 const NEARLY_FULL_PERCENT: u64 = 75;
+
+/// The share of the quota at which the log warns. It warns again only after the store has ceased to be nearly full.
+const WARNING_PERCENT: u64 = 80;
 
 /// The share of the quota that justifies a rewrite, a compaction, or the end of an alarm.
 const GAIN_PERCENT: u64 = 5;
@@ -47,16 +50,22 @@ pub(crate) async fn reclaim(server: Server) {
     let (nearly_full, gain) =
         (percent_of_quota(shared, NEARLY_FULL_PERCENT), percent_of_quota(shared, GAIN_PERCENT));
     let (mut defragmented_at, mut examined_at) = (None, None);
+    let mut has_warned = false;
     loop {
         sleep(PERIOD).await;
         let usage = shared.usage();
         if usage.file_bytes < nearly_full {
+            has_warned = false;
             // Unwritten commits enlarge the files without a further entry.
             if usage.overlay_bytes == 0 {
                 // The sender lives as long as the member.
                 let _ = applied.changed().await;
             }
             continue;
+        }
+        if !has_warned && usage.file_bytes >= percent_of_quota(shared, WARNING_PERCENT) {
+            has_warned = true;
+            warn_of_quota(&server, &usage).await;
         }
         let compacted = *shared.compacted.borrow();
         let is_compacting = compacted < server.view().compact_revision();
@@ -80,6 +89,36 @@ pub(crate) async fn reclaim(server: Server) {
     }
 }
 
+async fn warn_of_quota(server: &Server, usage: &backend::Usage) {
+    let Some(sizes) = total_sizes(server.view()).await else { return };
+    let unused_bytes = usage.file_bytes.saturating_sub(usage.in_use_bytes());
+    let hint = if unused_bytes > sizes.bytes.max(sizes.old_bytes) {
+        "unused space fills it, which the member returns by itself: if it stays, run `quoratectl defrag`"
+    } else if sizes.old_bytes > sizes.bytes {
+        "the history fills it: run `quoratectl compaction <revision>`, and set --auto-compaction-retention or \
+         --compact-near-quota"
+    } else {
+        "the current keys fill it, not the history: raise --quota-backend-bytes, or find keys with `quoratectl usage`, \
+         delete them and compact"
+    };
+    tracing::warn!(
+        size_bytes = usage.file_bytes,
+        quota_bytes = server.config().quota_bytes,
+        current_bytes = sizes.bytes,
+        history_bytes = sizes.old_bytes,
+        revision = server.revision(),
+        hint,
+        "the store is close to its quota, at which puts fail"
+    );
+}
+
+/// Visits all keys. Returns `None` if the runtime shuts down.
+async fn total_sizes(view: mvcc::View) -> Option<KeySizes> {
+    let all = SizeQuery { prefix: <_>::default(), depth: 1, rows: 1 };
+    let (_, total) = spawn_blocking(move || view.key_sizes(&all, || false)).await.ok()??;
+    Some(total)
+}
+
 /// Returns `None` if the request was dropped.
 async fn defragment(shared: &Shared) -> Option<()> {
     let (reply, done) = oneshot::channel();
@@ -93,9 +132,7 @@ async fn defragment(shared: &Shared) -> Option<()> {
 async fn compact_older_half(server: &Server, bytes_min: u64) -> Option<()> {
     let (view, started) = (server.view(), Instant::now());
     let revision = (view.compact_revision() + 1).midpoint(view.revision());
-    let all = SizeQuery { prefix: <_>::default(), depth: 1, rows: 1 };
-    let (_, sizes) = spawn_blocking(move || view.key_sizes(&all, || false)).await.ok()??;
-    if sizes.old_bytes < bytes_min {
+    if total_sizes(view).await?.old_bytes < bytes_min {
         // The visits of all keys may take a small part of the time.
         sleep(started.elapsed() * 20).await;
         return Some(());
