@@ -9,6 +9,7 @@ use crate::audit;
 use crate::call::caller::Caller;
 use crate::call::connection::Origin;
 use crate::call::gate::Request;
+use crate::call::watched_ranges::WatchedRange;
 use crate::methods::Method;
 use crate::status::Cause;
 use api::etcdserverpb::{InternalRaftRequest, RangeRequest};
@@ -114,6 +115,16 @@ impl Failure<'_> {
 #[cold]
 pub(super) fn log_entry(origin: Origin, method: Method, entry: &Bytes, error: &Status) {
     write_line(origin, method, error, || audit::user_of_entry(entry), || describe::entry(entry));
+}
+
+/// Logs a watch that ends because its user has lost the permission. The user's token may no longer be valid.
+#[cold]
+pub(crate) fn log_ended_watch(origin: Origin, watched: &WatchedRange) {
+    let WatchedRange { identity, key, range_end } = watched.clone();
+    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let user = || identity.info().username.to_owned();
+    let description = || format!("range:<{}>", describe::range(&range));
+    write_line(origin, Method::Watch, &api::Error::PermissionDenied.into(), user, description);
 }
 
 /// Returns true for the read of `etcdctl endpoint health`.

@@ -68,8 +68,8 @@ impl RecheckedRanges {
         }
     }
 
-    /// Waits until the permission to read one of the ranges is revoked.
-    pub(crate) async fn wait_until_revoked(self, server: Server) {
+    /// Waits until the permission to read one of the ranges is revoked, and returns that range.
+    pub(crate) async fn wait_until_revoked(self, server: Server) -> WatchedRange {
         let mut changes = server.auth_changes();
         // The first check covers changes before the subscription. An idle stream then costs nothing.
         loop {
@@ -78,8 +78,8 @@ impl RecheckedRanges {
             let may_read = |range: &WatchedRange| {
                 server.may_still_read(&range.identity, &range.key, &range.range_end)
             };
-            if !self.0.lock().all().all(may_read) {
-                return;
+            if let Some(revoked) = self.0.lock().all().find(|range| !may_read(range)) {
+                return revoked.clone();
             }
             changes.changed().await.expect("`server` keeps the sender");
         }

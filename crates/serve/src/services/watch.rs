@@ -9,7 +9,7 @@
 use crate::call::caller::Caller;
 use crate::call::encode::{CallResponse, EventsResponse, events_bytes, field_len};
 use crate::call::gate::Call;
-use crate::call::refusals::Failure;
+use crate::call::refusals::{self, Failure};
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::call::watch_counter::WatchCounter;
 use crate::call::watched_ranges::{RecheckedRanges, WatchedRange};
@@ -128,10 +128,14 @@ impl StreamMethod for Watch {
                 None => std::future::pending().await,
             }
         });
-        while tokio::time::timeout(period, &mut revoked).await.is_err() {
-            // Sends progress notifications to the idle watchers that have requested them.
-            self.stream.commands().tick();
-        }
+        let range = loop {
+            match tokio::time::timeout(period, &mut revoked).await {
+                Ok(range) => break range,
+                // Sends progress notifications to the idle watchers that have requested them.
+                Err(_) => self.stream.commands().tick(),
+            }
+        };
+        refusals::log_ended_watch(self.caller.connection.origin(), &range);
         api::Error::PermissionDenied
     }
 

@@ -173,6 +173,27 @@ async fn missing_permissions_are_logged_for_all_protocols() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_watch_of_a_deleted_user_ends_by_default_and_is_logged() {
+    if !require_quorate() {
+        return;
+    }
+    let subject = Subject::start("--bcrypt-cost=4").await;
+    let create = pb::WatchCreateRequest { key: "/watched".into(), ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut watches = WatchClient::new(subject.server.channel());
+    let mut watch =
+        watches.watch(subject.request(stream::iter([create]))).await.unwrap().into_inner();
+    assert!(!watch.message().await.unwrap().unwrap().canceled);
+    let delete = with_token(&subject.root, pb::AuthUserDeleteRequest { name: "app".into() });
+    AuthClient::new(subject.server.channel()).user_delete(delete).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, watch.message()).await.unwrap().unwrap_err();
+    assert_eq!(ended.message(), "etcdserver: permission denied");
+    let line = &lines(&subject.server, REFUSAL, 1).await[0];
+    assert_eq!(line["user"], "app");
+    assert!(line["request"].as_str().unwrap().contains("/watched"), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sizes_leases_and_limits_are_logged() {
     if !require_quorate() {
         return;
