@@ -13,6 +13,9 @@ auth:
   enabled: true
   existingSecret: store-etcd
   passwordKey: etcd-root-password
+# The pods of etcd reach their peers without TLS.
+peers:
+  keySecret: none
 extraEnv:
   - name: ETCD_AUTH_TOKEN
     value: jwt,priv-key=/opt/bitnami/etcd/certs/token/jwt-token.pem,sign-method=RS256,ttl=10m

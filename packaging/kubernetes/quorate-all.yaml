@@ -1,5 +1,5 @@
 # Generated from the chart, for the namespace `default`:
-# helm template quorate quorate --no-hooks --kube-version=1.27 --set tls.enabled=true --set auth.enabled=true --set auth.existingSecret=root-password --set backup.enabled=true --set monitoring.serviceMonitor=true --set monitoring.alerts=true --set monitoring.dashboard=true --set monitoring.labels.release=prometheus
+# helm template quorate quorate --no-hooks --kube-version=1.27 --set tls.enabled=true --set auth.enabled=true --set auth.existingSecret=root-password --set peers.keySecret=peer-key --set backup.enabled=true --set monitoring.serviceMonitor=true --set monitoring.alerts=true --set monitoring.dashboard=true --set monitoring.labels.release=prometheus
 ---
 # Source: quorate/templates/services.yaml
 apiVersion: policy/v1
@@ -605,7 +605,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: "quorate-0.3.0"
   annotations:
-    checksum/pod: "52810a05b7cb227a260b418fa36075d8eab4c689fe614b91edd7e0c758c2086e"
+    checksum/pod: "ea870625f0b85b4158684db49d18a20ac534cd844413795fe99ab5fcffae08aa"
 spec:
   replicas: 3
   minReadySeconds: 35
@@ -673,10 +673,12 @@ spec:
             - --key-file=/etc/quorate/tls/tls.key
             - --trusted-ca-file=/etc/quorate/tls/ca.crt
             - --client-cert-auth
-            - --peer-cert-file=/etc/quorate/tls/tls.crt
-            - --peer-key-file=/etc/quorate/tls/tls.key
-            - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
+            - --peer-cert-file=/etc/quorate/peer/tls.crt
+            - --peer-key-file=/etc/quorate/peer/tls.key
+            - --peer-trusted-ca-file=/etc/quorate/peer/ca.crt
             - --peer-client-cert-auth
+            # Only members have a certificate of this CA, and DNS does not know the address of a new pod at once.
+            - --peer-skip-client-san-verification
             # An image that does not know this flag fails to start. It would ignore a variable, and serve all clients.
             - --root-password-file=/etc/quorate/auth/password
           env:
@@ -748,6 +750,9 @@ spec:
             - name: tls
               mountPath: /etc/quorate/tls
               readOnly: true
+            - name: peer-key
+              mountPath: /etc/quorate/peer
+              readOnly: true
             - name: auth
               mountPath: /etc/quorate/auth
               readOnly: true
@@ -764,9 +769,15 @@ spec:
           secret:
             secretName: quorate-tls
             defaultMode: 0440
+        - name: peer-key
+          secret:
+            secretName: peer-key
+            defaultMode: 0440
   volumeClaimTemplates:
     - metadata:
         name: data
+        annotations:
+          quorate/peer-key: "peer-key"
       spec:
         accessModes: [ReadWriteOnce]
         resources:

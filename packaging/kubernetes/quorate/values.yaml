@@ -36,8 +36,7 @@ tls:
   # Encrypts all connections, and accepts only clients and members with a certificate.
   enabled: false
   # A secret with a cluster key, and with a client's certificate for the jobs: see "Kubernetes" in docs/production.md. The
-  # members then sign their own certificates. With the two values below, clients and members have the same CA, so each
-  # client can pass as a member.
+  # members then sign their own certificates for both ports, and need no peers.keySecret.
   clusterKeySecret: ""
   # A secret with ca.crt, tls.crt and tls.key. The certificate must be valid for servers and clients, and for the names in
   # docs/kubernetes.md. An empty name makes cert-manager create the secret.
@@ -51,6 +50,12 @@ auth:
   # A secret with the password of the user root, and its key in that secret.
   existingSecret: ""
   passwordKey: password
+
+peers:
+  # A secret with ca.crt, tls.crt and tls.key for the peer port, from a CA that signs nothing else; or "none". If it is
+  # empty, an existing release keeps what it has, and a new one with `auth` or `tls` generates a key. `helm template` cannot
+  # tell them apart, and then requires this value. No upgrade can change it. See docs/kubernetes-peer-key.md.
+  keySecret: ""
 
 # Takes over a release of Bitnami's chart for etcd. Follow docs/bitnami.md.
 bitnami:

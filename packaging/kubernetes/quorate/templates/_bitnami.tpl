@@ -9,8 +9,8 @@
   set bitnami.selector to {{ toJson $set.spec.selector.matchLabels }}
 {{- end }}
 {{- if or $bitnami.exportTo (not $bitnami.finished) }}
-  {{- if or .Values.tls.enabled .Values.firstPod .Values.forceNewCluster .Values.restore.file .Values.restore.point (ne .Values.persistence.whenDeleted "Retain") }}
-    tls, firstPod, forceNewCluster, restore and persistence.whenDeleted must have their defaults during a takeover or an export
+  {{- if or .Values.tls.enabled (include "quorate.peerKey" .) .Values.firstPod .Values.forceNewCluster .Values.restore.file .Values.restore.point (ne .Values.persistence.whenDeleted "Retain") }}
+    tls, firstPod, forceNewCluster, restore and persistence.whenDeleted must have their defaults, and peers.keySecret must be none, during a takeover or an export
   {{- end }}
   {{- if or (not .Values.replicaCount) (include "quorate.lookup" (list . "v1" "Pod" (printf "%s-%v" $name .Values.replicaCount)) | fromJson) }}
     set replicaCount to the number of members

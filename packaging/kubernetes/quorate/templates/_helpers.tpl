@@ -68,9 +68,10 @@ securityContext:
 {{/* The members as name=url,..., for --initial-cluster. */}}
 {{- define "quorate.initialCluster" -}}
 {{- $members := list }}
+{{- $scheme := include "quorate.peerScheme" . }}
 {{- range $index := until (int .Values.replicaCount) }}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) (add $index $.Values.firstPod) }}
-{{- $url := printf "%s://%s.%s:2380" (include "quorate.scheme" $) $pod (include "quorate.peers" $) }}
+{{- $url := printf "%s://%s.%s:2380" $scheme $pod (include "quorate.peers" $) }}
 {{- $members = append $members (printf "%s=%s" $pod $url) }}
 {{- end }}
 {{- join "," $members }}

@@ -4,7 +4,10 @@
 {{- $scheme := include "quorate.scheme" . }}
 {{- $backup := .Values.continuousBackup | default dict }}
 {{- $privateKey := and .Values.restore.point .Values.restore.privateKeySecret }}
-{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "quorate.peers" .) -}}
+{{- $peerKey := include "quorate.peerKey" . }}
+{{- $peerScheme := include "quorate.peerScheme" . }}
+{{- $host := print "$(POD_NAME)." (include "quorate.peers" .) }}
+{{- $peerUrl := printf "%s://%s:2380" $peerScheme $host -}}
 metadata:
   labels: {{- include "quorate.memberSelector" . | nindent 4 }}
   {{- with .Values.podAnnotations }}
@@ -74,8 +77,8 @@ spec:
         # This container runs again at each restart of the pod.
         - --skip-if-exists
         - --name=$(POD_NAME)
-        - --initial-cluster=$(POD_NAME)={{ $url }}:2380
-        - --initial-advertise-peer-urls={{ $url }}:2380
+        - --initial-cluster=$(POD_NAME)={{ $peerUrl }}
+        - --initial-advertise-peer-urls={{ $peerUrl }}
       env:
         - name: POD_NAME
           valueFrom:
@@ -113,10 +116,10 @@ spec:
         - --initial-cluster-state=auto
         {{- end }}
         - --initial-cluster-token={{ $name }}
-        - --listen-peer-urls={{ $scheme }}://{{ .Values.listenAddress }}:2380
-        - --initial-advertise-peer-urls={{ $url }}:2380
+        - --listen-peer-urls={{ $peerScheme }}://{{ .Values.listenAddress }}:2380
+        - --initial-advertise-peer-urls={{ $peerUrl }}
         - --listen-client-urls={{ $scheme }}://{{ .Values.listenAddress }}:2379
-        - --advertise-client-urls={{ $url }}:2379
+        - --advertise-client-urls={{ $scheme }}://{{ $host }}:2379
         - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
         {{- if .Values.tls.clusterKeySecret }}
         {{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
@@ -127,6 +130,15 @@ spec:
         - --key-file=/etc/quorate/tls/tls.key
         - --trusted-ca-file=/etc/quorate/tls/ca.crt
         - --client-cert-auth
+        {{- end }}
+        {{- if $peerKey }}
+        - --peer-cert-file=/etc/quorate/peer/tls.crt
+        - --peer-key-file=/etc/quorate/peer/tls.key
+        - --peer-trusted-ca-file=/etc/quorate/peer/ca.crt
+        - --peer-client-cert-auth
+        # Only members have a certificate of this CA, and DNS does not know the address of a new pod at once.
+        - --peer-skip-client-san-verification
+        {{- else if and .Values.tls.enabled (not .Values.tls.clusterKeySecret) }}
         - --peer-cert-file=/etc/quorate/tls/tls.crt
         - --peer-key-file=/etc/quorate/tls/tls.key
         - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
@@ -239,6 +251,11 @@ spec:
           mountPath: /etc/quorate/tls
           readOnly: true
         {{- end }}
+        {{- if $peerKey }}
+        - name: peer-key
+          mountPath: /etc/quorate/peer
+          readOnly: true
+        {{- end }}
         {{- if .Values.auth.enabled }}
         - name: auth
           mountPath: /etc/quorate/auth
@@ -285,6 +302,12 @@ spec:
     - name: tls
       secret:
         secretName: {{ include "quorate.tlsSecret" . }}
+        defaultMode: 0440
+    {{- end }}
+    {{- with $peerKey }}
+    - name: peer-key
+      secret:
+        secretName: {{ . }}
         defaultMode: 0440
     {{- end }}
     {{- if .Values.restore.file }}

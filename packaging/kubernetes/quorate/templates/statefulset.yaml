@@ -49,6 +49,10 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
+        {{- with include "quorate.peerKey" . }}
+        annotations:
+          quorate/peer-key: {{ quote . }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}

@@ -2,36 +2,25 @@
 //! `from-bitnami` runs the takeover in real pods.
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
-use crate::chart::{helm, object, objects, render, root, tools};
+use crate::chart::{CopiedChart, helm, object, objects, render, root, tools};
 use serde_json::{Value, json};
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
-use tempfile::TempDir;
 
 const NAME: &str = "store-etcd";
-const LOOKUP: &str = r#"{{ define "quorate.lookup" }}
-{{ dig (index . 2) (last .) dict (first .).Values.global | toJson }}{{ end }}"#;
 
 /// A release that is prepared for the takeover.
 struct Prepared {
-    tools: PathBuf,
-    folder: TempDir,
+    chart: CopiedChart,
     /// The objects by their kinds and names, as JSON.
     cluster: String,
 }
 
 impl Prepared {
     fn new() -> Option<Self> {
-        let (tools, folder) = (tools()?, tempfile::tempdir().unwrap());
-        let chart = root().join("packaging/kubernetes/quorate");
-        let copied = Command::new("cp").arg("-rL").arg(chart).arg(folder.path()).status();
-        assert!(copied.unwrap().success());
-        fs::write(folder.path().join("quorate/templates/_lookup.tpl"), LOOKUP).unwrap();
-
-        let old = helm(&tools, &["template", "store", "../../tests/kubernetes/bitnami"]);
+        let chart = CopiedChart::new()?;
+        let old = helm(&chart.tools, &["template", "store", "../../tests/kubernetes/bitnami"]);
         let mut cluster = json!({});
-        for mut object in objects(&tools, &String::from_utf8_lossy(&old.stdout)) {
+        for mut object in objects(&chart.tools, &String::from_utf8_lossy(&old.stdout)) {
             object["metadata"]["annotations"] =
                 json!({"meta.helm.sh/release-name": "store", "helm.sh/resource-policy": "keep"});
             let name = object["metadata"]["name"].as_str().unwrap();
@@ -48,21 +37,12 @@ impl Prepared {
             cluster["Pod"][name] = pod;
             cluster["PersistentVolumeClaim"][claim] = json!({"metadata": {"ownerReferences": []}});
         }
-        Some(Self { tools, folder, cluster: json!({"global": cluster}).to_string() })
+        Some(Self { chart, cluster: json!({"global": cluster}).to_string() })
     }
 
     /// Returns the objects of our chart, or Helm's errors.
     fn take_over(&self, cluster: &str, values: &str) -> Result<Vec<Value>, String> {
-        let [chart, file] = ["quorate", "cluster.json"]
-            .map(|name| self.folder.path().join(name).display().to_string());
-        fs::write(&file, cluster).unwrap();
-        let command = ["template", "store", &chart, "--api-versions=apps/v1/StatefulSet"];
-        let values = ["-f", "from-bitnami.yaml", "-f", &file, "--set", values];
-        let output = helm(&self.tools, &[&command[..], &values].concat());
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
-        }
-        Ok(objects(&self.tools, &String::from_utf8_lossy(&output.stdout)))
+        self.chart.render("store", cluster, &["-f", "from-bitnami.yaml", "--set", values])
     }
 }
 
@@ -202,6 +182,8 @@ fn values_that_do_not_fit_the_release_are_rejected() {
         ("podSecurityContext.runAsUser=65532", "runAsUser to 1001"),
         (r"podAnnotations.prometheus\.io/port=9090", "set prometheus.io/port"),
         ("persistence.whenDeleted=Delete", "must have their defaults"),
+        ("peers.keySecret=a", "set peers.keySecret=none"),
+        ("fullnameOverride=other,peers.keySecret=a", "peers.keySecret must be none"),
     ] {
         let errors = old.take_over(&old.cluster, values).expect_err(values);
         assert!(errors.contains(expected), "{values}: {errors}");

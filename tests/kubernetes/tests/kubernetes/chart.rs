@@ -1,13 +1,55 @@
 //! Renders the Helm chart with `helm`, and checks the objects with `strict` (`tests/process/kubernetes`).
 
 use serde_json::Value;
+use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use tempfile::TempDir;
 
 /// The name and the namespace of the release.
 pub const NAME: &str = "quorate";
 pub const NAMESPACE: &str = "default";
+
+const LOOKUP: &str = r#"{{ define "quorate.lookup" }}
+{{ dig (index . 2) (last .) dict (first .).Values.global | toJson }}{{ end }}"#;
+
+/// A copy of the chart that reads the cluster's objects from the value `global`, by their kinds and names.
+pub struct CopiedChart {
+    pub tools: PathBuf,
+    folder: TempDir,
+}
+
+impl CopiedChart {
+    pub fn new() -> Option<Self> {
+        let (tools, folder) = (tools()?, tempfile::tempdir().expect("a folder can be created"));
+        let chart = root().join("packaging/kubernetes/quorate");
+        let copied = Command::new("cp").arg("-rL").arg(chart).arg(folder.path()).status();
+        assert!(copied.expect("cp starts").success());
+        fs::write(folder.path().join("quorate/templates/_lookup.tpl"), LOOKUP)
+            .expect("the file can be written");
+        Some(Self { tools, folder })
+    }
+
+    /// Returns the objects of a release, or Helm's errors. `cluster` has the value `global` as JSON.
+    pub fn render(
+        &self,
+        release: &str,
+        cluster: &str,
+        flags: &[&str],
+    ) -> Result<Vec<Value>, String> {
+        let [chart, file] = ["quorate", "cluster.json"]
+            .map(|name| self.folder.path().join(name).display().to_string());
+        fs::write(&file, cluster).expect("the file can be written");
+        let command =
+            ["template", release, &chart, "--api-versions=apps/v1/StatefulSet", "-f", &file];
+        let output = helm(&self.tools, &[&command, flags].concat());
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
+        Ok(objects(&self.tools, &String::from_utf8_lossy(&output.stdout)))
+    }
+}
 
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")

@@ -7,11 +7,13 @@
 mod bitnami;
 mod chart;
 mod control_plane;
+mod peer_key;
 mod pods;
 mod schemas;
 
 use chart::{NAME, NAMESPACE, helm, object, objects, render, root, tools};
 use client::{Client, Config};
+use net::{Address, Dialer, TlsOptions};
 use pods::Release;
 use process::TIMEOUT;
 use quorate_kubernetes::{error_of, items, name};
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use testkit::figures;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,10 +33,11 @@ use tokio::time::{Instant, sleep, timeout};
 const RELEASES: [&str; 4] = ["1.27", "1.28", "1.29", "1.30"];
 
 /// Values that enable every object of the chart.
-const ALL: [&str; 9] = [
+const ALL: [&str; 10] = [
     "tls.enabled=true",
     "auth.enabled=true",
     "auth.existingSecret=root-password",
+    "peers.keySecret=peer-key",
     "backup.enabled=true",
     "monitoring.serviceMonitor=true",
     "monitoring.alerts=true",
@@ -123,7 +127,8 @@ fn wrong_values_are_rejected() {
         ("replicas=5", "additional properties 'replicas' not allowed"),
         ("replicaCount=10", "/replicaCount"),
         ("extraArgs[0]=auto-compaction-retention=1h", "/extraArgs/0"),
-        ("auth.enabled=true", "auth.existingSecret is empty: create a secret"),
+        ("auth.enabled=true,peers.keySecret=none", "auth.existingSecret is empty: create a secret"),
+        ("tls.enabled=true", "peers.keySecret is empty, and this rendering cannot see the cluster"),
         ("forceNewCluster=true", "forceNewCluster requires replicaCount 1"),
         ("restore.file=a.db", "restore.file requires replicaCount 1"),
     ] {
@@ -428,6 +433,52 @@ impl Steps {
     }
 }
 
+/// Returns true if the peer port sends the list of members to a caller with the certificate in this secret, or to one
+/// without TLS.
+#[tokio::main(flavor = "current_thread")]
+async fn reads_members(release: &Release, secret: Option<&str>) -> bool {
+    let file = |name| secret.map(|secret| release.containers.volume(secret).join(name));
+    let options = TlsOptions {
+        cert_file: file("tls.crt"),
+        key_file: file("tls.key"),
+        insecure_skip_verify: true,
+        ..TlsOptions::default()
+    };
+    let dialer = Dialer::new(&options).expect("the certificate is valid");
+    let endpoint = format!("{}:2380", release.containers.address(0));
+    let address = Address::parse_endpoint(&endpoint, secret.is_some()).expect("a valid address");
+    let mut response = Vec::new();
+    // A rejected caller fails at one of these steps, and has no response.
+    if let Ok(mut stream) = dialer.connect(&address, TIMEOUT).await {
+        let request = b"GET /members HTTP/1.1\r\nHost: pod\r\nConnection: close\r\n\r\n";
+        let _ = stream.write_all(request).await;
+        let _ = stream.flush().await;
+        let _ = stream.read_to_end(&mut response).await;
+    }
+    String::from_utf8_lossy(&response).contains("peerURLs")
+}
+
+#[test]
+fn members_with_users_add_a_key_for_their_peers() {
+    let Some(tools) = tools().filter(|_| process::require_quorate()) else { return };
+    let users = "auth.enabled=true,auth.existingSecret=root-password";
+    let mut release = Release::new(&tools, &[users, "peers.keySecret=none"]);
+    std::fs::write(release.containers.volume("root-password").join("password"), "secret").unwrap();
+    release.reconcile();
+    release.wait_all_ready();
+    let root = "--user=root:secret";
+    release.exec(0, "etcdctl", &["put", "greeting", "hello", root]);
+    assert!(reads_members(&release, None));
+
+    (0..3).for_each(|pod| release.stop(pod));
+    release.containers.write_certificates(&release.containers.volume("peer-key"));
+    release.upgrade(&[users, "peers.keySecret=peer-key"]);
+    release.reconcile();
+    release.wait_all_ready();
+    assert!(reads_members(&release, Some("peer-key")) && !reads_members(&release, None));
+    assert_eq!(release.exec(2, "etcdctl", &["get", "greeting", root]), "greeting\nhello\n");
+}
+
 #[test]
 fn members_with_tls_and_users_are_backed_up_and_restored() {
     let Some(tools) = tools().filter(|_| process::require_quorate()) else { return };
@@ -437,8 +488,11 @@ fn members_with_tls_and_users_are_backed_up_and_restored() {
     std::fs::write(release.containers.volume("root-password").join("password"), "secret\n")
         .unwrap();
     release.containers.write_certificates(&release.containers.volume("quorate-tls"));
+    release.containers.write_certificates(&release.containers.volume("peer-key"));
     release.reconcile();
     release.wait_all_ready();
+    assert!(reads_members(&release, Some("peer-key")));
+    assert!(!reads_members(&release, Some("quorate-tls")), "a client passes as a member");
     for pod in 0..3 {
         let error = error_of(release.containers.exec(&release.pod(pod), &["etcdctl", "get", "a"]));
         assert!(error.contains("permission denied"), "{error}");

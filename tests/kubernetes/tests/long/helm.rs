@@ -155,6 +155,52 @@ async fn rendered_manifests_are_applied_repeatedly() {
     wait_until("the policy lets the pods stop", async || cluster.pod_ids().await.is_empty()).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_peer_key_changes_only_with_the_commands_of_the_manual() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let key = async || {
+        let secret = "/api/v1/namespaces/default/secrets/quorate-peer-key";
+        cluster.plane.api.get(secret).await.expect("the chart has generated a key")["data"].clone()
+    };
+    let install = "helm install quorate packaging/kubernetes/quorate";
+    cluster.run(CREATE_PASSWORD).await;
+    // No pod runs, because the generated certificate lacks the addresses that replace the names of pods here.
+    let install_pending = format!("{install} {WITH_USERS},nodeSelector.runs=members");
+    cluster.run(&install_pending).await;
+    cluster.run("kubectl wait --for=create pvc/data-quorate-2 --timeout 4m").await;
+    let generated = key().await;
+    let template = cluster.stateful_set().await["spec"]["template"].clone();
+    for command in [
+        format!("{UPGRADE} --no-hooks"),
+        "helm rollback quorate 1 --no-hooks".to_owned(),
+        format!("helm uninstall quorate --wait\n{install_pending}"),
+    ] {
+        cluster.run(&command).await;
+        assert_eq!(key().await, generated, "{command}");
+        assert_eq!(cluster.stateful_set().await["spec"]["template"], template, "{command}");
+    }
+    let error = error_of(cluster.command(&format!("{UPGRADE} --set peers.keySecret=none")).await);
+    assert!(error.contains("set peers.keySecret=quorate-peer-key"), "{error}");
+    let render = "helm template quorate packaging/kubernetes/quorate --set peers.keySecret=none";
+    let apply = format!("{render} {WITH_USERS} --no-hooks | kubectl apply --dry-run=server -f -");
+    let error = error_of(cluster.command(&apply).await);
+    assert!(error.contains("updates to statefulset spec"), "{error}");
+
+    let folder = cluster.plane.folder().join("peers");
+    std::fs::create_dir(&folder).unwrap();
+    cluster.kubelet.containers().write_certificates(&folder);
+    let folder = folder.display();
+    cluster.run(&format!("kubectl create secret generic peer-key --from-file {folder}")).await;
+    let page =
+        std::fs::read_to_string(Path::new(ROOT).join("docs/kubernetes-peer-key.md")).unwrap();
+    let block = page.split("```").find_map(|block| block.strip_prefix("sh no_run\nmembers="));
+    let commands = block.unwrap().trim().replace('\n', " && ");
+    cluster.run(&format!("members={commands} --no-hooks")).await;
+    cluster.run("kubectl label node node runs=members").await;
+    cluster.wait_for_ready_pods(3).await;
+    cluster.assert_needs_user().await;
+}
+
 /// The shell blocks about the chart that have not run yet.
 struct Manual {
     blocks: Vec<String>,
