@@ -521,7 +521,9 @@ async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
     let handshake = builder.initial_window_size(0).handshake(open(&proxy, Port::Clients)).await;
     let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
     tokio::spawn(connection);
-    let request = Request::post("http://local.test/etcdserverpb.Watch/Watch").body(());
+    let request = Request::post("http://local.test/etcdserverpb.Watch/Watch")
+        .header("content-type", "application/grpc")
+        .body(());
     let sent = client.send_request(request.expect("the request is valid"), false);
     let (_response, mut body) = sent.expect("the stream is open");
     let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
