@@ -11,14 +11,14 @@
 //! Source: etcd `server/embed/config.go`. The behavior of its YAML and JSON decoders was determined by experiment.
 
 use super::error::FlagError;
+use super::ignored::{IgnoredSetting, meant_flag};
 use super::kind::Kind;
 use super::normalize;
 use super::note::Note;
 use super::old_flags::Successor;
-use super::protection::IgnoredSetting;
 use super::raw_settings::{AnyFlag, CollectedSettings, FileSettings, RawSettings};
 use super::similar::nearest;
-use super::table::{FLAGS, Flag};
+use super::table::FLAGS;
 use saphyr::{ScalarStyle, Tag, Yaml, YamlLoader};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -108,7 +108,8 @@ pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
     let mut collected = CollectedSettings::default();
     let mut file = FileSettings { path: path.to_owned(), ..FileSettings::default() };
     // Compat: only the first document is used.
-    match loader.into_documents().into_iter().next().map(value).transpose()? {
+    let mut documents = loader.into_documents().into_iter().map(value);
+    match documents.next().transpose()? {
         None | Some(Value::Null) => {}
         Some(Value::Map(map)) => read_map(map, "", &mut collected, &mut file)?,
         Some(other) => {
@@ -117,6 +118,9 @@ pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
                 other.json_type()
             )));
         }
+    }
+    for unused in documents.flatten() {
+        collected.ignored.extend(misplaced_protection("", &unused, " after the line `---`"));
     }
     RawSettings::from_file(collected, file)
 }
@@ -305,7 +309,7 @@ fn read_map(
                 return Err(type_error(&key_path, &value, "bool"));
             }
         } else if !is_removed_flag_with_default(&key_path, &value) {
-            collected.ignored.extend(misplaced_protection(&key_path, &value));
+            collected.ignored.extend(misplaced_protection(&key_path, &value, ""));
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
             collected.enables_v2 |= key_path == "enable-v2";
             let misplaced =
@@ -328,20 +332,23 @@ fn read_map(
     Ok(())
 }
 
-/// Returns the protective setting that an unknown key requests, if the key has the name of such a flag.
-fn misplaced_protection(key_path: &str, value: &Value) -> Option<IgnoredSetting> {
-    let normalized = key_path.replace('_', "-");
-    let (map, key) = normalized.rsplit_once('.').unwrap_or(("", &normalized));
-    // In the map of a port, a key lacks the prefix of its flag.
-    let port = map.strip_suffix("transport-security").unwrap_or_default();
-    let flag = Flag::find(&format!("{port}{key}")).or_else(|| Flag::find(key))?;
+/// Returns the protective settings in a value that is not read. `place` follows the name of a key in errors.
+fn misplaced_protection(key_path: &str, value: &Value, place: &str) -> Vec<IgnoredSetting> {
     let text = match value {
-        Value::Null | Value::Map(_) => return None,
+        Value::Null => String::new(),
         Value::Bool(is_on) => is_on.to_string(),
         Value::Text(text) | Value::Number(text) => text.clone(),
-        Value::List(items) => text_list(key_path, items.clone()).ok()?.join(","),
+        Value::List(items) => text_list(key_path, items.clone()).unwrap_or_default().join(","),
+        Value::Map(map) => {
+            let nested = map.iter().flat_map(|(key, value)| {
+                let key_path = format!("{key_path}.{key}");
+                misplaced_protection(key_path.trim_start_matches('.'), value, place)
+            });
+            return nested.collect();
+        }
     };
-    IgnoredSetting::new(flag, &text, format!("the key {key_path}"))
+    let source = format!("the key {key_path}{place}");
+    Vec::from_iter(meant_flag(key_path).and_then(|flag| IgnoredSetting::new(flag, &text, source)))
 }
 
 fn text_list(key_path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {

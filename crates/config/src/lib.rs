@@ -28,6 +28,7 @@ mod file;
 mod gates;
 mod help;
 mod hint;
+mod ignored;
 mod kind;
 mod logging;
 mod memory;

@@ -5,10 +5,10 @@
 //! Source: etcd `server/etcdmain/config.go`, `pkg/flags/flag.go`, Go's `flag` package.
 
 use super::error::FlagError;
+use super::ignored::{IgnoredSetting, PROTECTIVE_FLAGS};
 use super::kind::Kind;
 use super::note::Note;
 use super::old_flags::OLD_FLAGS;
-use super::protection::{IgnoredSetting, PROTECTIVE_FLAGS};
 use super::raw_settings::{AnyFlag, CollectedSettings, RawSettings};
 use super::secrets::{redact, redact_args};
 use super::similar::nearest;

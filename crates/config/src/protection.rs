@@ -3,49 +3,15 @@
 //! Such a setting is never applied instead: that could lock out the clients of a running cluster.
 
 use super::error::{ConfigError, verification_error};
+use super::ignored::IgnoredSetting;
 use super::kind::Kind;
 use super::raw_settings::RawSettings;
 use super::table::Flag;
-use super::tls::Tls;
 use super::values::Url;
+use net::TlsOptions;
 use std::fs::canonicalize;
 
-/// The flags that restrict access or configure the backup.
-pub(super) const PROTECTIVE_FLAGS: [Flag; 14] = [
-    Flag::RootPasswordFile,
-    Flag::ClusterKeyFile,
-    Flag::TrustedCaFile,
-    Flag::ClientCertAuth,
-    Flag::ClientCertAllowedHostname,
-    Flag::ClientCrlFile,
-    Flag::PeerTrustedCaFile,
-    Flag::PeerClientCertAuth,
-    Flag::PeerCertAllowedCn,
-    Flag::PeerCertAllowedHostname,
-    Flag::PeerCrlFile,
-    Flag::HostWhitelist,
-    Flag::BackupTo,
-    Flag::BackupPublicKeyFile,
-];
-
-/// A value for one of [`PROTECTIVE_FLAGS`] in a place from which it is not read.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct IgnoredSetting {
-    flag: Flag,
-    value: String,
-    /// The name and the place of the setting, for the error.
-    source: String,
-}
-
 impl IgnoredSetting {
-    /// Returns `None` if the value requests no protection.
-    pub(super) fn new(flag: Flag, value: &str, source: String) -> Option<Self> {
-        let kind = flag.row().kind;
-        let value = kind.parse("", value).unwrap_or_else(|_| value.to_owned());
-        let is_request = PROTECTIVE_FLAGS.contains(&flag) && !matches!(&*value, "" | "false" | "*");
-        is_request.then_some(Self { flag, value, source })
-    }
-
     fn is_in_effect(&self, raw: &RawSettings) -> bool {
         let applied = raw.get(self.flag);
         let is_same_file =
@@ -84,13 +50,14 @@ pub(super) fn check_ignored(raw: &RawSettings) -> Result<(), ConfigError> {
 /// those of all public CAs.
 pub(super) fn check_authorities(
     raw: &RawSettings,
-    tls: &Tls,
+    client_tls: &TlsOptions,
+    peer_tls: &TlsOptions,
     client_urls: &[Url],
     peer_urls: &[Url],
 ) -> Result<(), ConfigError> {
     for (options, urls, [ca_flag, auto_flag], [auth, hostnames, cns, crl]) in [
         (
-            &tls.client,
+            client_tls,
             client_urls,
             [Flag::TrustedCaFile, Flag::AutoTls],
             [
@@ -101,7 +68,7 @@ pub(super) fn check_authorities(
             ],
         ),
         (
-            &tls.peer,
+            peer_tls,
             peer_urls,
             [Flag::PeerTrustedCaFile, Flag::PeerAutoTls],
             [
@@ -172,6 +139,13 @@ mod tests {
             ("", "client-cert-auth: true", "indented below client-transport-security"),
             ("", "peer-cert-allowed-cn: [a]", "as allowed-cn"),
             ("", "root_password_file: p", "as root-password-file"),
+            ("", "rootPasswordFile: p", "as root-password-file"),
+            ("", "root-pasword-file: p", "as root-password-file"),
+            ("", "--root-password-file: p", "as root-password-file"),
+            ("", "ETCD_ROOT_PASSWORD_FILE: p", "as root-password-file"),
+            ("", "auth: {root-password-file: p}", "the key auth.root-password-file has"),
+            ("", "name: a\n---\nroot-password-file: p", "after the line `---`"),
+            ("", "name: a\n---\npeer-transport-security: {allowed-cn: [a]}", "as allowed-cn"),
             ("", "client-transport-security: {backup-to: b}", "without indentation"),
             ("", "peer-transport-security: {crl-file: r}", "use --peer-crl-file without"),
         ] {
@@ -188,6 +162,7 @@ mod tests {
             ("", "{client-cert-auth: false, trusted-ca-file: , cert-file: c}"),
             ("ETCD_CLIENT_CERT_AUTH=1", "client-transport-security: {trusted-ca-file: a}"),
             ("", "{trusted-ca-file: a, client-transport-security: {trusted-ca-file: a}}"),
+            ("", "{peer-ca-file: a, clientCertFile: c, backup: {dir: d}}\n---\nname: b"),
             ("--trusted-ca-file=/.", "client-transport-security: {trusted-ca-file: /}"),
         ] {
             assert_eq!(error(line, file), "", "{line} {file}");

@@ -6,10 +6,10 @@
 
 use super::error::FlagError;
 use super::gates::Gates;
+use super::ignored::IgnoredSetting;
 use super::kind::Kind;
 use super::note::Note;
 use super::old_flags::{OLD_VALUES, Successor};
-use super::protection::IgnoredSetting;
 use super::table::{Effect, Flag};
 use super::{normalize, secrets};
 use std::borrow::Cow;

@@ -102,7 +102,7 @@ pub(super) fn tls(
         // `--socket-reuse-address` has no effect, because listeners always set `SO_REUSEADDR`.
         sockets: SocketOptions { reuse_port: on(Flag::SocketReusePort) },
     };
-    check_authorities(raw, &tls, client_urls, peer_urls)?;
+    check_authorities(raw, &tls.client, &tls.peer, client_urls, peer_urls)?;
     Ok(tls)
 }
 

@@ -200,7 +200,7 @@ impl Connection {
     fn row(&self, name: Box<[u8]>) -> Row {
         let state = self.state();
         let (recent, older) = (state.recent.clone(), state.older.clone());
-        Row { name, recent, older, ..Row::default() }
+        Row { name, recent, older }
     }
 }
 

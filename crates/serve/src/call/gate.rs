@@ -20,6 +20,7 @@
 use crate::audit::PendingCall;
 use crate::call::caller::{Caller, Field, Metadata};
 use crate::call::refusals::{Failure, is_health_check};
+use crate::call::request::Request;
 use crate::call::resources::Resources;
 use crate::call::sending_on::{self, RepeatingClient};
 use crate::call::slow_requests::RequestDetails;
@@ -29,7 +30,7 @@ use crate::metrics::call_counter::{CallCounter, StartedCall};
 use crate::overload::rules::has_only_rules;
 use crate::spans::{Operation, Span, Traced as _};
 use crate::status::Cause;
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use server::Server;
@@ -60,19 +61,6 @@ pub(crate) struct CallRecord {
     /// Set while the metrics count the call as running.
     started: Option<StartedCall>,
     span: Option<Box<Span>>,
-}
-
-/// The request of a call.
-#[derive(Clone, Copy)]
-pub(crate) enum Request<'a> {
-    Put(&'a PutRequest),
-    Range(&'a RangeRequest),
-    Txn(&'a TxnRequest),
-    DeleteRange(&'a DeleteRangeRequest),
-    /// The encoded request of another method.
-    Other(&'a Bytes),
-    /// The requests of a stream arrive later, or the request could not be read.
-    Stream,
 }
 
 impl Gate {

@@ -8,6 +8,7 @@ pub(crate) mod count;
 pub(crate) mod encode;
 pub(crate) mod gate;
 pub(crate) mod refusals;
+pub(crate) mod request;
 pub(crate) mod request_queue;
 pub(crate) mod resources;
 pub(crate) mod response_size;

@@ -8,7 +8,7 @@
 use crate::audit;
 use crate::call::caller::Caller;
 use crate::call::connection::Origin;
-use crate::call::gate::Request;
+use crate::call::request::Request;
 use crate::call::watched_ranges::WatchedRange;
 use crate::methods::Method;
 use crate::status::Cause;

@@ -12,7 +12,8 @@ mod unary;
 
 use crate::call::caller::Caller;
 use crate::call::encode::CallResponse;
-use crate::call::gate::{Call, CallRecord, Entered, Gate, Request};
+use crate::call::gate::{Call, CallRecord, Entered, Gate};
+use crate::call::request::Request;
 use crate::call::resources::Resources;
 use crate::call::session::{ResponseSink, Session, SharedMonitor};
 use crate::methods::Method;

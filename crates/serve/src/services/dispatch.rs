@@ -1,6 +1,6 @@
 //! Maps each method to the function that implements it.
 
-use crate::call::gate::Request;
+use crate::call::request::Request;
 use crate::grpc::handler::{Handler, Reply, Responses, decode, decode_on_stream, single};
 use crate::methods::Method;
 use crate::services::handlers::{self, unary};

@@ -1,6 +1,7 @@
 //! The handlers for keys, watches and leases. Locks and elections consist of these calls (`direct.rs`).
 
-use crate::call::gate::{OpenCall, Request};
+use crate::call::gate::OpenCall;
+use crate::call::request::Request;
 use crate::call::session::StreamMethod;
 use crate::grpc::handler::{Handler, Messages, Reply, ResponseFuture, Responses, decode};
 use crate::grpc::response_queue::PolledSession;

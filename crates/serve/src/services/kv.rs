@@ -5,7 +5,8 @@
 //! `put_async`, `txn_async`, `delete_range_async` and `range_async` are the async versions for all other callers.
 
 use crate::call::encode::EncodedRange;
-use crate::call::gate::{Call, Request};
+use crate::call::gate::Call;
+use crate::call::request::Request;
 use crate::call::resources::BudgetedResponse;
 use crate::call::sending_on::is_serializable;
 use crate::grpc::large_message::Delivered;

@@ -2,8 +2,9 @@
 
 use crate::call::caller::Caller;
 use crate::call::encode::CallResponse;
-use crate::call::gate::{Call, Request};
+use crate::call::gate::Call;
 use crate::call::refusals::Failure;
+use crate::call::request::Request;
 use crate::call::session::{ResponseSink, StreamMethod};
 use crate::methods::Method;
 use crate::overload::changes::WAITING_TASK_BYTES;

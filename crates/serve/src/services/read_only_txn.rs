@@ -5,8 +5,8 @@
 use crate::call::caller::Caller;
 use crate::call::connection::Connection;
 use crate::call::count::{read_prefix, read_size, sender};
-use crate::call::gate::Request;
 use crate::call::refusals::Failure;
+use crate::call::request::Request;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::{self, ReadTimer, SlowRequestLog};
 use crate::call::stats;

@@ -136,6 +136,8 @@ impl StreamMethod for Watch {
             }
         };
         refusals::log_ended_watch(self.caller.connection.origin(), &range);
+        let options = WatchOptions { key: range.key, range_end: range.range_end, ..<_>::default() };
+        self.caller.audit_watch(&options, Some(&api::Error::PermissionDenied.into()));
         api::Error::PermissionDenied
     }
 

@@ -2,8 +2,8 @@
 //! log. `kv.rs` validates a request, and then calls [`Resources::write`].
 
 use crate::call::caller::Caller;
-use crate::call::gate::Request;
 use crate::call::refusals::Failure;
+use crate::call::request::Request;
 use crate::call::resources::{BudgetedResponse, PreparedCall, Resources};
 use crate::call::slow_requests::RequestDetails;
 use crate::call::stats;

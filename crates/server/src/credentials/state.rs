@@ -5,6 +5,7 @@ use super::tokens::Tokens;
 use apply::TokenEvent;
 use auth::AuthStore;
 use parking_lot::RwLock;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +17,8 @@ pub(crate) struct Users {
     // Copies of two fields of `store`, which each request reads without a lock.
     is_enabled: AtomicBool,
     revision: AtomicU64,
+    /// For each user that was added since the start, an auth revision at which it did not exist.
+    absent_at: RwLock<HashMap<String, u64>>,
     /// Notifies after each change of `store`.
     pub changes: watch::Sender<()>,
     pub tokens: Tokens,
@@ -30,6 +33,7 @@ impl Users {
             store: RwLock::new(Arc::clone(store)),
             is_enabled: store.is_enabled().into(),
             revision: store.revision().into(),
+            absent_at: RwLock::default(),
             changes: watch::Sender::new(()),
             tokens: Tokens::new(token_ttl),
             issues_old_tokens: AtomicBool::new(false),
@@ -50,10 +54,20 @@ impl Users {
         self.revision.load(Ordering::Acquire)
     }
 
+    /// Returns true if the user with this name was added after an auth revision. An earlier one was then deleted.
+    pub(crate) fn is_added_after(&self, name: &str, revision: u64) -> bool {
+        self.absent_at.read().get(name).is_some_and(|absent_at| *absent_at >= revision)
+    }
+
     /// Publishes users and roles, as last applied. The caller must do this before it publishes the keys that the same
     /// batch of entries has written, so that no client reads these keys with outdated permissions.
     pub(crate) fn publish(&self, auth: &Arc<AuthStore>) {
         if !Arc::ptr_eq(&self.store.read(), auth) {
+            let old = self.store();
+            let mut absent_at = self.absent_at.write();
+            absent_at.retain(|name, _| auth.user(name).is_some());
+            let added = auth.users().filter(|name| old.user(name).is_none());
+            absent_at.extend(added.map(|name| (name.to_owned(), old.revision())));
             *self.store.write() = Arc::clone(auth);
             self.revision.store(auth.revision(), Ordering::Release);
             self.is_enabled.store(auth.is_enabled(), Ordering::Release);

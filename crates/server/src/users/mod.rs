@@ -134,7 +134,8 @@ impl Server {
     pub fn may_still_read(&self, identity: &Identity, key: &Bytes, range_end: &Bytes) -> bool {
         let auth = self.auth();
         let user = AuthInfo { revision: auth.revision(), ..identity.info() };
-        !self.is_auth_enabled() || auth.check_read(user, key, range_end).is_ok()
+        let is_same_user = !self.shared.users.is_added_after(user.username, identity.revision);
+        !self.is_auth_enabled() || (is_same_user && auth.check_read(user, key, range_end).is_ok())
     }
 
     /// Returns the keys that are attached to a lease on this member. Empty if the lease does not exist. A request that

@@ -186,11 +186,17 @@ async fn the_watch_of_a_deleted_user_ends_by_default_and_is_logged() {
     assert!(!watch.message().await.unwrap().unwrap().canceled);
     let delete = with_token(&subject.root, pb::AuthUserDeleteRequest { name: "app".into() });
     AuthClient::new(subject.server.channel()).user_delete(delete).await.unwrap();
+    // The new user has the same name and permissions, but has not created the watch.
+    add_user(&subject.server, &subject.root, "app", "other").await;
+    let grant = pb::AuthUserGrantRoleRequest { user: "app".into(), role: "app".into() };
+    let grant = with_token(&subject.root, grant);
+    AuthClient::new(subject.server.channel()).user_grant_role(grant).await.unwrap();
     let ended = tokio::time::timeout(TIMEOUT, watch.message()).await.unwrap().unwrap_err();
     assert_eq!(ended.message(), "etcdserver: permission denied");
     let line = &lines(&subject.server, REFUSAL, 1).await[0];
     assert_eq!(line["user"], "app");
     assert!(line["request"].as_str().unwrap().contains("/watched"), "{line}");
+    audit::wait_for(&subject.server, |audited| audited["error"] == line["error"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,7 +20,6 @@ use super::path::unescape;
 use super::remote::Remote;
 use crate::body::{Body, Response, in_parts, whole};
 use crate::call::caller::{Caller, Metadata as _};
-use crate::call::gate;
 use crate::call::refusals::Failure;
 use crate::grpc::handler::CallReplies;
 use crate::grpc_service::GrpcService;
@@ -144,7 +143,7 @@ async fn call_method(
         let (requests, share) = requests.map_err(|error| {
             let (server, caller) = (grpc.resources.server(), &caller.with_metadata(&headers));
             Failure { server, caller, method: grpc_method, error: &error }
-                .record(gate::Request::Stream);
+                .record(crate::call::request::Request::Stream);
             error_response(&error)
         })?;
         // A lock can wait for a long time.
