@@ -13,6 +13,9 @@
 //! | the defaults of `--cors` and `--host-whitelist` | `*` | empty, so that `*` is a choice |
 //! | an origin without a port in `--cors`, as browsers send it | is invalid | means the default port |
 //! | a request to the peer port with `Origin` or `Accept-Language` | is executed | gets status 403 |
+//!
+//! Quorate also ends a watch about a second after its user has lost the permission, while etcd keeps sending the values.
+//! The result would depend on time, so the comparisons use `--auth-recheck-watches=false`.
 
 use crate::Response;
 

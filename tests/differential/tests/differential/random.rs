@@ -3,6 +3,7 @@
 //! Half of the programs have users, or all if `QUORATE_DIFF_USERS` is set. `QUORATE_DIFF_SEED` is the first seed (1).
 //! `QUORATE_DIFF_REPLAY` is the path of a file with a program from an earlier report, which is run instead.
 
+use crate::with_unchecked_watches;
 use api::version::VERSION;
 use process::{Options, Program, Server, subject};
 use quorate_differential::generator::{generate, with_users};
@@ -35,7 +36,7 @@ impl Servers {
         let options = || flags.into_iter().fold(Options::without_sync(), Options::flag);
         Self {
             reference: Server::start(reference, options()),
-            subject: Server::start(subject, options()),
+            subject: Server::start(subject, with_unchecked_watches(subject, options())),
         }
     }
 

@@ -32,7 +32,8 @@ pub fn compare_servers(
         return;
     };
     let lines = [reference, subject()].map(|program| {
-        let mut server = Server::start(&program, options.clone().flag("--bcrypt-cost=4"));
+        let options = crate::with_unchecked_watches(&program, options.clone());
+        let mut server = Server::start(&program, options.flag("--bcrypt-cost=4"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             scenario(Scenario::start(server.channel()).await, &mut server).await
