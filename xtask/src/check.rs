@@ -4,7 +4,7 @@ mod linters;
 mod rust;
 
 use crate::installed::Installed;
-use crate::{api, root, shell, tidy};
+use crate::{root, shell, tidy};
 use anyhow::{Context as _, Result};
 use std::fs;
 use std::process::Command;
@@ -29,7 +29,6 @@ pub fn run(tests: bool) -> Result<()> {
     step("rustfmt", || shell::run(shell::cargo(&["fmt", "--all", "--check"])))?;
     step("rules of the repository", tidy::run)?;
     step("JavaScript", console_scripts)?;
-    step("public items", || api::run(false, None))?;
     step("clippy with tests", rust::clippy_with_tests)?;
     step("clippy with default features", rust::clippy_with_default_features)?;
     step("rustdoc", rust::rustdoc)?;

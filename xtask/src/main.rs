@@ -3,12 +3,10 @@
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use runner::{peers, root, shell};
-use std::path::PathBuf;
 use std::process::ExitCode;
 #[cfg(feature = "tools")]
 use tools::run as run_tool;
 
-mod api;
 mod bench;
 mod budget;
 mod chart;
@@ -88,15 +86,6 @@ enum Command {
     },
     /// Generate the table, the picture and the README's figures from docs/benchmarks.json
     Picture,
-    /// Compare the public items of the crates with the lists of released ones
-    Api {
-        /// Add new items to the lists
-        #[arg(long)]
-        write: bool,
-        /// Checkout of an earlier commit, whose items are added to the lists
-        #[arg(long, value_name = "DIR")]
-        earlier: Option<PathBuf>,
-    },
     /// Build and test the examples as separate projects, which use the crates from git
     Outside,
     /// Build the archive, the Debian package and the container image in target/package
@@ -161,7 +150,6 @@ fn run(command: Command) -> Result<()> {
         Command::Verify(options) => verify::run(&options),
         Command::Long { name, dirty } => verify::run_long(name.as_deref(), dirty),
         Command::Picture => chart::run(),
-        Command::Api { write, earlier } => api::run(write, earlier.as_deref()),
         Command::Outside => examples::run(),
         Command::Cluster { args } if args.iter().any(|arg| arg == "--replace") => {
             let mut test = std::process::Command::new(root().join("test"));

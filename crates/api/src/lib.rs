@@ -86,24 +86,19 @@ mod tests {
 }
 
 /// Starts the description of damage. A member that waits for a repair sends no facts, and only closes connections with this text.
-#[doc(hidden)]
 pub const DAMAGE_PREFIX: &str = "damage in ";
 
 /// Ends the description of a deleted log.
-#[doc(hidden)]
 pub const LOG_DELETED: &str = "was deleted, so this member accepts no writes and does not vote";
 
 /// A word in the user agent of a client that repeats a call after [`NOT_EXECUTED`].
-#[doc(hidden)]
 pub const REPEATS_CALLS: &str = "repeats-calls";
 
 /// The message of `DeadlineExceeded` for such a client, from a member that is cut off and has not started the call.
-#[doc(hidden)]
 pub const NOT_EXECUTED: &str =
     "the member is cut off from its cluster, and has not executed the call";
 
 /// A `DefragmentResponse` with a field that only Quorate sends, and that etcd's clients ignore.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct DefragmentProgress {
     /// Whether the member has responded before the end of the work, because of the client's timeout.

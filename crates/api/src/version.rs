@@ -8,12 +8,10 @@ pub const API_VERSION: &str = "3.7";
 pub const MIN_CLUSTER_VERSION: &str = "3.0.0";
 /// The release of Quorate. It is reported in addition to the etcd version.
 ///
-/// Each release needs its own value, because members compare their whole states only if they have the same one. The
-/// crates keep the version 0.1, because Cargo would reject 0.2 for a program that requires `0.1`.
-pub const QUORATE_VERSION: &str = "0.3.0";
+/// Each release needs its own value, because members compare their whole states only if they have the same one.
+pub const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Returns true if this release of etcd can respond to a progress request before it has sent earlier events.
-#[doc(hidden)]
 #[must_use]
 pub fn has_early_progress(version: &str) -> bool {
     let numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));

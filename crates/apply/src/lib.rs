@@ -41,17 +41,13 @@ mod v2_requests;
 
 pub use alarm::Alarms;
 pub use convert::{decode_record, range_query, range_response};
-#[doc(hidden)]
 pub use deferred::PLACEHOLDER;
-#[doc(hidden)]
 pub use entry::decode as decode_request;
 pub use entry::{
     EntryError, check_entry, check_new_name, encode_request, is_quick, request_id, without_login,
 };
 pub use image::{Image, ImageError, database_index, import, import_at_start};
-#[doc(hidden)]
 pub use image::{import_item, stream};
-#[doc(hidden)]
 pub use imported_members::decide_members;
 pub use imported_members::import_members;
 pub use machine::{
@@ -61,11 +57,8 @@ pub use machine::{
 pub use op::{Op, Operations};
 pub use permission::{Permissions, needs_admin};
 pub use quota::{GRANT_COST, put_cost, txn_cost};
-#[doc(hidden)]
 pub use recent_states::RecentState;
 pub use reply::Reply;
 pub use txn::{is_read_only, range_bytes, read, response_bytes};
-#[doc(hidden)]
 pub use txn::{range_bytes_up_to, read_or_defer, response_bytes_up_to};
-#[doc(hidden)]
 pub use v2_requests::is_v2_request;

@@ -243,7 +243,6 @@ impl StateMachine {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub fn apply_or_defer(
         &mut self,
         entry: &Entry,
@@ -291,7 +290,6 @@ impl StateMachine {
     }
 
     /// Reserves memory for the records that a batch of entries will probably write.
-    #[doc(hidden)]
     pub fn reserve_for(&mut self, entries: &[Entry]) {
         /// About how much longer the record of a put is than its entry.
         const ADDED_BYTES: usize = 48;
@@ -323,7 +321,6 @@ impl StateMachine {
 
     /// Returns the state after the entry `index`, or `None` if that entry is too old or not applied yet. Must be called
     /// between two batches.
-    #[doc(hidden)]
     #[must_use]
     pub fn recent_state(&self, index: u64) -> Option<RecentState> {
         let state =
@@ -339,7 +336,6 @@ impl StateMachine {
     }
 
     /// Returns the damage that has replaced the last reply by an error, although the request was applied.
-    #[doc(hidden)]
     pub fn take_response_damage(&mut self) -> Option<mvcc::Error> {
         self.response_damage.take()
     }

@@ -62,7 +62,6 @@ impl StateMachine {
 
     /// Makes the store that of a new cluster, whose log starts with a snapshot at `index` and `term`. The alarms are
     /// dropped with the old members.
-    #[doc(hidden)]
     pub fn into_new_cluster(self, cluster: &Cluster, revision: i64, (index, term): (u64, u64)) {
         let Self { mut store, mvcc, .. } = self;
         for bucket in [Bucket::Alarm, Bucket::Members, Bucket::MembersRemoved] {

@@ -24,7 +24,6 @@ limits::limit! {
 const HIGHEST_MIN_TTL: i64 = 75;
 
 /// The state after an entry.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RecentState {
     /// The revision after the entry.

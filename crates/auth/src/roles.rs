@@ -77,7 +77,6 @@ impl AuthStore {
     }
 
     /// Like [`Self::role_grant_permission`], but also accepts an empty range.
-    #[doc(hidden)]
     pub fn grant_any_range(
         &mut self,
         store: &mut Store,

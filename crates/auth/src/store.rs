@@ -188,7 +188,6 @@ impl AuthStore {
     ///
     /// # Errors
     /// Same as [`check_write`](Self::check_write).
-    #[doc(hidden)]
     pub fn writable_until(
         &self,
         auth_info: AuthInfo<'_>,
@@ -279,7 +278,6 @@ impl AuthStore {
     }
 
     /// Increases the auth revision. Each change ends with this call, except for enabling authentication.
-    #[doc(hidden)]
     pub fn increase_revision(&mut self, backend: &mut Store) {
         self.revision += 1;
         backend.set(Bucket::Auth, REVISION, &self.revision.to_be_bytes());

@@ -97,13 +97,11 @@ pub trait Liveness {
     fn is_live(&self, key: &[u8], revision: Revision) -> bool;
 
     /// Returns the live records whose locations are in these segments. With `None`, any damage is an error.
-    #[doc(hidden)]
     fn records_in(&self, _segments: RangeInclusive<u32>) -> Option<Vec<IndexedRecord>> {
         None
     }
 
     /// Returns true if revisions after [`Liveness::compacted_to`] can be unused.
-    #[doc(hidden)]
     fn is_compacting(&self) -> bool {
         false
     }
@@ -243,20 +241,17 @@ impl Compactor {
     }
 
     /// Sets whether the rewrites that free most space come before those of a sweep.
-    #[doc(hidden)]
     pub fn set_space_short(&mut self, is_space_short: bool) {
         self.is_space_short = is_space_short;
     }
 
     /// Returns true if files wait for their rewrite, because the disk has no space for the copy.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.lacks_space
     }
 
     /// Rewrites each sealed file that has a record which compactions up to `revision` have made unused.
-    #[doc(hidden)]
     pub fn sweep_to(&mut self, revision: i64) {
         self.sweep = self.sweep.max(Some(revision));
     }
@@ -269,14 +264,12 @@ impl Compactor {
 
     /// Returns the raft index that the store must keep after a rewrite with `liveness`. An earlier state could need
     /// records that the rewrite removes.
-    #[doc(hidden)]
     #[must_use]
     pub fn required_index(&self, liveness: &impl Liveness) -> u64 {
         liveness.index().max(if liveness.compacted_to() > 0 { self.opened_index } else { 0 })
     }
 
     /// Returns true if a damaged file waits for its rewrite.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_due_repair(&self) -> bool {
         // The counter saves the visit of all files in a store without damage.

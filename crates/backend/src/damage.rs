@@ -80,7 +80,6 @@ impl StoreFile {
     }
 }
 
-#[doc(hidden)]
 impl Reader {
     /// Sets the listener, unless there is one, and passes it the damage that is already known.
     pub fn listen(&self, listener: Arc<dyn DamageListener>) {

@@ -76,7 +76,6 @@ impl Error {
     }
 
     /// Returns true if a file is damaged, unreadable or missing.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::MissingSegment { .. })

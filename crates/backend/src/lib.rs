@@ -62,7 +62,6 @@ mod records;
 mod restore;
 mod revision;
 mod rewind;
-#[doc(hidden)]
 pub mod salvage;
 mod scrub;
 mod sectors;
@@ -77,7 +76,6 @@ pub use bucket::{Bucket, Buckets};
 pub use compact::{Compactor, Liveness, Step, THOROUGH_PERCENT};
 pub use error::{Error, Result};
 pub use flush::{Flusher, Tail};
-#[doc(hidden)]
 pub use known_damage::{DamageListener, IndexedRecord};
 pub use kv::KeyValue;
 pub use open::{Opened, open};
@@ -86,14 +84,11 @@ pub use owner::has_earlier_end;
 pub use pin::{Pin, PinScan};
 pub use read::{Reader, Record};
 pub use record::Location;
-#[doc(hidden)]
 pub use records::Locator;
 pub use records::{LOCATED_RECORD_BYTES, Records};
 pub use restore::{Restored, RestoredRevision};
 pub use revision::{Revision, RevisionKey};
-#[doc(hidden)]
 pub use rewind::rewind;
-#[doc(hidden)]
 pub use scrub::WrittenSegment;
 pub use shared::Usage;
 pub use store::Store;

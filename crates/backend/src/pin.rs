@@ -71,7 +71,6 @@ impl Pin {
     ///
     /// # Errors
     /// The same as [`Pin::scan`].
-    #[doc(hidden)]
     pub fn scan_with_index<E: From<crate::Error>>(
         &self,
         scan: &mut PinScan,
@@ -129,7 +128,6 @@ impl Pin {
     }
 
     /// Returns a scan that omits the files before the one with `location`.
-    #[doc(hidden)]
     #[must_use]
     pub fn scan_from_file_of(&self, location: Location) -> PinScan {
         let file = self.files.partition_point(|(file, _)| file.name.last < location.segment);
@@ -141,7 +139,6 @@ impl Pin {
     ///
     /// # Errors
     /// The same as [`Pin::scan_with_index`].
-    #[doc(hidden)]
     pub fn for_each_length<E: From<crate::Error>>(
         &self,
         liveness: &dyn Liveness,

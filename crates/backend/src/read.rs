@@ -154,7 +154,6 @@ impl Reader {
     }
 
     /// Keeps all present records readable until the result is dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn locator(&self) -> Locator {
         Locator { shared: Arc::clone(&self.shared), state: self.shared.snapshot() }
@@ -199,14 +198,12 @@ impl Reader {
     }
 
     /// Returns true if the store stays below `quota` with `bytes` more, at least after the rewrites that are due.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_space(&self, bytes: u64, quota: u64) -> bool {
         self.excess(bytes, quota).is_none_or(|excess| excess.is_temporary(quota))
     }
 
     /// Returns true if the store has reached `quota` only because of records that rewrites are about to remove.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_making_room(&self, quota: u64) -> bool {
         self.excess(0, quota).is_some_and(|excess| excess.is_temporary(quota))
@@ -230,7 +227,6 @@ impl Reader {
     }
 
     /// Returns false if a read of the record is known to wait for the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_cached(&self, location: Location) -> bool {
         self.shared.value_cache.contains(location)
@@ -244,7 +240,6 @@ impl Reader {
     }
 
     /// Requests a record from the disk, and does not wait for it.
-    #[doc(hidden)]
     pub fn prefetch(&self, location: Location) {
         if let Ok(RecordSource::File(segment, offset)) = self.shared.find(location) {
             segment.file.prefetch(offset.into(), location.len.into());
@@ -252,7 +247,6 @@ impl Reader {
     }
 
     /// Returns true if both readers read the same store.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_same_store(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)

@@ -23,7 +23,6 @@ pub struct WrittenSegment {
 
 impl Reader {
     /// Returns the files of the store.
-    #[doc(hidden)]
     #[must_use]
     pub fn written_segments(&self) -> Vec<WrittenSegment> {
         let state = self.shared.snapshot();

@@ -88,7 +88,6 @@ impl Store {
     }
 
     /// Reserves memory for the next records, so that their frame is not copied as it grows.
-    #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.frame.reserve(bytes);
     }
@@ -186,7 +185,6 @@ impl Store {
     ///
     /// A store opens despite damaged records in sealed segments. Damage in the last segment needs [`crate::rewind()`].
     /// So the caller passes the index before which a replay is impossible.
-    #[doc(hidden)]
     pub fn end_segment_before(&mut self, index: u64) -> bool {
         let last = self.shared.read().files().last().cloned();
         let last = last.filter(|file| file.name.last == self.segment || self.offset == 0);

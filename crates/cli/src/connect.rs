@@ -178,7 +178,6 @@ impl Call {
     }
 
     /// Applies the variables `HTTPS_PROXY` and `NO_PROXY`.
-    #[doc(hidden)]
     pub fn with_proxy(&self, config: Config) -> Config {
         let either = |names: [&str; 2]| {
             names.into_iter().map(|name| self.variable(name)).find(|value| !value.is_empty())

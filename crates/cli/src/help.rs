@@ -9,7 +9,6 @@ use crate::parse::subcommands;
 use std::fmt::Write as _;
 
 /// The text that tells where the manual is, for the root command of a program.
-#[doc(hidden)]
 pub const MANUAL: &str = "The manual starts at share/doc/quorate/README.md in the installation, which is /usr for the\n\
     Debian package. Messages cite its page tls.md as docs/tls.md.";
 

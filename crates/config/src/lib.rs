@@ -50,7 +50,6 @@ mod values;
 pub use check::{Http2Limits, ServerSettings, check, options};
 pub use client_api::{Access, AuditSettings, ConsoleSettings, Tracing};
 pub use error::{ConfigError, FlagError, Phase};
-#[doc(hidden)]
 pub use file::parse as parse_file;
 pub use gates::Gates;
 pub use help::help;
@@ -66,7 +65,3 @@ pub use similar::nearest;
 pub use table::{FLAGS, Flag};
 pub use tls::Tls;
 pub use values::Url;
-
-/// The earlier name of [`ServerSettings`].
-#[deprecated(note = "use `ServerSettings`")]
-pub type Checked = ServerSettings;

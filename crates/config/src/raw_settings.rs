@@ -112,7 +112,6 @@ impl RawSettings {
     }
 
     /// Adds the settings of `other`, which take precedence. The container image combines several sources in this way.
-    #[doc(hidden)]
     pub fn merge(&mut self, other: Self) {
         if let Some(file) = &mut self.file {
             file.lists.retain(|flag, _| !other.has(*flag));

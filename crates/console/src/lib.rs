@@ -14,5 +14,4 @@ pub use files::respond;
 pub use rules::{Rejection, Rules};
 
 /// The table of the fields of Kubernetes objects, for `quoratectl history`. Its format can change in any release.
-#[doc(hidden)]
 pub static KUBERNETES_FIELDS: &str = include_str!("../static/kubernetes-fields.js");

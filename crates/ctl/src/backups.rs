@@ -14,13 +14,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use tempfile::TempDir;
 
+/// The flag that names a backup.
 pub const FROM: Flag = Flag::text("from", "continuous backup: a folder or s3://bucket/prefix");
+/// The flag that selects one of its timelines.
 pub const TIMELINE: Flag = Flag::text("timeline", "history to use, if the backup has several");
+/// The flag that names its key.
 pub const PRIVATE_KEY_FILE: Flag = Flag::text("private-key-file", "key of an encrypted backup");
 
 /// The folder of the store, within the directory of [`Selection::replay_temporarily`].
 pub const TEMPORARY_STORE: &str = "store";
 
+/// The commands that need only a backup, and no cluster.
 pub static BACKUP: Command = Command::group(
     "backup",
     "Lists and checks continuous backups",
@@ -130,6 +134,7 @@ fn keygen(call: &mut Call) -> Result<(), Exit> {
     call.io.print(public + "\n")
 }
 
+/// Returns a callback that shows on a terminal how much of a backup is read.
 pub fn terminal_progress() -> impl FnMut(u64, u64) {
     let mut line = Progress::new();
     move |done, total| {
@@ -144,7 +149,9 @@ pub struct Selection {
     keys: Arc<[PrivateKey]>,
     /// The running cluster to which the state must belong, unless `timeline` is set.
     pub(crate) cluster_id: Option<u64>,
+    /// The moment of the state.
     pub goal: Goal,
+    /// The id of its timeline, if the user has chosen one.
     pub timeline: Option<u64>,
 }
 
@@ -269,6 +276,10 @@ impl Selection {
     }
 }
 
+/// Rejects a call that has one of `flags`.
+///
+/// # Errors
+/// The name of the flag, followed by `reason`.
 pub fn reject_flags(call: &Call, flags: &[&str], reason: &str) -> Result<(), Exit> {
     flags
         .iter()
@@ -276,6 +287,7 @@ pub fn reject_flags(call: &Call, flags: &[&str], reason: &str) -> Result<(), Exi
         .map_or(Ok(()), |flag| Err(Exit::bad_args(format!("--{flag} {reason}"))))
 }
 
+/// Describes a state of a backup for the user.
 #[must_use]
 pub fn describe_state(replayed: &Replayed) -> String {
     let Replayed { position, cluster_id, .. } = replayed;

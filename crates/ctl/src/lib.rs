@@ -8,7 +8,6 @@
 //! [`table`] lists the commands and flags, `crates/cli` parses the command line and creates the client, `commands` does
 //! the work, and `output` formats the response.
 
-#[doc(hidden)]
 pub mod backups;
 mod commands;
 mod key_text;

@@ -113,7 +113,6 @@ impl MessageReader {
     }
 
     /// Returns the announced length of an incomplete message, or 0.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn announced_len(&self) -> usize {

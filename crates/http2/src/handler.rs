@@ -45,7 +45,6 @@ pub trait Handler: Send + 'static {
 
     /// Called after a large message was not paused. Returns a window for the connection, within which the client may send its
     /// next large messages without waiting, until a call is paused.
-    #[doc(hidden)]
     fn wide_window(&mut self) -> Option<u32> {
         None
     }

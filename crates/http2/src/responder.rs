@@ -82,7 +82,6 @@ impl<M: ResponseMessage> Responder<M> {
     }
 
     /// Returns the flag behind [`Responder::is_closed`]. Unlike a responder, it does not keep the call open.
-    #[doc(hidden)]
     #[must_use]
     pub fn closed_flag(&self) -> Arc<dyn AsRef<AtomicBool> + Send + Sync> {
         Arc::clone(&self.state) as _

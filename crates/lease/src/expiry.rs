@@ -240,7 +240,6 @@ impl Expiry {
     }
 
     /// Returns true if the lease exists.
-    #[doc(hidden)]
     #[must_use]
     pub fn contains(&self, id: i64) -> bool {
         self.leases.contains_key(&id)

@@ -227,7 +227,6 @@ impl Lessor {
     }
 
     /// Returns the first key of a lease that is not below `start`.
-    #[doc(hidden)]
     #[must_use]
     pub fn key_from(&self, id: i64, start: &Bytes) -> Option<&Bytes> {
         self.leases.get(&id)?.keys.range::<Bytes, _>(start..).next()

@@ -36,13 +36,10 @@ mod warnings;
 pub use go::error_text;
 pub use line::timestamp_of;
 pub use output::Output;
-#[doc(hidden)]
 pub use output::use_queues;
-#[doc(hidden)]
 pub use queue::{dropped_lines, flush};
 pub use rotate::{RotatingFile, Rotation};
 pub use user_info::{HIDDEN, hide_user_info_ignoring_quotes, without_user_info};
-#[doc(hidden)]
 pub use warnings::{name_members, recent_warnings};
 
 use line::{Line, caller};
@@ -190,7 +187,6 @@ fn get_or_start() -> &'static RwLock<State> {
 
 /// Switches the initial log on stderr to JSON, even on a terminal, until [`configure`] is called. Does nothing if
 /// logging has not been started.
-#[doc(hidden)]
 pub fn use_json() {
     if let Some(log) = LOG.get() {
         let mut state = log.write();

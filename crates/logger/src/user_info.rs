@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 /// The text that replaces a secret.
-#[doc(hidden)]
 pub const HIDDEN: &str = "(hidden)";
 
 /// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
@@ -45,7 +44,6 @@ fn find_unescaped_quote(text: &str) -> Option<usize> {
 }
 
 /// Replaces the user information in the URLs of a text. Unlike in `without_user_info`, a quote does not end a URL.
-#[doc(hidden)]
 #[must_use]
 pub fn hide_user_info_ignoring_quotes(text: &str) -> Cow<'_, str> {
     let Some(last_at) = text.rfind('@') else { return text.into() };

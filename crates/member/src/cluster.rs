@@ -169,7 +169,6 @@ impl Cluster {
 
     /// Returns the cluster with exactly the voters and learners of `roles`. `other` supplies missing members and names. A
     /// member that neither has still counts, without a URL.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_roles(mut self, roles: &ConfState, other: &Self) -> Self {
         let members = roles.voters.iter().chain(&roles.learners).map(|&id| {

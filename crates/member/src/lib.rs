@@ -37,6 +37,5 @@ pub use member::{
     Context, Member, conf_state_json, members_json, parse_context, parse_members, promote_context,
 };
 pub use v2_dump::{parse_v2_store, v2_store_json};
-#[doc(hidden)]
 pub use v2_store::{ETCD_3_5_MAX_LEARNERS, V2Store};
 pub use version::{InvalidVersion, MIN_VERSION, SERVER_VERSION, Version};

@@ -39,7 +39,6 @@ pub enum Error {
 
 impl Error {
     /// Returns true if the store's files are damaged.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Backend(error) if error.is_damage())

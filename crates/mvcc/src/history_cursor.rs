@@ -73,7 +73,6 @@ pub struct HistoryCursor {
 
 impl HistoryCursor {
     /// Returns true if the cursor has planned changes in memory.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_plan(&self) -> bool {
         !self.planned.is_empty()
@@ -100,7 +99,6 @@ impl HistoryCursor {
     ///
     /// # Errors
     /// As [`View::history`].
-    #[doc(hidden)]
     pub fn read_within(
         &mut self,
         view: &View,

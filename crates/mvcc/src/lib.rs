@@ -57,7 +57,6 @@ pub use explore::{
 pub use hash::KeyHash;
 pub use history_cursor::HistoryCursor;
 pub use index::KeyRange;
-#[doc(hidden)]
 pub use parts::DeferredRange;
 pub use parts::LocatedRange;
 pub use past_changes::{PastChange, PastChanges, PastHash};

@@ -124,13 +124,6 @@ impl RangeQuery {
         !self.keys_only && !self.count_only && self.sort_target != SortTarget::Value
     }
 
-    /// The former name of [`RangeQuery::can_be_read_in_parts`].
-    #[deprecated(note = "use `can_be_read_in_parts`")]
-    #[must_use]
-    pub fn has_parts(&self) -> bool {
-        self.can_be_read_in_parts()
-    }
-
     /// Returns true if the item passes the filters for the mod and create revisions.
     fn passes_filters(&self, item: &Item) -> bool {
         let within = |revision: i64, min: i64, max: i64| {

@@ -22,7 +22,6 @@ impl View {
     ///
     /// # Errors
     /// The same as [`Read::gather`].
-    #[doc(hidden)]
     pub fn hash_slice(&self, from: i64, to: i64, bytes: u32) -> Result<PastHash> {
         let Scope { index, compact_revision, .. } = self.scope();
         let mut slice = Slice { items: Vec::new(), to, bytes };

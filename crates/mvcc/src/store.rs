@@ -109,7 +109,6 @@ impl Mvcc {
     }
 
     /// Lets the compaction in progress remove revisions from its next step on, even if its hash is incomplete.
-    #[doc(hidden)]
     pub fn skip_compaction_hash(&mut self) {
         if let Some(compaction) = &mut self.compaction {
             compaction.skip_hash();
@@ -120,7 +119,6 @@ impl Mvcc {
     ///
     /// # Errors
     /// Those of [`Mvcc::compaction_step`].
-    #[doc(hidden)]
     pub fn finish_compaction(&mut self, store: &mut Store) -> Result<()> {
         self.compaction = self
             .compaction
@@ -131,7 +129,6 @@ impl Mvcc {
     }
 
     /// Makes the store continue at a higher revision and without its history, when it is opened again.
-    #[doc(hidden)]
     pub fn restart_at(self, store: &mut Store, revision: i64) {
         // etcd takes the revision from the last record.
         store.put_value(Revision { main: revision, sub: 0 }, b"");

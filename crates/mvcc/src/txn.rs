@@ -111,14 +111,12 @@ impl Txn<'_> {
     }
 
     /// Returns true if the transaction has changed a key.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
     /// Returns the keys with the changes so far. Their records are readable after the next commit of the store.
-    #[doc(hidden)]
     #[must_use]
     pub fn view(&self) -> View {
         self.mvcc.views.unpublished(self.mvcc.state())

@@ -164,7 +164,6 @@ impl View {
     }
 
     /// Like [`Read::range_within`], but returns `None` if the first or the last record must come from the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn cached_range_within(
         &self,
@@ -183,7 +182,6 @@ impl View {
     }
 
     /// Returns the store with the records of this view.
-    #[doc(hidden)]
     #[must_use]
     pub fn reader(&self) -> &Reader {
         &self.state.reader
@@ -193,7 +191,6 @@ impl View {
     ///
     /// # Errors
     /// Disk errors that are not damage.
-    #[doc(hidden)]
     pub fn missing_records(&self) -> Result<Vec<IndexedRecord>> {
         // A snapshot can replace the store.
         let is_same_store =
@@ -207,7 +204,6 @@ impl View {
     ///
     /// # Errors
     /// [`Error::FutureRev`], [`Error::Compacted`] if the key has no such revision, and errors of the store.
-    #[doc(hidden)]
     pub fn value_for_peer(&self, key: &[u8], revision: Revision) -> Result<Vec<u8>> {
         if revision.main > self.state.revision {
             return Err(Error::FutureRev);

@@ -186,7 +186,6 @@ impl Acceptor {
     }
 
     /// Returns the end in seconds since 1970, and the name, of the connected client's certificate that expires first.
-    #[doc(hidden)]
     #[must_use]
     pub fn first_expiring_client(&self) -> Option<(i64, Arc<str>)> {
         self.clients.lock().iter().filter_map(|(end, name)| Some((*end, name.upgrade()?))).min()

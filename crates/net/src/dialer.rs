@@ -71,7 +71,6 @@ impl Dialer {
     }
 
     /// Sets the proxy of TCP connections.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_proxy(self, proxy: Option<HttpProxy>) -> Dialer {
         Dialer { proxy, ..self }
@@ -131,7 +130,6 @@ impl Dialer {
     }
 
     /// Returns the settings of TLS, for a caller that drives its own sockets.
-    #[doc(hidden)]
     #[must_use]
     pub fn tls_config(&self) -> Option<Arc<ClientConfig>> {
         self.tls.as_ref().map(|config| config.current())

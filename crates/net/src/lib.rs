@@ -50,31 +50,21 @@ pub use acceptor::Acceptor;
 pub use address::{Address, AddressError, Endpoint, redact_credentials};
 pub use boxed::{Boxed, boxed};
 pub use certificate::common_name;
-#[doc(hidden)]
 pub use certificate::{expiry, share_an_authority};
-#[doc(hidden)]
 pub use cluster_key::{ClusterKey, Holder};
 pub use dialer::Dialer;
 pub use dns::{Service, services};
 pub use error::Error;
 pub use gather::Gather;
-#[doc(hidden)]
 pub use go_errors::is_certificate_error;
 pub use listener::{ACCEPT_PAUSE, Incoming, Listener, Security, SocketOptions};
-#[doc(hidden)]
 pub use member_key::MemberKey;
 pub use notify::notify_ready;
 pub use options::{PortKind, TlsOptions, Version, supported_suites};
 pub use pem::{PemBlock, pem_blocks};
-#[doc(hidden)]
 pub use proxy::HttpProxy;
 pub use self_signed::self_signed;
 pub use stream::{ClientCertificate, Stream};
 pub use text::{decode as decode_text, decode_bom};
 // Returns true if a certificate chain is accepted. It is exported only for the fuzz tests (`tests/fuzz`).
-#[doc(hidden)]
 pub use verify::is_accepted;
-
-/// The earlier name of [`Endpoint`].
-#[deprecated(note = "use `Endpoint`")]
-pub type Place = Endpoint;

@@ -85,7 +85,6 @@ pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Listener {
     /// Returns the acceptor of a port with TLS.
-    #[doc(hidden)]
     #[must_use]
     pub fn acceptor(&self) -> Option<Arc<Acceptor>> {
         let (Security::Tls(acceptor) | Security::Either(acceptor)) = &self.security else {

@@ -140,7 +140,6 @@ impl Verifier {
 /// Returns true if the chain `presented` (DER, leaf first) is accepted from a client or from a server, with `authority`
 /// as the only root. Host names are not checked. `now` is in seconds since 1970. Tests use this function to verify
 /// certificates without a connection.
-#[doc(hidden)]
 #[must_use]
 pub fn is_accepted(authority: &[u8], presented: &[&[u8]], now: u64) -> bool {
     let (Ok(root), Some((leaf, intermediates))) =

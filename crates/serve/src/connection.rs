@@ -161,20 +161,6 @@ impl Api {
         Self { http: Some(Arc::new(http)), ..self.clone() }
     }
 
-    /// See [`Api::grpc_service`].
-    #[deprecated(note = "use `grpc_service`")]
-    #[must_use]
-    pub fn calls(&self) -> Option<GrpcService> {
-        self.grpc_service()
-    }
-
-    /// See [`Api::with_http`].
-    #[deprecated(note = "use `with_http`")]
-    #[must_use]
-    pub fn with(&self, http: Http) -> Self {
-        self.with_http(http)
-    }
-
     /// Returns the protocols that this API serves. Compat: the names are those in etcd's log.
     #[must_use]
     pub fn traffic(&self) -> &'static str {
@@ -598,18 +584,17 @@ mod tests {
     }
 
     #[tokio::test]
-    #[expect(deprecated, reason = "the old names must do the same")]
     async fn an_api_consists_of_grpc_and_http() {
         let member = Member::start().await;
         let (both, neither) = (api_of(&member), api());
         let http = both.http.as_deref().cloned().expect("it has HTTP");
         let grpc = Api { http: None, ..both.clone() };
         assert_eq!((both.traffic(), grpc.traffic()), ("grpc+http", "grpc"));
-        assert_eq!(grpc.with(http.clone()).traffic(), "grpc+http");
+        assert_eq!(grpc.with_http(http.clone()).traffic(), "grpc+http");
         assert_eq!(neither.with_http(http).traffic(), "http");
-        assert!(neither.calls().is_none() && neither.grpc_service().is_none());
+        assert!(neither.grpc_service().is_none());
         // The `Debug` output contains neither keys nor credentials.
-        assert_eq!(format!("{:?}", grpc.calls()), "Some(GrpcService { .. })");
+        assert_eq!(format!("{:?}", grpc.grpc_service()), "Some(GrpcService { .. })");
         member.server.stop().await;
     }
 }

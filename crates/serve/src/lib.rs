@@ -43,7 +43,6 @@ mod vitals;
 
 pub use ::config;
 pub use ::grpc::Status;
-#[doc(hidden)]
 pub use audit::audited_put;
 pub use audit::{AuditError, RuleError};
 pub use config::{discovery, log};

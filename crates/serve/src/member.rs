@@ -85,7 +85,6 @@ impl Opened {
     }
 
     /// Like [`Opened::open`], with the result of [`config::options`].
-    #[doc(hidden)]
     #[must_use]
     pub fn open_with(
         checked: ServerSettings,
@@ -133,7 +132,6 @@ impl Opened {
     }
 
     /// Sets the text with the flags, without their secrets, for a support bundle.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_flags(mut self, flags: String) -> Self {
         self.settings.setup.flags = flags;

@@ -280,13 +280,6 @@ impl Method {
             Learners::ServeSerializable => serializable,
         }
     }
-
-    /// See [`Method::is_served_by_learner`].
-    #[deprecated(note = "use `is_served_by_learner`")]
-    #[must_use]
-    pub fn serves_learners(self, serializable: bool) -> bool {
-        self.is_served_by_learner(serializable)
-    }
 }
 
 #[cfg(test)]
@@ -355,14 +348,9 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "the old name must return the same")]
-    fn request_streams_match_the_kind_and_the_deprecated_alias_matches_its_replacement() {
+    fn request_streams_match_the_kind() {
         for method in Method::all() {
             assert_eq!(method.has_request_stream(), method.kind().name() == "bidi_stream");
-            for serializable in [false, true] {
-                let is_served = method.is_served_by_learner(serializable);
-                assert_eq!(method.serves_learners(serializable), is_served);
-            }
         }
     }
 }

@@ -127,7 +127,6 @@ pub(crate) fn use_cluster_key(tls: &mut Tls, options: &mut Options) -> Result<()
 
 /// Loads the certificates as [`Ports::open`] does, but generates none. Returns the dialer for other members, unless it
 /// needs a generated certificate.
-#[doc(hidden)]
 pub fn check_certificates(
     settings: &mut ServerSettings,
     options: &mut Options,

@@ -72,7 +72,6 @@ pub struct Config {
     /// Bytes of memory for the requests, responses and watches of all clients.
     pub memory_budget: u64,
     /// The settings of the continuous backup, if there is one.
-    #[doc(hidden)]
     pub backup: Option<backup::Settings>,
     /// Maximum size of a request in bytes.
     pub max_request_bytes: usize,

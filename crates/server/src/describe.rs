@@ -30,7 +30,6 @@ pub fn took_too_long(
 }
 
 /// Like [`took_too_long`], but builds the texts of the request and the response only if the logger keeps the line.
-#[doc(hidden)]
 pub fn log_slow_request(
     took: Duration,
     expected: Duration,

@@ -30,7 +30,6 @@ mod log_storage;
 mod membership;
 pub mod metrics;
 pub mod offline;
-mod old_names;
 mod options;
 mod peer_api;
 mod peer_messages;
@@ -42,7 +41,6 @@ mod requests;
 mod server;
 mod shared;
 #[cfg(any(test, feature = "stages"))]
-#[doc(hidden)]
 pub mod simulated;
 mod spawner;
 mod stages;
@@ -56,34 +54,23 @@ mod users;
 mod v2_keys;
 mod watches;
 
-#[doc(hidden)]
 pub use background::{allow_priorities_if, try_priorities};
 pub use boot::auto_join::EmptyMember;
-#[doc(hidden)]
 pub use boot::preflight;
 pub use config::AutoCompaction;
 pub use config::{Config, RepairMode};
-#[doc(hidden)]
 pub use damage::finding::Part as DamagedPart;
-#[doc(hidden)]
 pub use damage::repairs::{RepairStatus, Repairs};
-#[doc(hidden)]
 pub use data_dir::Layout;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
-#[allow(deprecated, reason = "programs can still use the old names")]
-pub use old_names::{Answer, RenewMany, RenewedMany, Told};
-#[doc(hidden)]
 pub use options::Options;
 pub use peer_api::PeerPaths;
-#[doc(hidden)]
 pub use peer_api::RELAY_PREFIX;
 pub use peer_messages::{HISTORY_PATH, RENEWALS_PATH};
 pub use requests::headers::Headers;
-#[doc(hidden)]
 pub use shared::change_observer::AutomaticChange;
 pub use shared::lease_audit::{ExpiredLease, Revocation};
-#[doc(hidden)]
 pub use stages::inline_task::InlineTask;
 // The bytes of a backup or snapshot, in the format of etcd's database file.
 pub use self::backup::image::ImageStream;
@@ -96,11 +83,9 @@ pub use requests::members::NOT_A_LEARNER;
 pub use requests::status::Status;
 pub use requests::watch_stream::WatchStream;
 pub use server::Server;
-#[doc(hidden)]
 pub use shared::waiters::{CancelOnDrop, Cancellation};
 pub use shared::waiters::{Outcome, RequestResult, Waiter};
 pub use users::{Credentials, Identity};
-#[doc(hidden)]
 pub use watches::RevisionReads;
 pub use watches::{
     WatchCommands, WatchEvent, WatchEvents, WatchHandle, WatchItem, WatchOptions, WatchOutbox,

@@ -22,7 +22,6 @@ enum Cause<'a> {
 
 impl Fatal {
     /// Returns the error's text with its causes and its remedy.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_remedy(&self) -> String {
         let text = go::error_text(self);
@@ -51,7 +50,6 @@ impl Fatal {
     }
 
     /// Like [`Fatal::with_remedy`], for a command that reads the files of a stopped member.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_offline_remedy(&self) -> String {
         // Damaged values are found only while the new database is written, which wraps the store's error.

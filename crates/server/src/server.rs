@@ -81,16 +81,9 @@ impl Server {
     }
 
     /// Returns the member's damage and repairs.
-    #[doc(hidden)]
     #[must_use]
     pub fn repairs(&self) -> &Arc<Repairs> {
         &self.shared.repairs
-    }
-
-    /// The old name of [`Server::failure`].
-    #[deprecated(note = "use `failure`")]
-    pub async fn ended(&self) -> Arc<Fatal> {
-        self.failure().await
     }
 
     /// Returns true if the member has failed. A regular stop is not a failure.

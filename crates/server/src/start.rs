@@ -49,7 +49,6 @@ impl Server {
 
     /// Like [`Server::start`], for a caller that serves the peer port with `empty` until the member has started. The
     /// future is boxed, so that other crates do not compile it again.
-    #[doc(hidden)]
     pub fn start_with(
         config: Config,
         empty: Option<EmptyMember>,
@@ -59,7 +58,6 @@ impl Server {
 
     /// Like [`Server::start_with`]. The start waits for repairs that need other members, so the caller must serve the
     /// peer port with [`Repairs::respond`].
-    #[doc(hidden)]
     pub fn start_observed(
         settings: (Config, Options),
         empty: Option<EmptyMember>,

@@ -9,7 +9,6 @@
 
 mod from_json;
 mod json_values;
-#[doc(hidden)]
 pub mod routes;
 mod scan;
 mod text;

@@ -19,7 +19,6 @@ mod figures;
 mod leases;
 pub mod prefix;
 mod report;
-#[doc(hidden)]
 pub mod rule;
 mod table;
 mod tables;

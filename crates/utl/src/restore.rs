@@ -98,7 +98,6 @@ fn data_dir(call: &Call) -> String {
 }
 
 /// Returns the warning to print if `--skip-if-exists` applies. An interrupted restore leaves no `member` directory.
-#[doc(hidden)]
 #[must_use]
 pub fn skipped_restore_warning(call: &Call) -> Option<String> {
     let dir = data_dir(call);
@@ -108,7 +107,6 @@ pub fn skipped_restore_warning(call: &Call) -> Option<String> {
 }
 
 /// The warning of a restore without `--bump-revision`, which `quorate restore` prints too.
-#[doc(hidden)]
 pub const NO_BUMP_WARNING: &str = "clients that resume a watch from before the restore can miss changes: restart \
     them, or restore with --bump-revision 1000000000 --mark-compacted";
 

@@ -164,13 +164,11 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn prefetch(&self, _offset: u64, _len: u64) {}
 
     /// Returns true only if the file is certain to have no name, so that its content ends with its last handle.
-    #[doc(hidden)]
     fn is_unlinked(&self) -> bool {
         false
     }
 
     /// Advises the system to drop the synced content from its cache.
-    #[doc(hidden)]
     fn evict(&self) {}
 
     /// Writes all of `bytes` at `offset`, and extends the file if necessary.

@@ -139,13 +139,11 @@ impl MemFs {
     }
 
     /// Sets the free space that a disk reports unless it is full. Writes neither change nor obey it.
-    #[doc(hidden)]
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
         self.lock().free_bytes = bytes;
     }
 
     /// Sets whether removals fail, as those of open files do on a network file system.
-    #[doc(hidden)]
     pub fn set_removals_fail(&self, fail: bool) {
         self.lock().removals_fail = fail;
     }

@@ -13,9 +13,9 @@ pub fn clippy_with_tests() -> Result<()> {
     clippy(&WORKSPACE, "--all-targets")
 }
 
-/// Lints the server and a program of another project, which do not have the features that our tests enable.
+/// Lints the server without the features that our tests enable.
 pub fn clippy_with_default_features() -> Result<()> {
-    clippy(&["--package=quorate", "--package=embedding"], "--bins")
+    clippy(&["--package=quorate"], "--bins")
 }
 
 fn clippy(packages: &[&str], targets: &str) -> Result<()> {

@@ -12,7 +12,7 @@ pub(super) fn check(file: &File) -> Vec<Violation> {
     let mut found = Vec::new();
     let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
     // The manifest of a separate workspace inherits nothing, and neither does the program that represents one.
-    if lines.contains(&"[workspace]") || file.path == "tests/embedding/Cargo.toml" {
+    if lines.contains(&"[workspace]") {
         return found;
     }
     for key in INHERITED {

@@ -217,7 +217,6 @@ impl Drop for AuditLog {
 ///
 /// # Errors
 /// If the log cannot be opened.
-#[doc(hidden)]
 pub fn audited_put(settings: AuditSettings) -> Result<impl Fn(&Bytes, &PutResponse), AuditError> {
     let client =
         AuditLog::open(settings, "default")?.client(Some(([127, 0, 0, 1], 40_000).into()), None);

@@ -172,7 +172,6 @@ pub(crate) fn log_files_for_backup(shared: &Shared) -> usize {
 
 impl Server {
     /// Returns the state of the continuous backup, if this member has one.
-    #[doc(hidden)]
     #[must_use]
     pub fn backup_status(&self) -> Option<backup::Status> {
         self.shared.backup.as_ref().map(|feed| feed.status())

@@ -36,7 +36,6 @@ pub struct RepairStatus {
 
 impl RepairStatus {
     /// Returns the number of repairs since the scrubber has last found all files intact.
-    #[doc(hidden)]
     #[must_use]
     pub fn unverified_repairs(&self) -> u64 {
         self.repaired.values().sum::<u64>().saturating_sub(self.plan.verified_repairs)

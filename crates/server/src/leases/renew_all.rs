@@ -22,7 +22,6 @@ impl Server {
     ///
     /// # Errors
     /// The first error of [`Server::lease_renew`]. `renewed` is not called for this lease, nor for later ones.
-    #[doc(hidden)]
     pub async fn lease_renew_all(
         &self,
         ids: &[i64],

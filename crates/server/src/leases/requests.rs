@@ -135,7 +135,6 @@ impl Server {
     }
 
     /// Returns true if a lease exists in the state that this member has applied.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_lease(&self, id: i64) -> bool {
         self.shared.expiry().contains(id)

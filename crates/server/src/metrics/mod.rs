@@ -9,7 +9,6 @@
 
 mod disk;
 mod instruments;
-mod old_names;
 mod peers;
 mod stages;
 mod watches;
@@ -17,8 +16,6 @@ mod watches;
 pub use disk::Disk;
 pub(crate) use disk::{Part, measured_disk};
 pub use instruments::{Counter, Gauge, Histogram, HistogramSnapshot};
-#[allow(deprecated, reason = "programs can still use the old names")]
-pub use old_names::{ByOp, Keys, Outcomes, PeerNumbers, Reading, Watching};
 pub use peers::{PeerMetrics, Peers};
 pub(crate) use stages::StageClock;
 pub use stages::StageTimes;
@@ -309,7 +306,6 @@ impl Metrics {
     }
 
     /// Returns the time that the running sync of the log has taken so far. No histogram shows a disk that hangs.
-    #[doc(hidden)]
     #[must_use]
     pub fn running_sync(&self) -> Option<Duration> {
         lock(&self.sync_started).map(|started| started.elapsed())

@@ -23,15 +23,12 @@ pub use export::{Export, Exported, export};
 // Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
 pub(crate) use initial_snapshot::covers_revision;
-#[doc(hidden)]
 pub use initial_snapshot::{create_snapshot_file, has_raised_revision, write_initial_snapshot};
 pub use member::Version;
-#[doc(hidden)]
 pub use restore::restore_replayed;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use restore::write_member;
 pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};
-#[doc(hidden)]
 pub use salvage::{KeyLoss, Salvage, Salvaged, salvage};
 pub use stopped::StoppedMember;
 pub use unfinished::clean_up_on_signals;
@@ -85,18 +82,6 @@ impl ProgressFilter {
         true
     }
 }
-
-/// See [`ProgressCallback`].
-#[deprecated(note = "use `ProgressCallback`")]
-pub type Watcher<'a> = ProgressCallback<'a>;
-
-/// See [`ProgressFilter`].
-#[deprecated(note = "use `ProgressFilter`")]
-pub type Pace = ProgressFilter;
-
-/// See [`StoppedMember`].
-#[deprecated(note = "use `StoppedMember`")]
-pub type Stopped = StoppedMember;
 
 #[cfg(test)]
 mod tests {

@@ -39,7 +39,6 @@ impl StoppedMember {
     ///
     /// # Errors
     /// The same as [`StoppedMember::open`].
-    #[doc(hidden)]
     pub fn open_received(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, Fatal> {
         Self::of(backend::open(Arc::new(OverlayFs::new(fs)), dir, backend::Options::default())?)
     }

@@ -11,7 +11,6 @@ use prost::Message;
 use std::time::Duration;
 
 /// The start of the paths of relayed calls.
-#[doc(hidden)]
 pub const RELAY_PREFIX: &str = "/quorate/relay/";
 
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -28,7 +27,6 @@ struct Envelope {
 
 impl Server {
     /// Relays a call to the member `id`. Returns `None` if that runs etcd, or a release without the call.
-    #[doc(hidden)]
     pub async fn relay<R: Message + Default>(
         &self,
         id: u64,
@@ -54,7 +52,6 @@ impl Server {
     }
 
     /// Returns the request of a relayed call, or else the response that rejects it.
-    #[doc(hidden)]
     pub async fn accept_relayed(
         &self,
         request: Request<Incoming>,

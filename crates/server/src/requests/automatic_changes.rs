@@ -5,7 +5,6 @@ use crate::{AutomaticChange, Error, Server};
 
 impl Server {
     /// Sets the callback for the results of this member's automatic changes. Later calls have no effect.
-    #[doc(hidden)]
     pub fn observe_automatic_changes(
         &self,
         observer: impl Fn(AutomaticChange<'_>, Result<(), Error>) + Send + Sync + 'static,

@@ -41,7 +41,6 @@ impl Server {
     }
 
     /// Returns true while puts should wait, because compacted history that is not freed yet fills the quota.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_making_room(&self) -> bool {
         self.shared.is_making_room()
@@ -55,12 +54,6 @@ impl Server {
             true => respond(),
             false => self.shared.rejected_for_space.add(Box::new(respond)),
         }
-    }
-
-    /// The old name of [`Server::after_nospace_alarm`].
-    #[deprecated(note = "use `after_nospace_alarm`")]
-    pub fn when_alarmed(&self, respond: impl FnOnce() + Send + 'static) {
-        self.after_nospace_alarm(respond);
     }
 }
 

@@ -31,14 +31,12 @@ async fn becomes_true(deadline: Instant, condition: impl Fn() -> bool) -> bool {
 
 impl Server {
     /// Describes the members of other clusters that keep connecting to this one.
-    #[doc(hidden)]
     pub fn foreign_peers(&self) -> Vec<String> {
         self.transport.foreign_peers()
     }
 
     /// Returns the other members in `--initial-cluster` as `name=URLs`, if this member has always been alone. It has
     /// then created its cluster before the flag was set.
-    #[doc(hidden)]
     pub fn ignored_members(&self) -> Vec<String> {
         let cluster = self.cluster();
         let has_had_peers = cluster.members().len() > 1 || cluster.removed().next().is_some();
@@ -52,7 +50,6 @@ impl Server {
     }
 
     /// Returns the shortest round trip to each peer that exchanges raft messages with this member, and responds within `limit`.
-    #[doc(hidden)]
     pub async fn round_trips(&self, limit: Duration) -> Vec<(u64, Duration)> {
         let (deadline, request) =
             (Instant::now() + limit, &PeerRequest::get(PROBE_PATH, PROBE_BYTES_MAX));
@@ -72,7 +69,6 @@ impl Server {
 
     /// Returns the peers to which this member cannot send a large request on a new connection, with the errors. Open
     /// connections outlive their certificates, so they prove nothing about the time after a restart.
-    #[doc(hidden)]
     pub async fn failed_connections(&self, limit: Duration) -> Vec<(u64, String)> {
         let (cluster, path) =
             (self.cluster(), &format!("{PROBE_PATH}?{}", "0".repeat(PADDING_BYTES)));
@@ -96,7 +92,6 @@ impl Server {
 
     /// Returns the peers whose members differ from `own` in their ids, roles or peer URLs, each with its list. A peer that
     /// only lags behind is left out.
-    #[doc(hidden)]
     pub async fn differing_lists(&self, own: &Cluster, limit: Duration) -> Vec<(u64, Vec<Member>)> {
         let is_known = |member: &Member| {
             own.member(member.id).is_some_and(|known| {
@@ -120,7 +115,6 @@ impl Server {
     }
 
     /// Returns the number of keys of etcd's v2 API that this member has saved, and their file. Blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn saved_v2_keys(&self) -> Option<(usize, PathBuf)> {
         let path = self.shared.dirs.v2_keys();
@@ -128,14 +122,12 @@ impl Server {
     }
 
     /// Returns the copies of the data in the directory that no compaction changes. Waits for the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn old_copies(&self) -> Vec<PathBuf> {
         self.shared.dirs.old_copies(&*self.shared.dirs.history_fs)
     }
 
     /// Sends an entry without an effect through the log, and waits until this member has applied it and synced its log.
-    #[doc(hidden)]
     pub async fn probe_write(&self, limit: Duration) -> Result<(), &'static str> {
         let (deadline, syncs) = (Instant::now() + limit, || self.metrics().log.syncs.read().count);
         let earlier_syncs = syncs();
@@ -151,7 +143,6 @@ impl Server {
     }
 
     /// Returns the free bytes on the fuller one of the disks of the log and the store. Blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn free_disk_bytes(&self) -> Option<u64> {
         let dirs = &self.shared.dirs;

@@ -45,7 +45,6 @@ impl Server {
     }
 
     /// Like [`Server::submit`]. After the cancellation, the request is no longer passed to a leader.
-    #[doc(hidden)]
     pub fn submit_until(
         &self,
         request: InternalRaftRequest,
@@ -61,7 +60,6 @@ impl Server {
 
     /// Like [`Server::submit`], for a request with a large response. The waiter receives an outline
     /// (`apply::PLACEHOLDER`) and the reads that complete it. With older members, the reply is complete.
-    #[doc(hidden)]
     pub fn submit_with_deferred_reads(
         &self,
         request: InternalRaftRequest,

@@ -36,12 +36,6 @@ impl Server {
         self.shared.submit_linearizable_read(waiter);
     }
 
-    /// The old name of [`Server::submit_linearizable_read`].
-    #[deprecated(note = "use `submit_linearizable_read`")]
-    pub fn confirm(&self, waiter: Waiter) {
-        self.submit_linearizable_read(waiter);
-    }
-
     /// Returns true if linearizable reads currently need not wait, because every acknowledged write is already visible
     /// on this member. This requires that:
     /// - This member is the leader and the only member. A learner makes the result false,
@@ -55,13 +49,6 @@ impl Server {
     /// Another name of [`Server::has_local_reads`].
     #[must_use]
     pub fn is_single_voter_leader(&self) -> bool {
-        self.has_local_reads()
-    }
-
-    /// The old name of [`Server::has_local_reads`].
-    #[deprecated(note = "use `has_local_reads`")]
-    #[must_use]
-    pub fn decides_alone(&self) -> bool {
         self.has_local_reads()
     }
 

@@ -10,41 +10,35 @@ const STALL_TIMEOUTS: u32 = 10;
 
 impl Server {
     /// Returns true if this member has a leader, and is not cut off.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_serve(&self) -> bool {
         self.shared.raft.can_serve.load(Ordering::Acquire) && !self.is_log_deleted()
     }
 
     /// Waits until [`Server::can_serve`] is true.
-    #[doc(hidden)]
     pub async fn serving(&self) {
         self.shared.raft.wait_until(|| self.can_serve()).await;
     }
 
     /// Waits until clients should use another member: for three election timeouts, this one has had no leader that hears
     /// it, has applied none of the committed entries, or has written nothing while its memory has nearly filled.
-    #[doc(hidden)]
     pub async fn cut_off(&self) {
         self.shared.raft.wait_until(|| self.is_cut_off()).await;
     }
 
     /// Returns true if [`Server::cut_off`] would return at once.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.shared.raft.is_cut_off.load(Ordering::Acquire) || self.is_log_deleted()
     }
 
     /// Returns true if the log of this member is deleted. It is then also cut off.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_log_deleted(&self) -> bool {
         self.shared.raft.is_log_deleted()
     }
 
     /// Returns false if the peers have shown that no majority serves.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_others_serve(&self) -> bool {
         match self.shared.raft.is_log_deleted() {
@@ -54,26 +48,22 @@ impl Server {
     }
 
     /// Returns true if the log is deleted, and no peer confirms a quorum.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_last_copy(&self) -> bool {
         self.shared.raft.may_have_last_copy.load(Ordering::Acquire)
     }
 
     /// Waits until this member applies no further entries, because its log is deleted.
-    #[doc(hidden)]
     pub async fn log_deleted(&self) {
         self.shared.raft.wait_until(|| self.shared.raft.is_log_deleted()).await;
     }
 
     /// Waits until this member is cut off although the leader is known to serve.
-    #[doc(hidden)]
     pub async fn fell_behind(&self) {
         self.shared.raft.wait_until(|| self.shared.raft.is_behind.load(Ordering::Acquire)).await;
     }
 
     /// Describes a long stall, or the known cause for which this member is cut off. A missing quorum is neither.
-    #[doc(hidden)]
     #[must_use]
     pub fn stall_reason(&self) -> Option<String> {
         let stall = self.stalled_for().map(|time| {
@@ -102,7 +92,6 @@ impl Server {
     }
 
     /// Returns the time for which the disk has hung or the entries have not advanced, if it is long.
-    #[doc(hidden)]
     #[must_use]
     pub fn stalled_for(&self) -> Option<Duration> {
         let since = Duration::from_millis(self.shared.raft.waits_since.load(Ordering::Relaxed));
@@ -112,7 +101,6 @@ impl Server {
     }
 
     /// Returns how long ago this member last gave way to another leader by itself, and why.
-    #[doc(hidden)]
     #[must_use]
     pub fn gave_way(&self) -> Option<(Duration, String)> {
         let (time, reason) = lock(&self.shared.raft.gave_way).clone()?;

@@ -137,13 +137,11 @@ impl Server {
     }
 
     /// Like [`Server::defragment`], but waits for `timeout` if that is longer.
-    #[doc(hidden)]
     pub async fn defragment_within(&self, timeout: Duration) -> Result<(), Error> {
         self.defragment_with_progress(timeout).await.map(drop)
     }
 
     /// Like [`Server::defragment_within`], but reports whether the work continues.
-    #[doc(hidden)]
     pub async fn defragment_with_progress(
         &self,
         timeout: Duration,
@@ -191,7 +189,6 @@ impl Server {
     }
 
     /// Returns a positive number that increases after the keys with the rules of `quoratectl limit` have changed.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn rules_version(&self) -> u64 {
@@ -199,14 +196,12 @@ impl Server {
     }
 
     /// Returns the settings beside those of [`Server::config`].
-    #[doc(hidden)]
     #[must_use]
     pub fn options(&self) -> &crate::Options {
         self.shared.options()
     }
 
     /// Returns the members without digests whose keys were found equal to those of this one, each with the revision.
-    #[doc(hidden)]
     #[must_use]
     pub fn equal_keys(&self) -> Vec<(u64, i64)> {
         self.shared
@@ -219,7 +214,6 @@ impl Server {
     }
 
     /// Returns the number of present members whose data was found different, and has not been found equal since.
-    #[doc(hidden)]
     #[must_use]
     pub fn differing_members(&self) -> usize {
         let (cluster, differences) = (self.cluster(), self.shared.comparison.differences());
@@ -227,7 +221,6 @@ impl Server {
     }
 
     /// Increases [`Server::rules_version`], after a change of rules that are not in the store.
-    #[doc(hidden)]
     pub fn rules_changed(&self) {
         self.shared.rules_changed();
     }

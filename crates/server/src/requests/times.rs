@@ -19,7 +19,6 @@ impl Server {
     ///
     /// # Errors
     /// Those of [`Server::linearizable`].
-    #[doc(hidden)]
     pub async fn times(&self, request: &TimesRequest) -> Result<TimesResponse, Error> {
         self.linearizable().await?;
         self.merge_times_of_peers().await;

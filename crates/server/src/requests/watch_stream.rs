@@ -66,7 +66,6 @@ impl Server {
     }
 
     /// Returns the waker with which a full outbox reports that it has room again.
-    #[doc(hidden)]
     #[must_use]
     pub fn watch_waker(&self) -> std::task::Waker {
         Arc::new(self.watches.clone()).into()

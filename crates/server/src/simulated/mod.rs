@@ -551,7 +551,3 @@ impl Member {
 pub fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, Snapshot::index)
 }
-
-/// Time for which a removed member of earlier releases continued to run.
-#[deprecated(note = "use `Member::can_exit`")]
-pub const REMOVED_EXIT_DELAY: std::time::Duration = std::time::Duration::from_secs(1);

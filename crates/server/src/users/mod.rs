@@ -151,7 +151,6 @@ impl Server {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
         let (mut ids, (reply, keys)) = (ids.to_vec(), oneshot::channel());
         ids.sort_unstable();

@@ -233,7 +233,6 @@ impl WatchCommands {
 
     /// Notifies the stream's watchers of prefixes after each of their revision reads. `reads` belongs to the stream's
     /// connection, and is initialized by the first stream. Call this once, when the client first requests progress.
-    #[doc(hidden)]
     pub fn follow(&self, reads: &OnceLock<RevisionReads>) {
         let reads = reads.get_or_init(|| RevisionReads {
             watchers: PrefixWatchers::default(),
@@ -244,7 +243,6 @@ impl WatchCommands {
 
     /// Sends new revisions to the stream's watcher of a prefix during the next 100 ms, at most one every 5 ms. Has no
     /// effect if the stream has several watchers with `progress_notify`.
-    #[doc(hidden)]
     pub fn repeat_progress(&self) {
         self.send_command(Command::RepeatProgress);
     }

@@ -58,7 +58,6 @@ impl WatchEvents {
     }
 
     /// Returns true if the next item continues this response. See [`WatchOutbox::accepts_parts`].
-    #[doc(hidden)]
     #[must_use]
     pub fn is_continued(&self) -> bool {
         self.is_continued
@@ -162,7 +161,6 @@ pub trait WatchOutbox: Send {
     fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem>;
 
     /// Returns true if a large response for a watcher with [`WatchOptions::fragment`] may consist of several items.
-    #[doc(hidden)]
     fn accepts_parts(&self) -> bool {
         false
     }

@@ -30,7 +30,6 @@ impl WatchStage {
     }
 
     /// Sends past events to the lagging watchers, until each has all events or a full outbox.
-    #[doc(hidden)]
     pub fn catch_up(&mut self, view: &View) {
         while self.0.catch_up(view) {}
     }

@@ -1,4 +1,4 @@
-//! Runs the program of this package, and the Rust snippets of the manual.
+//! Runs the Rust snippets of the manual. They show the part of the crates that stays compatible.
 
 use serde_json::Value;
 use std::fs;
@@ -26,13 +26,6 @@ fn output_of(command: &mut Command) -> String {
     let [output, errors] = [&ended.stdout, &ended.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(ended.status.success(), "{command:?} failed:\n{output}{errors}");
     output.into_owned()
-}
-
-#[test]
-fn a_program_outside_of_the_workspace_builds_and_runs() {
-    let folder = tempfile::tempdir().expect("a temporary directory can be created");
-    let output = output_of(Command::new(env!("CARGO_BIN_EXE_embedding")).arg(folder.path()));
-    assert!(output.ends_with("all of it works\n"), "{output}");
 }
 
 /// A reader pastes a snippet into `main.rs`, or into `lib.rs` if it is a test. It must compile as it is, and print what

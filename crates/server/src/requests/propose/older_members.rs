@@ -100,7 +100,6 @@ impl Server {
     }
 
     /// Returns true if a member may run a version before etcd 3.7.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_members_before_3_7(&self) -> bool {
         // A member with local reads has no peers.
