@@ -7,7 +7,7 @@ use serve::config::{
     self, Action, Flag, FlagError, RawSettings, ServerSettings, without_user_info,
 };
 use serve::log::Output;
-use server::Options;
+use server::config::MigrationConfig;
 use server::preflight::{self, Origin, Report, Status};
 use std::ffi::OsString;
 use std::path::Path;
@@ -84,7 +84,6 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
     });
     let outputs = Vec::from_iter(log_files);
     let mut settings = config::check(raw)?;
-    let mut options = config::options(raw)?;
     let source = raw.file().unwrap_or("the flags and variables");
     report.add(
         Status::Passed,
@@ -96,11 +95,10 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
         report.add(Status::Warning, "settings", text);
     }
     tokio::runtime::Runtime::new()?.block_on(async {
-        let dialer = certificates(&mut settings, &mut options, report);
-        let (results, origin) =
-            preflight::check(&settings.config, &options, &outputs, dialer.as_ref()).await;
+        let dialer = certificates(&mut settings, report);
+        let (results, origin) = preflight::check(&settings.config, &outputs, dialer.as_ref()).await;
         report.0.extend(results.0);
-        changes(&origin, raw, &options, report);
+        changes(&origin, raw, &settings.config.migration, report);
     });
     let mut unchecked =
         "the ports, the names in --cert-file, the certificates of clients, and damage among the values".to_owned();
@@ -117,7 +115,7 @@ fn check(raw: &RawSettings, report: &mut Report) -> Result<()> {
 const STRICT_RELEASES: [(u64, u64); 2] = [(5, 30), (6, 12)];
 
 /// Reports the changes from an older etcd that apply to this member. None of them is an obstacle.
-fn changes(origin: &Origin, raw: &RawSettings, options: &Options, report: &mut Report) {
+fn changes(origin: &Origin, raw: &RawSettings, migration: &MigrationConfig, report: &mut Report) {
     let is_before = |minor| origin.releases.iter().any(|release| release.minor < minor);
     let checks_less = origin.releases.iter().any(|release| {
         let is_reached =
@@ -133,7 +131,7 @@ fn changes(origin: &Origin, raw: &RawSettings, options: &Options, report: &mut R
              login, and then cannot start: first upgrade it to at least 4.1.1, or to 4.0.8 or 3.3.9 in those series",
         ),
         (
-            is_before(6) && options.enables_v2,
+            is_before(6) && migration.enables_v2,
             "enable-v2 is set, but Quorate serves no path below /v2, not even /v2/members and /v2/stats: move their clients \
              to the v3 API",
         ),
@@ -181,12 +179,8 @@ fn has_expired(certificate: &Path) -> bool {
 }
 
 /// Returns the dialer for other members, if their certificates are available.
-fn certificates(
-    settings: &mut ServerSettings,
-    options: &mut Options,
-    report: &mut Report,
-) -> Option<Dialer> {
-    let loaded = serve::ports::check_certificates(settings, options);
+fn certificates(settings: &mut ServerSettings, report: &mut Report) -> Option<Dialer> {
+    let loaded = serve::ports::check_certificates(settings);
     let tls = &settings.tls;
     let mut files = [&tls.client.cert_file, &tls.peer.cert_file, &tls.peer.client_cert_file]
         .into_iter()

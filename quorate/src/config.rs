@@ -102,7 +102,7 @@ impl Config {
         self
     }
 
-    fn check(self) -> Result<(ServerSettings, server::Options), Error> {
+    fn check(self) -> Result<ServerSettings, Error> {
         // `[]`: an embedded member ignores environment variables.
         let action = parse(self.flags, [])?;
         let Action::Run(raw) = action else {
@@ -124,7 +124,7 @@ impl Config {
         if !raw.has(Flag::ListenPeerUrls) {
             checked.peer_urls.clear();
         }
-        Ok((checked, serve::config::options(&raw)?))
+        Ok(checked)
     }
 
     /// Starts the member. It serves requests once a quorum of its cluster runs. Calls of its
@@ -134,8 +134,8 @@ impl Config {
     /// [`Error`] if a setting is invalid, or the start fails, for example because a port is in use.
     pub async fn start(self) -> Result<Member, Error> {
         // `Opened` is a member whose ports are open, but which has not started yet.
-        let (settings, options) = self.check()?;
-        let mut member = Opened::open_with(settings, options).await?.start().await?;
+        let settings = self.check()?;
+        let mut member = Opened::open(settings).await?.start().await?;
         member.serve();
         Ok(member)
     }
@@ -160,14 +160,11 @@ mod tests {
             "invalid value \"x\" for flag -max-wals: parse error",
         );
         let checked =
-            Config::new("d").check().expect("a data directory is the only required setting").0;
+            Config::new("d").check().expect("a data directory is the only required setting");
         assert!(checked.client_urls.is_empty() && checked.peer_urls.is_empty());
         let both = Config::new("d").client_url("http://127.0.0.1:1").peer_url("http://127.0.0.1:2");
-        let both = both
-            .cluster([("default", "http://127.0.0.1:2")])
-            .check()
-            .expect("the URLs are valid")
-            .0;
+        let both =
+            both.cluster([("default", "http://127.0.0.1:2")]).check().expect("the URLs are valid");
         assert_eq!((both.client_urls.len(), both.peer_urls.len()), (1, 1));
     }
 
@@ -176,7 +173,7 @@ mod tests {
         let config =
             Config::new("a").set("data-dir", "b").join().set("discovery-password", "secret");
         assert!(!format!("{config:?}").contains("secret"), "{config:?}");
-        let config = config.check().expect("the settings are valid").0.config;
+        let config = config.check().expect("the settings are valid").config;
         assert_eq!((config.data_dir, config.new_cluster), (PathBuf::from("b"), false));
     }
 
@@ -187,7 +184,7 @@ mod tests {
         let urls = |text: &str| {
             std::fs::write(&path, text).expect("the configuration file is writable");
             let config = Config::new("d").set("config-file", path.to_string_lossy());
-            let settings = config.check().expect("the file is valid").0;
+            let settings = config.check().expect("the file is valid");
             (settings.client_urls.len(), settings.peer_urls.len())
         };
         assert_eq!(urls("name: a\n"), (0, 0));

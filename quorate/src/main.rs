@@ -224,9 +224,7 @@ async fn run(
     let (peer_urls, client_urls) = (settings.peer_urls.clone(), settings.client_urls.clone());
     report::print_waiting(&settings.config, is_initialized);
     // Listen on the ports. The member itself starts below.
-    let open_ports = Opened::open_with(settings, serve::config::options(raw)?)
-        .await?
-        .with_flags(report::flags_for_support(raw));
+    let open_ports = Opened::open(settings).await?.with_flags(report::flags_for_support(raw));
     settings_line.log();
     // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
     // process would ignore a signal that has no handler. A supervisor may also send a signal as soon as the server

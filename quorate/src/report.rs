@@ -95,8 +95,11 @@ pub fn log_invalid_flags(args: &[String], error: &str, hint: Option<String>) {
 /// the log goes to a terminal.
 pub fn print_waiting(config: &server::Config, is_initialized: bool) {
     // With `auto`, a member without data can need all others, and logs which ones are missing.
-    if (is_initialized || !config.auto_join) && config.initial_cluster.urls.len() > 1 {
-        let names: Vec<&str> = config.initial_cluster.urls.keys().map(String::as_str).collect();
+    if (is_initialized || !config.bootstrap.auto_join)
+        && config.bootstrap.initial_cluster.urls.len() > 1
+    {
+        let names: Vec<&str> =
+            config.bootstrap.initial_cluster.urls.keys().map(String::as_str).collect();
         log::notice(&format!(
             "waiting for a majority of the members to start: {}",
             names.join(", ")
@@ -182,19 +185,19 @@ impl SettingsLine {
         let number = |flag: Flag| json!(raw.get(flag).parse::<i64>().unwrap_or_default());
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let data_dir = config.data_dir.display().to_string();
-        let local_address = config.local_address.map(|address| address.to_string());
+        let local_address = config.peers.local_address.map(|address| address.to_string());
         let duration = |duration| json!(server::go_duration(duration));
-        let retained = retention(config.auto_compaction);
+        let retained = retention(config.store.auto_compaction);
         // Compat: the initial cluster and its token are logged only for a new member, because they have no effect on an
         // existing one.
         let (initial_cluster, token) = match is_initialized {
             true => (String::new(), String::new()),
             false => {
                 let token = raw.redacted(Flag::InitialClusterToken).into_owned();
-                (config.initial_cluster.to_string(), token)
+                (config.bootstrap.initial_cluster.to_string(), token)
             }
         };
-        let cluster_state = match (config.new_cluster, config.auto_join) {
+        let cluster_state = match (config.bootstrap.new_cluster, config.bootstrap.auto_join) {
             (false, _) => "existing",
             (true, false) => "new",
             (true, true) => "auto",
@@ -219,7 +222,7 @@ impl SettingsLine {
             ("wal-dir-dedicated", text(Flag::WalDir)),
             ("member-dir", json!(Layout::of(config).member.display().to_string())),
             ("force-new-cluster", is_on(Flag::ForceNewCluster)),
-            ("heartbeat-interval", duration(config.heartbeat_interval)),
+            ("heartbeat-interval", duration(config.raft.heartbeat_interval)),
             ("election-timeout", duration(config.election_timeout())),
             ("initial-election-tick-advance", is_on(Flag::InitialElectionTickAdvance)),
             ("snapshot-count", number(Flag::SnapshotCount)),
@@ -238,9 +241,9 @@ impl SettingsLine {
             ("initial-cluster-state", json!(cluster_state)),
             ("initial-cluster-token", json!(token)),
             ("quota-backend-bytes", quota),
-            ("max-request-bytes", json!(config.max_request_bytes)),
+            ("max-request-bytes", json!(config.requests.max_request_bytes)),
             ("max-concurrent-streams", number(Flag::MaxConcurrentStreams)),
-            ("pre-vote", json!(config.pre_vote)),
+            ("pre-vote", json!(config.raft.pre_vote)),
             ("feature-gates", json!(settings.gates.to_string())),
             // Compat: in etcd, this field is always false, even if the feature gate of this name is
             // on.
@@ -263,7 +266,7 @@ impl SettingsLine {
             ("discovery-cacert", text(Flag::DiscoveryCacert)),
             ("discovery-user", text(Flag::DiscoveryUser)),
             ("downgrade-check-interval", text(Flag::DowngradeCheckTime)),
-            ("max-learners", json!(config.max_learners)),
+            ("max-learners", json!(config.raft.max_learners)),
             ("v2-deprecation", json!("write-only")),
         ];
         Self { fields }
@@ -410,7 +413,7 @@ mod tests {
         let Ok(Action::Run(raw)) = parse(flags, []) else { panic!("the flags are valid") };
         let mut settings = check(&raw).expect("the flags are valid");
         for (address, text) in [(None, ""), (Some([10_u8, 0, 0, 1].into()), "10.0.0.1")] {
-            settings.config.local_address = address;
+            settings.config.peers.local_address = address;
             let line = SettingsLine::new(&raw, &settings, false);
             assert!(line.fields.contains(&("local-address", serde_json::json!(text))), "{text}");
         }

@@ -4,13 +4,12 @@
 //! Source: etcd `server/embed/config.go` (`Validate`).
 
 mod backup;
+mod certificates;
 mod discovery;
 mod member_config;
-mod options;
 
 use self::discovery::discovery;
 use self::member_config::member_config;
-pub use self::options::options;
 use super::error::{ConfigError, value_error};
 use super::gates::Gates;
 use super::raw_settings::RawSettings;
@@ -107,7 +106,6 @@ pub fn check(raw: &RawSettings) -> Result<ServerSettings, ConfigError> {
         return Err(value_error(Flag::ListenClientHttpUrls, &reason));
     }
     let console = console(raw)?;
-    options(raw)?;
     Ok(ServerSettings {
         config,
         tls: tls(raw, &[&client_urls[..], &http_urls, &console.urls].concat(), &peer_urls)?,

@@ -47,7 +47,7 @@ mod tests;
 mod tls;
 mod values;
 
-pub use check::{Http2Limits, ServerSettings, check, options};
+pub use check::{Http2Limits, ServerSettings, check};
 pub use client_api::{Access, AuditSettings, ConsoleSettings, Tracing};
 pub use error::{ConfigError, FlagError, Phase};
 pub use file::parse as parse_file;

@@ -7,7 +7,7 @@ const BUDGET_MIN: u64 = 16 << 20;
 
 pub(crate) fn budget(text: &str) -> Result<u64, String> {
     if text.is_empty() || text.trim().eq_ignore_ascii_case("auto") {
-        return Ok(server::Config::default().memory_budget);
+        return Ok(server::Config::default().requests.memory_budget);
     }
     let bytes =
         text.trim().parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| *bytes >= BUDGET_MIN);

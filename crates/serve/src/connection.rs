@@ -91,7 +91,7 @@ impl Api {
         metrics: Arc<RequestMetrics>,
         limits: Http2Limits,
     ) -> Self {
-        let options = options(server.config().max_request_bytes, limits);
+        let options = options(server.config().requests.max_request_bytes, limits);
         // `turns` is a concurrency limit: only a few large responses are produced at the same time, so that they do not
         // delay small calls. The gRPC handlers and the HTTP/2 connections share this limit.
         let resources = Resources::new(

@@ -81,6 +81,7 @@ mod tests {
     use http::HeaderValue;
     use http_body_util::BodyExt as _;
     use server::Config;
+    use server::config::RaftConfig;
     use std::future::ready;
     use std::time::Duration;
     use tokio::time::timeout;
@@ -145,8 +146,10 @@ mod tests {
     #[tokio::test]
     async fn streams_that_require_a_leader_end_without_one() {
         let heartbeat_interval = Duration::from_millis(10);
-        let config =
-            Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { heartbeat_interval, strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let headers = HeaderMap::from_iter([(
             "hasleader".parse().expect("a valid header name"),

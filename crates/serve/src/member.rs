@@ -22,7 +22,7 @@ use crate::{Api, accept};
 use client::Config as ClientConfig;
 use net::{Boxed, boxed};
 use parking_lot::Mutex;
-use server::{Config, EmptyMember, Fatal, Options, Server};
+use server::{Config, Fatal, Server, Starting};
 use std::sync::Arc;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::watch;
@@ -54,7 +54,6 @@ pub enum StartError {
 /// A member that has not started yet, with its open ports.
 pub struct Opened {
     config: Config,
-    options: Options,
     ports: Ports,
     settings: ApiSettings,
     audit: Option<Arc<AuditLog>>,
@@ -80,43 +79,34 @@ impl Opened {
     ///
     /// # Errors
     /// Returns [`StartError`].
-    pub async fn open(checked: ServerSettings) -> Result<Opened, StartError> {
-        Self::open_with(checked, Options::default()).await
-    }
-
-    /// Like [`Opened::open`], with the result of [`config::options`].
     #[must_use]
-    pub fn open_with(
-        checked: ServerSettings,
-        options: Options,
-    ) -> Boxed<'static, Result<Opened, StartError>> {
-        boxed(Self::open_inner(checked, options))
+    pub fn open(checked: ServerSettings) -> Boxed<'static, Result<Opened, StartError>> {
+        boxed(Self::open_inner(checked))
     }
 
-    async fn open_inner(
-        mut checked: ServerSettings,
-        mut options: Options,
-    ) -> Result<Opened, StartError> {
-        use_cluster_key(&mut checked.tls, &mut options)?;
+    async fn open_inner(mut checked: ServerSettings) -> Result<Opened, StartError> {
+        let member_key = use_cluster_key(&mut checked)?;
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;
-        let setup = Setup::new(&checked, &options, &ports);
+        let setup = Setup::new(&checked, member_key, &ports);
         // The audit log is opened after the ports, so that a second process with the same flags fails on the ports
         // before it writes to the log.
         let audit = checked.audit.clone();
         let audit = audit.map(|audit| AuditLog::open(audit, &checked.config.name)).transpose()?;
-        let mut config = Config { peer_tls: ports.peer_tls.clone(), ..checked.config };
+        let mut config = checked.config;
+        config.peers.tls = ports.peer_tls.clone();
         if let Some(discovery) = checked.discovery.filter(|_| needs_discovery) {
             let (name, urls) = (&config.name, &config.advertise_peer_urls);
-            let found = match config.auto_join {
+            let found = match config.bootstrap.auto_join {
                 // Members with `auto_join` often run in new Kubernetes pods, whose DNS records can still be missing.
                 true => discovery.wait_for_cluster(name, urls).await,
                 false => discovery.cluster(name, urls).await,
             };
             let (cluster, token) = found.map_err(StartError::Discovery)?;
-            config.initial_cluster = cluster;
-            config.initial_cluster_token = token.unwrap_or(config.initial_cluster_token);
+            config.bootstrap.initial_cluster = cluster;
+            config.bootstrap.initial_cluster_token =
+                token.unwrap_or(config.bootstrap.initial_cluster_token);
         }
         let settings = ApiSettings {
             setup,
@@ -128,7 +118,7 @@ impl Opened {
             tracing: checked.tracing,
             console: checked.console,
         };
-        Ok(Opened { config, options, ports, settings, audit })
+        Ok(Opened { config, ports, settings, audit })
     }
 
     /// Sets the text with the flags, without their secrets, for a support bundle.
@@ -151,23 +141,18 @@ impl Opened {
     }
 
     async fn start_inner(self) -> Result<Member, StartError> {
-        let Opened { config, options, ports, settings, audit } = self;
+        let Opened { config, ports, settings, audit } = self;
         // An invalid collector address must be reported before the member starts. Otherwise, the
         // member would have to be stopped again.
         let tracer_and_exporter =
             settings.tracing.map(Exporter::start).transpose().map_err(StartError::Tracing)?;
-        // `empty_member` is `Some` only if `auto_join` is set and the member has no data. While the member starts,
-        // `empty_member` reports to the peers that the member has no data.
-        let empty_member = EmptyMember::of(&config).await?;
-        let repairs = Arc::default();
-        let during_repair = DuringRepair { repairs: Arc::clone(&repairs), mode: config.repair };
+        let mode = config.repair;
+        let starting = Starting::new(config).await?;
+        let during_repair = DuringRepair { repairs: Arc::clone(starting.repairs()), mode };
         let probed = ports.clients.iter().chain(&ports.http).map(|port| &port.listener);
         let probed: Vec<_> = probed.chain(ports.metrics.iter().map(|(port, _)| port)).collect();
-        let start =
-            Server::start_observed((config, options), empty_member.clone(), Arc::clone(&repairs));
-        let start = during_repair.serve_until(&probed, start);
-        let server =
-            serve_peers_until_started(&ports.peers, empty_member.as_ref(), &repairs, start).await?;
+        let start = during_repair.serve_until(&probed, starting.start());
+        let server = serve_peers_until_started(&ports.peers, &starting, start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
         metrics.certificates.get_or_init(|| settings.setup.certificates.clone());
         if let Some(audit) = &audit {

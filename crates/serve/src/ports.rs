@@ -11,7 +11,7 @@ use net::{
     ACCEPT_PAUSE, Acceptor, Dialer, Endpoint, Error, Listener, MemberKey, PortKind, Security,
     SocketOptions, TlsOptions, self_signed,
 };
-use server::{EmptyMember, Options, Repairs};
+use server::Starting;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
@@ -114,24 +114,23 @@ impl Ports {
     }
 }
 
-/// Completes the settings with certificates from the cluster key, if there is one.
-pub(crate) fn use_cluster_key(tls: &mut Tls, options: &mut Options) -> Result<(), Error> {
-    if let Some((path, hosts)) = &options.cluster_key {
-        let key = MemberKey::open(path, hosts.clone())?;
-        key.complete(PortKind::Peer, &mut tls.peer);
-        key.complete(PortKind::Client, &mut tls.client);
-        options.member_key = Some((key, tls.client.clone()));
-    }
-    Ok(())
+/// Completes the settings with certificates from the cluster key, if there is one, and returns the key.
+pub(crate) fn use_cluster_key(
+    settings: &mut ServerSettings,
+) -> Result<Option<Arc<MemberKey>>, Error> {
+    let ServerSettings { config, tls, .. } = settings;
+    let Some((path, hosts)) = &config.auth.cluster_key else { return Ok(None) };
+    let key = MemberKey::open(path, hosts.clone())?;
+    key.complete(PortKind::Peer, &mut tls.peer);
+    key.complete(PortKind::Client, &mut tls.client);
+    config.peers.client_tls = Some(tls.client.clone());
+    Ok(Some(key))
 }
 
 /// Loads the certificates as [`Ports::open`] does, but generates none. Returns the dialer for other members, unless it
 /// needs a generated certificate.
-pub fn check_certificates(
-    settings: &mut ServerSettings,
-    options: &mut Options,
-) -> Result<Option<Dialer>, Error> {
-    use_cluster_key(&mut settings.tls, options)?;
+pub fn check_certificates(settings: &mut ServerSettings) -> Result<Option<Dialer>, Error> {
+    use_cluster_key(settings)?;
     let ServerSettings { tls, client_urls, http_urls, metrics_urls, console, .. } = &*settings;
     if !(tls.client_auto && tls.client.lacks_cert_and_key()) {
         let urls = [&client_urls[..], http_urls, metrics_urls, &console.urls].concat();
@@ -141,7 +140,7 @@ pub fn check_certificates(
         return Ok(None);
     }
     acceptor(&tls.peer, PortKind::Peer, &settings.peer_urls)?;
-    Ok(Some(Dialer::new(&tls.peer)?.with_local_address(settings.config.local_address)))
+    Ok(Some(Dialer::new(&tls.peer)?.with_local_address(settings.config.peers.local_address)))
 }
 
 /// Listens on a URL.
@@ -161,27 +160,12 @@ async fn bind(
 /// are closed after their first request. During its start, each member of a new cluster checks which other members
 /// already run. If the connections stayed open without a response, members that start together would wait for each
 /// other.
-///
-/// There is one exception. `empty_member` is `Some` if the member has no data and must find out whether its cluster
-/// exists already (`Config::auto_join`). It then serves each connection before it is closed, so that other members
-/// without data learn that this member has none either.
-pub async fn reject_peers_until_started<T>(
-    peers: &[Listener],
-    empty_member: Option<&EmptyMember>,
-    start: impl Future<Output = T>,
-) -> T {
-    serve_peers_until_started(peers, empty_member, &Arc::default(), start).await
-}
-
-/// Like [`reject_peers_until_started`]. A member that repairs itself also confirms its requests for data.
 pub(crate) async fn serve_peers_until_started<T>(
     peers: &[Listener],
-    empty_member: Option<&EmptyMember>,
-    repairs: &Arc<Repairs>,
+    member: &Starting,
     start: impl Future<Output = T>,
 ) -> T {
-    let rejecting_all =
-        join_all(peers.iter().map(|port| reject_peers(port, empty_member, repairs)));
+    let rejecting_all = join_all(peers.iter().map(|port| reject_peers(port, member)));
     let mut start = pin!(start);
     tokio::select! {
         started = &mut start => started,
@@ -190,21 +174,15 @@ pub(crate) async fn serve_peers_until_started<T>(
     }
 }
 
-/// Accepts and closes connections, until the future is dropped. `empty_member` or `repairs` reads each request first, and
-/// records its sender.
-async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>, repairs: &Arc<Repairs>) {
+/// Accepts and closes connections, until the future is dropped. `member` reads each request first, and records its
+/// sender.
+async fn reject_peers(port: &Listener, member: &Starting) {
     let (mut connections, mut newest) = (JoinSet::new(), NewestConnections::default());
     loop {
         match port.accept().await {
             Ok(incoming) => {
-                if let Some(empty_member) = empty_member {
-                    newest
-                        .add(tokio::spawn(empty_member.clone().respond(incoming)).abort_handle())
-                        .await;
-                } else {
-                    while connections.try_join_next().is_some() {}
-                    newest.add(connections.spawn(Arc::clone(repairs).respond(incoming))).await;
-                }
+                while connections.try_join_next().is_some() {}
+                newest.add(connections.spawn(member.respond(incoming))).await;
             }
             Err(error) => {
                 tracing::warn!(error = go::error_text(&error), "cannot accept a peer's connection");
@@ -418,6 +396,7 @@ mod tests {
     use net::Address;
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     use server::Config;
+    use server::config::BootstrapConfig;
     use std::process::Command;
     use std::time::Duration;
     use testkit::Logs;
@@ -518,8 +497,9 @@ mod tests {
             }
             "started"
         };
+        let member = starting_member().await;
         let started =
-            timeout(Duration::from_secs(20), reject_peers_until_started(&ports, None, start));
+            timeout(Duration::from_secs(20), serve_peers_until_started(&ports, &member, start));
         assert_eq!(started.await.expect("the connections are closed"), "started");
     }
 
@@ -554,16 +534,26 @@ mod tests {
             assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
         };
         let ports = [port];
-        let started = reject_peers_until_started(&ports, None, start);
+        let member = starting_member().await;
+        let started = serve_peers_until_started(&ports, &member, start);
         timeout(Duration::from_secs(20), started).await.expect("the connection is closed");
+    }
+
+    /// Returns a member that has not looked at its directory.
+    async fn starting_member() -> Starting {
+        Starting::new(Config::default()).await.expect("valid settings")
     }
 
     #[tokio::test]
     async fn an_empty_member_serves_the_new_cluster_path_while_it_starts() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data_dir = folder.path().to_owned();
-        let config = Config { data_dir, auto_join: true, ..Config::default() };
-        let empty = EmptyMember::of(&config).await.expect("valid settings");
+        let config = Config {
+            data_dir,
+            bootstrap: BootstrapConfig { auto_join: true, ..<_>::default() },
+            ..Config::default()
+        };
+        let empty = Starting::new(config).await.expect("valid settings");
         let (port, address) = listen().await;
         let get = async |header: &str| {
             let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
@@ -578,7 +568,7 @@ mod tests {
             get("Host: localhost").await
         };
         let ports = [port];
-        let started = reject_peers_until_started(&ports, empty.as_ref(), start);
+        let started = serve_peers_until_started(&ports, &empty, start);
         let response = timeout(Duration::from_secs(20), started).await.expect("a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response:?}");
     }

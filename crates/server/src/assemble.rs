@@ -95,8 +95,7 @@ pub(crate) fn assemble<P: Peers>(
     let durable = Arc::new(AtomicU64::new(booted.durable));
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.open(restored.flusher, restored.compactor);
-    let driver =
-        Driver::new(shared.id, raw, booted.applied, &shared.config).with_options(shared.options());
+    let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
     let output_handler =
         DriverOutputHandler::new(Arc::clone(&shared), peers.clone(), durable, gate);
     shared.snapshots.last_index.store(booted.snapshot_index, Ordering::Relaxed);

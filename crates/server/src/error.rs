@@ -76,12 +76,20 @@ pub enum Fatal {
     /// An error in the configuration of raft.
     #[error("raft")]
     Raft(#[from] raft::ConfigError),
-    /// An invalid configuration of the member or the cluster, or a flag that names an unusable file or directory.
+    /// A flag or argument is invalid, or names an unusable file.
     #[error("{reason}")]
-    Config {
-        /// The name of the flag or argument that has the invalid value.
+    Setting {
+        /// The name of the flag or argument.
         field: &'static str,
         /// The error, and how to correct it.
+        reason: String,
+    },
+    /// The settings are valid, but to continue with these files or this cluster could lose data.
+    #[error("{reason}")]
+    Refused {
+        /// The name of the flag that the operator should check.
+        field: &'static str,
+        /// The danger, and the ways to continue.
         reason: String,
     },
     /// The member has lost a part of its data directory, or one part does not match the others.

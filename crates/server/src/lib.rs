@@ -1,6 +1,6 @@
-//! A member of a cluster, which can run inside any program.
+//! A member of a cluster, without its ports. This crate is internal: programs embed a member with the crate `quorate`.
 //!
-//! [`Server::start`] opens the data directory, starts the threads, and returns the handle for all requests. Members
+//! [`Starting::start`] opens the data directory, starts the threads, and returns the handle for all requests. Members
 //! exchange raft messages with the protocol of the crate `peer`, and use HTTP for all other requests between them
 //! (`peer_api`). The crate `serve` adds the ports and gRPC for clients. A put passes through `requests/propose.rs`,
 //! `stages/driver.rs`, `stages/log.rs` and `stages/apply.rs`; its result returns through `shared/waiters.rs`.
@@ -16,7 +16,7 @@ mod background;
 mod backup;
 mod boot;
 mod booted;
-mod config;
+pub mod config;
 mod container;
 mod corruption;
 mod credentials;
@@ -30,7 +30,6 @@ mod log_storage;
 mod membership;
 pub mod metrics;
 pub mod offline;
-mod options;
 mod peer_api;
 mod peer_messages;
 mod peers;
@@ -55,7 +54,6 @@ mod v2_keys;
 mod watches;
 
 pub use background::{allow_priorities_if, try_priorities};
-pub use boot::auto_join::EmptyMember;
 pub use boot::preflight;
 pub use config::AutoCompaction;
 pub use config::{Config, RepairMode};
@@ -64,10 +62,10 @@ pub use damage::repairs::{RepairStatus, Repairs};
 pub use data_dir::Layout;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
-pub use options::Options;
 pub use peer_api::PeerPaths;
 pub use peer_api::RELAY_PREFIX;
 pub use peer_messages::{HISTORY_PATH, RENEWALS_PATH};
+pub use remedies::FatalKind;
 pub use requests::headers::Headers;
 pub use shared::change_observer::AutomaticChange;
 pub use shared::lease_audit::{ExpiredLease, Revocation};
@@ -83,8 +81,10 @@ pub use requests::members::NOT_A_LEARNER;
 pub use requests::status::Status;
 pub use requests::watch_stream::WatchStream;
 pub use server::Server;
+pub use shared::service::Service;
 pub use shared::waiters::{CancelOnDrop, Cancellation};
 pub use shared::waiters::{Outcome, RequestResult, Waiter};
+pub use start::Starting;
 pub use users::{Credentials, Identity};
 pub use watches::RevisionReads;
 pub use watches::{

@@ -1,23 +1,75 @@
-//! Tells damage from other errors of a member, and names the remedy for each error.
+//! Gives each error of a member a [`FatalKind`], which decides its remedy, and whether a repair starts.
 
 use crate::Fatal;
 use apply::{ImageError, RestoreError};
 use std::io::ErrorKind;
 
-const FOR_DAMAGE: &str = "If the cluster has other members, replace this one: `etcdctl member remove`, `etcdctl member \
-    add`, then start it with an empty data directory, an empty --wal-dir if it has one, and --initial-cluster-state=existing. If it is the only member, \
-    restore a backup, or copy what can be read with `quorateutl salvage`";
-
-/// The cause of an error, as far as it matters for the remedy.
-enum Cause<'a> {
+/// The kind of a [`Fatal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FatalKind {
+    /// A flag or argument is invalid.
+    Setting,
+    /// The member protects data by not continuing.
+    Refused,
+    /// A file is damaged or unreadable.
     Damage,
-    Disk(&'a vfs::Error),
+    /// A part of the data directory is missing, or does not match the others.
+    Lost,
+    /// The member's keys differ from those of its peers.
+    Inconsistent,
+    /// The disk is full.
+    NoSpace,
+    /// The member may not use its files.
+    Permission,
+    /// Another error of the disk.
+    Disk,
+    /// Another process uses the member's files.
     Locked,
     /// Intact data that this release cannot use.
     Unsupported,
+    /// A part of the member has failed.
     Bug,
-    /// The error's own text has the remedy.
-    Explained,
+}
+
+impl FatalKind {
+    /// Returns the remedy. `None` if it depends on the case, and so is in the error's own text.
+    fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Setting | Self::Refused | Self::Lost => return None,
+            Self::Damage | Self::Inconsistent => {
+                "If the cluster has other members, replace this one: `etcdctl member remove`, `etcdctl member add`, then \
+                 start it with an empty data directory, an empty --wal-dir if it has one, and \
+                 --initial-cluster-state=existing. If it is the only member, restore a backup, or copy what can be read \
+                 with `quorateutl salvage`"
+            }
+            Self::NoSpace => "Free space on this disk, and start the member again",
+            Self::Permission => {
+                "Start the member as the owner of these files, or change their owner"
+            }
+            Self::Disk => {
+                "Check --data-dir and --wal-dir, and that their disk is mounted, writable and has no errors in the system's log"
+            }
+            Self::Locked => "Stop the other process, or use another --data-dir",
+            Self::Unsupported => {
+                "Start the member with the newest release that has run in its cluster. If that fails too, restore a backup"
+            }
+            Self::Bug => {
+                "Start the member again, and report the earlier errors in its log if this happens again"
+            }
+        })
+    }
+
+    fn of_disk(error: &vfs::Error) -> Self {
+        if error.is_unreadable() {
+            Self::Damage
+        } else if error.is_no_space() {
+            Self::NoSpace
+        } else if error.source.kind() == ErrorKind::PermissionDenied {
+            Self::Permission
+        } else {
+            Self::Disk
+        }
+    }
 }
 
 impl Fatal {
@@ -25,28 +77,10 @@ impl Fatal {
     #[must_use]
     pub fn with_remedy(&self) -> String {
         let text = go::error_text(self);
-        let remedy = match self.cause() {
-            Cause::Explained => return text,
-            Cause::Damage => FOR_DAMAGE,
-            Cause::Disk(error) if error.is_unreadable() => FOR_DAMAGE,
-            Cause::Disk(error) if error.is_no_space() => {
-                "Free space on this disk, and start the member again"
-            }
-            Cause::Disk(error) if error.source.kind() == ErrorKind::PermissionDenied => {
-                "Start the member as the owner of these files, or change their owner"
-            }
-            Cause::Disk(_) => {
-                "Check --data-dir and --wal-dir, and that their disk is mounted, writable and has no errors in the system's log"
-            }
-            Cause::Locked => "Stop the other process, or use another --data-dir",
-            Cause::Unsupported => {
-                "Start the member with the newest release that has run in its cluster. If that fails too, restore a backup"
-            }
-            Cause::Bug => {
-                "Start the member again, and report the earlier errors in its log if this happens again"
-            }
-        };
-        format!("{text}. {remedy}")
+        match self.kind().remedy() {
+            Some(remedy) => format!("{text}. {remedy}"),
+            None => text,
+        }
     }
 
     /// Like [`Fatal::with_remedy`], for a command that reads the files of a stopped member.
@@ -59,8 +93,7 @@ impl Fatal {
             Self::Image { .. } => {
                 causes.any(|cause| cause.downcast_ref().is_some_and(backend::Error::is_damage))
             }
-            Self::Lost { .. } | Self::LogBehindStore { .. } => false,
-            _ => self.is_damage(),
+            _ => self.kind() == FatalKind::Damage,
         };
         let remedy = ". Start the member, so that it repairs itself, and then repeat the command. If it is the only \
                       member and cannot, restore a backup, or use `quorateutl salvage`";
@@ -69,16 +102,12 @@ impl Fatal {
 
     /// Returns true if the member's files are damaged or incomplete.
     pub(crate) fn is_damage(&self) -> bool {
-        match self.cause() {
-            Cause::Damage => !matches!(self, Self::Inconsistent { .. }),
-            Cause::Disk(error) => error.is_unreadable(),
-            _ => matches!(self, Self::Lost { .. } | Self::LogBehindStore { .. }),
-        }
+        matches!(self.kind(), FatalKind::Damage | FatalKind::Lost)
     }
 
     /// Returns true if another process uses the member's files.
     pub(crate) fn is_locked(&self) -> bool {
-        matches!(self.cause(), Cause::Locked)
+        self.kind() == FatalKind::Locked
     }
 
     /// Describes damage without a remedy.
@@ -95,40 +124,39 @@ impl Fatal {
         }
     }
 
-    /// Lists all variants, so that a new one does not compile without a remedy.
-    fn cause(&self) -> Cause<'_> {
+    /// Returns the kind. It lists all variants, so that a new one does not compile without a remedy.
+    #[must_use]
+    pub fn kind(&self) -> FatalKind {
         match self {
             Self::Disk { source, .. }
             | Self::Wal(wal::Error::Disk(source))
-            | Self::Snap(wal::snap::Error::Disk(source)) => Cause::Disk(source),
+            | Self::Snap(wal::snap::Error::Disk(source)) => FatalKind::of_disk(source),
             Self::Store(error)
             | Self::Mvcc(mvcc::Error::Backend(error))
             | Self::Restore(RestoreError::Keys(mvcc::Error::Backend(error)))
             | Self::Image { source: ImageError::Store(error), .. } => match error {
-                backend::Error::Disk(source) => Cause::Disk(source),
+                backend::Error::Disk(source) => FatalKind::of_disk(source),
                 backend::Error::Corrupt { .. } | backend::Error::MissingSegment { .. } => {
-                    Cause::Damage
+                    FatalKind::Damage
                 }
-                backend::Error::Locked { .. } => Cause::Locked,
-                backend::Error::NewerFormat { .. } => Cause::Explained,
-                backend::Error::Compacted { .. } => Cause::Bug,
+                backend::Error::Locked { .. } => FatalKind::Locked,
+                backend::Error::NewerFormat { .. } => FatalKind::Refused,
+                backend::Error::Compacted { .. } => FatalKind::Bug,
             },
-            Self::Wal(wal::Error::Locked { .. } | wal::Error::Exists { .. }) => Cause::Locked,
+            Self::Wal(wal::Error::Locked { .. } | wal::Error::Exists { .. }) => FatalKind::Locked,
             Self::Wal(wal::Error::Invalid { .. }) | Self::Raft(_) | Self::Ended { .. } => {
-                Cause::Bug
+                FatalKind::Bug
             }
             Self::Image {
                 source: ImageError::Members(member::Error::ClusterTooNew { .. }),
                 ..
-            } => Cause::Unsupported,
-            Self::Wal(_) | Self::Snap(_) | Self::Image { .. } | Self::Inconsistent { .. } => {
-                Cause::Damage
-            }
-            Self::Mvcc(_) | Self::Restore(_) | Self::Entry { .. } => Cause::Unsupported,
-            Self::Config { .. }
-            | Self::Lost { .. }
-            | Self::Forgotten { .. }
-            | Self::LogBehindStore { .. } => Cause::Explained,
+            } => FatalKind::Unsupported,
+            Self::Wal(_) | Self::Snap(_) | Self::Image { .. } => FatalKind::Damage,
+            Self::Mvcc(_) | Self::Restore(_) | Self::Entry { .. } => FatalKind::Unsupported,
+            Self::Inconsistent { .. } => FatalKind::Inconsistent,
+            Self::Setting { .. } => FatalKind::Setting,
+            Self::Refused { .. } | Self::Forgotten { .. } => FatalKind::Refused,
+            Self::Lost { .. } | Self::LogBehindStore { .. } => FatalKind::Lost,
         }
     }
 }

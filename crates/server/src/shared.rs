@@ -12,6 +12,7 @@ pub(crate) mod log_file;
 pub(crate) mod permitted_promotions;
 pub(crate) mod rejected_requests;
 mod removal;
+pub(crate) mod service;
 pub(crate) mod waiters;
 
 use crate::booted::Booted;
@@ -43,6 +44,7 @@ use permitted_promotions::PermittedPromotions;
 use raft::RawNode;
 use rejected_requests::RejectedRequests;
 use removal::Removal;
+use service::PublishedService;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -99,7 +101,6 @@ pub(crate) struct Shared {
     /// The active alarms, as last applied.
     alarms: RwLock<Arc<Vec<AlarmMember>>>,
     rules_version: AtomicU64,
-    options: crate::Options,
     clock: Clock,
 }
 
@@ -125,7 +126,6 @@ pub(crate) struct Queues {
 /// The parts of a member that come from its process, and not from its disk.
 pub(crate) struct Process {
     pub config: Config,
-    pub options: crate::Options,
     pub metrics: Arc<Metrics>,
     pub clock: Clock,
     /// The ids of requests are derived from it.
@@ -212,19 +212,10 @@ pub(crate) struct PublishedRaftState {
     /// earlier terms or while there were other members. A linearizable read then needs no read index.
     /// Unlike `RawNode::is_single_voter_leader`, this flag is false if the cluster has a learner.
     pub has_local_reads: AtomicBool,
-    /// Whether the member has a leader, and is not cut off.
-    pub can_serve: AtomicBool,
-    pub is_cut_off: AtomicBool,
-    pub is_behind: AtomicBool,
-    pub knows_no_majority: AtomicBool,
-    /// Whether the member takes no part in its cluster any more (`repair/deleted_log.rs`).
-    is_log_deleted: AtomicBool,
-    /// Whether the log is deleted, and no peer confirms a quorum.
-    pub may_have_last_copy: AtomicBool,
+    pub service: PublishedService,
+    /// The causes for which writes can fail here, for messages: see [`RaftState`].
     pub has_backlog: AtomicBool,
     pub waits_for_progress: AtomicBool,
-    /// Notified when one of these flags changes.
-    pub service_changed: Notify,
     /// [`RaftState::waits_since`] in milliseconds, or 0.
     pub waits_since: AtomicU64,
     /// The voter to which this member would transfer its leadership, or 0.
@@ -234,24 +225,8 @@ pub(crate) struct PublishedRaftState {
 }
 
 impl PublishedRaftState {
-    pub(crate) fn set_log_deleted(&self) {
-        self.is_log_deleted.store(true, Ordering::Release);
-        self.service_changed.notify_waiters();
-    }
-
     pub(crate) fn is_log_deleted(&self) -> bool {
-        self.is_log_deleted.load(Ordering::Acquire)
-    }
-
-    /// Waits until a condition on the flags holds.
-    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
-        loop {
-            let changed = self.service_changed.notified();
-            if condition() {
-                return;
-            }
-            changed.await;
-        }
+        self.service.get().is_log_deleted()
     }
 
     /// Returns the initial state: the commit index from the log, and defaults in all other fields.
@@ -263,20 +238,9 @@ impl PublishedRaftState {
     pub(crate) fn set_service(&self, state: RaftState) {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
         self.waits_since.store(state.waits_since.map_or(0, millis), Ordering::Relaxed);
-        let can_serve = state.lead != raft::NONE && !state.is_cut_off;
-        for (flag, value) in [
-            (&self.is_cut_off, state.is_cut_off),
-            (&self.can_serve, can_serve),
-            (&self.is_behind, state.is_behind),
-            (&self.knows_no_majority, state.knows_no_majority),
-            (&self.has_backlog, state.has_backlog),
-            (&self.waits_for_progress, state.waits_for_progress),
-        ] {
-            if flag.load(Ordering::Relaxed) != value {
-                flag.store(value, Ordering::Release);
-                self.service_changed.notify_waiters();
-            }
-        }
+        self.has_backlog.store(state.has_backlog, Ordering::Release);
+        self.waits_for_progress.store(state.waits_for_progress, Ordering::Release);
+        self.service.update(state);
     }
 }
 
@@ -289,15 +253,16 @@ impl Shared {
         repairs: Arc<Repairs>,
         queues: Queues,
     ) -> Self {
-        let Process { config, options, metrics, clock, started_unix_millis } = process;
+        let Process { config, metrics, clock, started_unix_millis } = process;
         let ids = IdGenerator::new(booted.id, started_unix_millis);
         let (id, machine) = (booted.id, &booted.restored.machine);
         let mvcc = machine.mvcc();
         // -1 means that no compaction is known to be complete. The apply stage continues a compaction that a stop or a
         // crash has interrupted, and publishes its revision when it is complete.
         let compacted = if mvcc.is_compacting() { -1 } else { mvcc.compact_revision() };
-        metrics.stages.set_threshold(config.warning_request);
-        let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
+        metrics.stages.set_threshold(config.requests.warning_request);
+        let mut expiry =
+            Expiry::new(lease::Options { checkpoints: config.requests.lease_checkpoints });
         expiry.load(machine.lessor().list());
         let record_repair = Arc::new(RecordRepair::new(&repairs, config.repair));
         record_repair.has_peers.store(machine.cluster().members().len() > 1, Ordering::Relaxed);
@@ -313,7 +278,6 @@ impl Shared {
             reader: RwLock::new(booted.restored.reader.clone()),
             raft: Arc::new(PublishedRaftState::of(&booted.raw)),
             applied: watch::Sender::new(booted.applied),
-            options,
             snapshots: Snapshots::default(),
             queues,
             requests: Requests {
@@ -342,7 +306,7 @@ impl Shared {
                     unix_millis: clock.unix_millis(),
                 }))
             }),
-            users: Users::new(machine.auth(), config.auth_token_ttl),
+            users: Users::new(machine.auth(), config.auth.token_ttl),
             history: History::new(guard),
             clock,
             removal: Removal::default(),
@@ -422,10 +386,6 @@ impl Shared {
         self.learner.store(is_learner, Ordering::Release);
     }
 
-    pub(crate) fn options(&self) -> &crate::Options {
-        &self.options
-    }
-
     /// See [`Server::rules_version`](crate::Server::rules_version).
     pub(crate) fn rules_version(&self) -> u64 {
         self.rules_version.load(Ordering::Acquire)
@@ -483,14 +443,14 @@ impl Shared {
 
     /// See [`backend::Reader::is_making_room`].
     pub(crate) fn is_making_room(&self) -> bool {
-        self.config.quota_bytes.is_some_and(|quota| self.reader.read().is_making_room(quota))
+        self.config.store.quota_bytes.is_some_and(|quota| self.reader.read().is_making_room(quota))
     }
 
     /// Returns true if the store cannot grow by a tenth, because of its quota or its disk. Work that delays the freeing of
     /// space then waits, or is omitted. Blocks.
     pub(crate) fn is_space_short(&self) -> bool {
         let size = self.file_bytes();
-        let below_quota = self.config.quota_bytes.map(|quota| quota.saturating_sub(size));
+        let below_quota = self.config.store.quota_bytes.map(|quota| quota.saturating_sub(size));
         let on_disk = self.dirs.store_fs.free_bytes(&self.dirs.store);
         [below_quota, on_disk].into_iter().flatten().any(|free| free < size / 10)
     }

@@ -1,13 +1,12 @@
 //! Start of a member: opens the data directory, and starts the threads of the stages and the background tasks.
 //!
-//! Programs call [`Server::start`], and then [`Server::serve_peers`] for the connections of other members.
+//! Other members connect during the start, and receive the responses of [`Starting`]. [`Server::serve_peers`] serves them
+//! afterwards.
 //! [`Server::stop`] stops the threads and tasks of the member.
 
-use crate::Options;
 use crate::assemble::{Parts, assemble};
 use crate::backup::continuous::open_target;
 use crate::boot::auto_join::EmptyMember;
-use crate::boot::network::Ports;
 use crate::boot::opening::Opened;
 use crate::corruption::{self, InitialCheck};
 use crate::data_dir::Dirs;
@@ -19,6 +18,7 @@ use crate::queues::renewal_queue::RenewalQueue;
 use crate::requests::times::keep_times;
 use crate::server::Running;
 use crate::server::backup_thread::BackupThread;
+use crate::shared::service::Service;
 use crate::shared::{Clock, Process};
 use crate::spawner::Spawner;
 use crate::stages::snapshot::SnapshotTask;
@@ -34,77 +34,95 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-impl Server {
-    /// Opens the data directory and starts the member, which serves clients once [`Server::ready`] returns true.
+/// A member that has not started yet.
+#[derive(Clone)]
+pub struct Starting {
+    config: Config,
+    /// `Some` if the member has no data, and must find out whether its cluster exists.
+    empty: Option<EmptyMember>,
+    repairs: Arc<Repairs>,
+}
+
+impl Starting {
+    /// Finds out whether the data directory is empty.
     ///
     /// # Errors
     /// [`Fatal`].
+    pub async fn new(config: Config) -> Result<Self, Fatal> {
+        let empty = EmptyMember::of(&config).await?;
+        Ok(Self { config, empty, repairs: Arc::default() })
+    }
+
+    /// Returns the damage and the waits of the start, for health checks.
+    #[must_use]
+    pub fn repairs(&self) -> &Arc<Repairs> {
+        &self.repairs
+    }
+
+    /// Responds to one request on the peer port, and closes the connection. A start that needs other members proves its
+    /// identity to them in this way, so it waits until the caller serves that port.
+    #[must_use]
+    pub fn respond(&self, incoming: net::Incoming) -> Boxed<'static, ()> {
+        match &self.empty {
+            Some(empty) => empty.clone().respond(incoming),
+            None => Arc::clone(&self.repairs).respond(incoming),
+        }
+    }
+
+    /// Opens the data directory and starts the member, which serves clients once [`Server::ready`] returns true. The future
+    /// is boxed, so that other crates do not compile it again.
     ///
     /// # Panics
     /// Outside of a tokio runtime, or if the system cannot start a thread.
-    pub async fn start(config: Config) -> Result<Server, Fatal> {
-        let empty = EmptyMember::of(&config).await?;
-        Self::start_with(config, empty).await
+    #[must_use]
+    pub fn start(&self) -> Boxed<'static, Result<Server, Fatal>> {
+        boxed(self.clone().run())
     }
 
-    /// Like [`Server::start`], for a caller that serves the peer port with `empty` until the member has started. The
-    /// future is boxed, so that other crates do not compile it again.
-    pub fn start_with(
-        config: Config,
-        empty: Option<EmptyMember>,
-    ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner((config, Options::default()), empty, Arc::default(), Ports::Closed))
-    }
-
-    /// Like [`Server::start_with`]. The start waits for repairs that need other members, so the caller must serve the
-    /// peer port with [`Repairs::respond`].
-    pub fn start_observed(
-        settings: (Config, Options),
-        empty: Option<EmptyMember>,
-        repairs: Arc<Repairs>,
-    ) -> Boxed<'static, Result<Server, Fatal>> {
-        boxed(Self::start_inner(settings, empty, repairs, Ports::Served))
-    }
-
-    async fn start_inner(
-        (config, options): (Config, Options),
-        empty: Option<EmptyMember>,
-        repairs: Arc<Repairs>,
-        ports: Ports,
-    ) -> Result<Server, Fatal> {
+    async fn run(self) -> Result<Server, Fatal> {
+        let Self { config, empty, repairs } = self;
         let root_password =
-            config.root_password_file.as_deref().map(RootPassword::read).transpose()?;
+            config.auth.root_password_file.as_deref().map(RootPassword::read).transpose()?;
         let backup_target = open_target(&config)?;
         let new_dialer = |tls, field| match Dialer::new(tls) {
-            Ok(dialer) => Ok(dialer.with_local_address(config.local_address)),
-            Err(error) => Err(Fatal::Config { field, reason: go::error_text(&error) }),
+            Ok(dialer) => Ok(dialer.with_local_address(config.peers.local_address)),
+            Err(error) => Err(Fatal::Setting { field, reason: go::error_text(&error) }),
         };
-        let dialer = new_dialer(&config.peer_tls, "peer-cert-file")?;
-        let client_dialer = options
-            .member_key
-            .as_ref()
-            .map_or(Ok(dialer.clone()), |(_, tls)| new_dialer(tls, "cert-file"))?;
+        let dialer = new_dialer(&config.peers.tls, "peer-cert-file")?;
+        let client_tls = config.peers.client_tls.as_ref();
+        let client_dialer =
+            client_tls.map_or(Ok(dialer.clone()), |tls| new_dialer(tls, "cert-file"))?;
         let metrics = Arc::<Metrics>::default();
-        let dirs = (Dirs::new(&config, &metrics), repairs);
+        let dirs = Dirs::new(&config, &metrics);
         let opened = boot::network::open(
             &config,
-            &options,
             backup_target.clone(),
             dirs,
-            (&dialer, client_dialer),
+            repairs,
+            &dialer,
+            client_dialer,
             empty.as_ref(),
-            ports,
         )
         .await?;
         if opened.is_restart
             && opened.booted.durable > 0
-            && config.check_at_start
-            && !(config.force_new_cluster && opened.record.history.is_copy)
+            && config.corruption.check_at_start
+            && !(config.bootstrap.force_new_cluster && opened.record.history.is_copy)
         {
             // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &opened.booted, &dialer).check().await?;
         }
-        Ok(Self::run(config, options, opened, dialer, metrics, root_password, backup_target))
+        Ok(Server::run(config, opened, dialer, metrics, root_password, backup_target))
+    }
+}
+
+impl Server {
+    /// Runs [`Starting::start`] for a test that serves no peer port during the start.
+    ///
+    /// # Errors
+    /// [`Fatal`].
+    pub async fn start(config: Config) -> Result<Server, Fatal> {
+        Starting::new(config).await?.start().await
     }
 
     /// Returns true if the data directory contains a log. Flags that describe a new cluster then have no effect.
@@ -118,7 +136,6 @@ impl Server {
     /// Starts the threads and tasks of a member.
     fn run(
         config: Config,
-        options: Options,
         opened: Opened,
         dialer: Dialer,
         metrics: Arc<Metrics>,
@@ -134,12 +151,12 @@ impl Server {
         let joining_log = opened
             .may_join_older_etcd()
             .then(|| Vec::from_iter(log_storage::batches(&opened.booted.raw).flatten()));
-        let gate = joining_log.map(|entries| (options.clone(), entries));
+        let gate = joining_log.map(|entries| (config.migration.clone(), entries));
         let raft_thread = RaftThread::start();
-        let process = Process { config, options, metrics, clock, started_unix_millis: unix_millis };
+        let process = Process { config, metrics, clock, started_unix_millis: unix_millis };
         let parts = assemble(process, opened, |shared| {
-            if let Some((options, entries)) = gate {
-                shared.join_gate.close(shared.id, options, &shared.v2_keys, &entries);
+            if let Some((migration, entries)) = gate {
+                shared.join_gate.close(shared.id, migration, &shared.v2_keys, &entries);
             }
             let transport = network::transport(&raft_thread.runtime, shared, dialer.clone());
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
@@ -193,7 +210,7 @@ impl Server {
         spawner.run(async |server| {
             tokio::select! {
                 () = snapshots.run() => {}
-                () = server.log_deleted() => {}
+                () = server.service_is(Service::is_log_deleted) => {}
             }
         });
         spawner.run(keep_times);

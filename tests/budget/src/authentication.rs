@@ -13,6 +13,7 @@ use api::etcdserverpb::{
     RangeRequest,
 };
 use prost::Message as _;
+use server::config::{AuthConfig, RaftConfig};
 use server::simulated::{Disk, Member, Stage};
 use server::{AuthToken, Config, Credentials, Jwt, JwtOptions, Server};
 use std::path::Path;
@@ -57,12 +58,17 @@ fn config(folder: &Path, credential: Credential) -> Config {
     };
     Config {
         data_dir: folder.join("data"),
-        auth_token: match credential {
-            Credential::Jwt => AuthToken::Jwt(Jwt::open(options).expect("the options are valid")),
-            _ => AuthToken::Simple,
+        auth: AuthConfig {
+            token: match credential {
+                Credential::Jwt => {
+                    AuthToken::Jwt(Jwt::open(options).expect("the options are valid"))
+                }
+                _ => AuthToken::Simple,
+            },
+            client_cert_auth: credential == Credential::Certificate,
+            ..<_>::default()
         },
-        client_cert_auth: credential == Credential::Certificate,
-        unsafe_no_fsync: true,
+        raft: RaftConfig { unsafe_no_fsync: true, ..<_>::default() },
         ..Config::default()
     }
 }
@@ -107,7 +113,7 @@ fn sent_credentials(
     index: u64,
     revision: u64,
 ) -> SentCredentials {
-    let token = match (credential, &config.auth_token) {
+    let token = match (credential, &config.auth.token) {
         (Credential::Simple, _) => Some(format!("{TOKEN_START}.{}", index - 1)),
         (Credential::Jwt, AuthToken::Jwt(jwt)) => jwt.sign("ann", revision),
         _ => None,

@@ -9,6 +9,7 @@ use crate::secure_link::SecureLink;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use raftpb::Message;
 use server::Config;
+use server::config::RaftConfig;
 use server::simulated::{Disk, Member, Stage};
 use std::path::Path;
 use std::sync::Arc;
@@ -75,10 +76,11 @@ fn start(folder: &Path, name: &str, clock: &Arc<AtomicU64>) -> Member {
         name: name.to_owned(),
         data_dir: folder.join(name),
         advertise_peer_urls: urls(name),
-        unsafe_no_fsync: true,
+        raft: RaftConfig { unsafe_no_fsync: true, ..<_>::default() },
         ..Config::default()
     };
-    config.initial_cluster.urls = ["m1", "m2", "m3"].map(|name| (name.into(), urls(name))).into();
+    config.bootstrap.initial_cluster.urls =
+        ["m1", "m2", "m3"].map(|name| (name.into(), urls(name))).into();
     let disk = Disk {
         fs: Arc::new(OsFs),
         wal: wal::Options { sync: false, ..wal::Options::default() },

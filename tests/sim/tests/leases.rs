@@ -5,6 +5,7 @@
 
 use api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
 use lineage::{Channel, Greeting};
+use server::config::{BootstrapConfig, RaftConfig};
 use server::simulated::{Disk, Member, Stage};
 use server::{Config, RequestResult, Waiter};
 use std::collections::BTreeMap;
@@ -61,9 +62,15 @@ impl Cluster {
             config: Config {
                 name: name(number),
                 data_dir: "/data".into(),
-                initial_cluster: member::InitialCluster { urls: urls.clone() },
                 advertise_peer_urls: url(number),
-                heartbeat_interval: Duration::from_millis(TICK),
+                bootstrap: BootstrapConfig {
+                    initial_cluster: member::InitialCluster { urls: urls.clone() },
+                    ..<_>::default()
+                },
+                raft: RaftConfig {
+                    heartbeat_interval: Duration::from_millis(TICK),
+                    ..<_>::default()
+                },
                 ..Config::default()
             },
             fs: MemFs::new(),

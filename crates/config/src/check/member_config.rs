@@ -1,14 +1,20 @@
 //! Checks the settings of the member, and converts them to a [`Config`].
 
+use super::certificates::{cluster_key, requires_client_certificates};
 use crate::auth_token::auth_token;
 use crate::error::{ConfigError, start_error, value_error, verification_error};
 use crate::gates::Gates;
 use crate::normalize;
+use crate::note::Note;
 use crate::raw_settings::RawSettings;
 use crate::table::Flag;
 use crate::values::{convert, duration, nanos, number, urls};
 use member::InitialCluster;
 use net::{Address, TlsOptions};
+use server::config::{
+    AuthConfig, BootstrapConfig, CorruptionConfig, FileConfig, MigrationConfig, PeerConfig,
+    RaftConfig, RequestConfig, StoreConfig,
+};
 use server::{AutoCompaction, Config, RepairMode};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -61,10 +67,9 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         name: raw.get(Flag::Name).to_owned(),
         data_dir: data_dir(raw).into(),
         wal_dir: Some(raw.get(Flag::WalDir)).filter(|dir| !dir.is_empty()).map(Into::into),
-        initial_cluster: initial_cluster(raw, &advertise_peer_urls)?,
-        initial_cluster_token: raw.get(Flag::InitialClusterToken).to_owned(),
-        new_cluster,
-        auto_join,
+        listen_urls: [Flag::ListenPeerUrls, Flag::ListenClientUrls]
+            .map(|flag| urls(raw, flag).unwrap_or_default())
+            .concat(),
         repair: match raw.get(Flag::Repair) {
             "all" => RepairMode::All,
             "keep-id" => RepairMode::KeepId,
@@ -75,67 +80,123 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
             }
         },
         backup: super::backup::settings(raw)?,
-        compact_near_quota: raw.is_on(Flag::CompactNearQuota),
-        memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
-            .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,
-        force_new_cluster: raw.is_on(Flag::ForceNewCluster),
-        advertise_peer_urls,
-        local_address,
-        lease_checkpoints: gates.is_on("LeaseCheckpoint"),
-        // `crates/serve` sets `peer_tls` after it has opened the ports, because it may have to
-        // generate a certificate first.
-        peer_tls: TlsOptions::default(),
-        raft_read_timeout: peer_timeout(raw, Flag::RaftReadTimeout),
-        raft_write_timeout: peer_timeout(raw, Flag::RaftWriteTimeout),
+        advertise_peer_urls: advertise_peer_urls.clone(),
         advertise_client_urls,
-        heartbeat_interval,
-        election_ticks,
-        initial_election_tick_advance: raw.is_on(Flag::InitialElectionTickAdvance),
-        pre_vote: raw.is_on(Flag::PreVote),
-        snapshot_count: entry_count(raw, Flag::SnapshotCount, 10_000)?,
-        snapshot_catch_up_entries: entry_count(raw, Flag::SnapshotCatchupEntries, 5_000)?,
-        max_snapshots: files_to_keep(raw, Flag::MaxSnapshots)?,
-        max_wals: files_to_keep(raw, Flag::MaxWals)?,
-        quota_bytes: quota(raw),
-        max_request_bytes: convert(
-            Flag::MaxRequestBytes,
-            number(raw, Flag::MaxRequestBytes)?.min(REQUEST_BYTES_MAX),
-        )?,
-        max_txn_ops: convert(Flag::MaxTxnOps, number(raw, Flag::MaxTxnOps)?)?,
-        max_learners: convert(Flag::MaxLearners, number(raw, Flag::MaxLearners)?)?,
-        strict_reconfig_check: raw.is_on(Flag::StrictReconfigCheck),
-        unsafe_no_fsync: raw.is_on(Flag::UnsafeNoFsync),
-        recheck_watches: raw.is_on(Flag::AuthRecheckWatches),
-        compaction_batch: convert(
-            Flag::CompactionBatchLimit,
-            number_or(raw, Flag::CompactionBatchLimit, 1000)?,
-        )?,
-        compaction_pause: or_default_millis(duration(raw, Flag::CompactionSleepInterval)?, 10),
-        auto_compaction,
-        check_at_start: gates.is_on("InitialCorruptCheck"),
-        corrupt_check_period: Some(duration(raw, Flag::CorruptCheckTime)?)
-            .filter(|period| !period.is_zero()),
-        check_compactions: gates.is_on("CompactHashCheck"),
-        compaction_check_period,
-        store_sync_period: or_default_millis(duration(raw, Flag::BackendBatchInterval)?, 100),
-        store_sync_records: number_or(raw, Flag::BackendBatchLimit, 10_000)?,
-        // This is only a threshold for a log line. The member never defragments at the start.
-        defragment_at_start: defragment_threshold_bytes(raw)?,
-        audit_leases: !raw.get(Flag::AuditLog).is_empty(),
-        client_cert_auth: raw.get(Flag::ClientCertAuth) == "true"
-            || !raw.get(Flag::ClusterKeyFile).is_empty(),
-        auth_token,
-        root_password_file: Some(raw.get(Flag::RootPasswordFile))
-            .filter(|path| !path.is_empty())
-            .map(Into::into),
-        bcrypt_cost: bcrypt_cost(raw)?,
-        // Compat: a lifetime of 0 selects the default (etcd `server/auth/simple_token.go`).
-        auth_token_ttl: Duration::from_secs(
-            number_or(raw, Flag::AuthTokenTtl, DEFAULT_AUTH_TOKEN_TTL)?.min(AUTH_TOKEN_TTL_MAX),
-        ),
-        watch_progress_interval: progress_interval(raw)?,
-        warning_apply: duration(raw, Flag::WarningApplyDuration)?,
-        warning_request: duration(raw, Flag::WarningUnaryRequestDuration)?,
+        bootstrap: BootstrapConfig {
+            initial_cluster: initial_cluster(raw, &advertise_peer_urls)?,
+            initial_cluster_token: raw.get(Flag::InitialClusterToken).to_owned(),
+            new_cluster,
+            auto_join,
+            initial_snapshot: match raw.get(Flag::InitialSnapshot) {
+                "" => None,
+                path if auto_join => Some(path.into()),
+                _ => {
+                    return Err(value_error(
+                        Flag::InitialSnapshot,
+                        "requires --initial-cluster-state=auto",
+                    ));
+                }
+            },
+            waits_for_restore: raw.is_on(Flag::WaitForRestore),
+            stays_removed: raw.is_on(Flag::StayRemoved),
+            has_random_peer_port: [Flag::ListenPeerUrls, Flag::InitialAdvertisePeerUrls]
+                .into_iter()
+                .any(|flag| {
+                    urls(raw, flag).is_ok_and(|urls| urls.iter().all(|url| url.ends_with(":0")))
+                }),
+            promotion_delay: duration(raw, Flag::PromotionDelay)?,
+            discarded_recovery: raw.get(Flag::DiscardedRecovery).to_owned(),
+            force_new_cluster: raw.is_on(Flag::ForceNewCluster),
+        },
+        migration: MigrationConfig {
+            holds_cluster_version: raw.is_on(Flag::HoldClusterVersion),
+            enables_v2: raw.enables_v2,
+            drops_v2_keys: ["write-only-drop-data", "gone"]
+                .iter()
+                .any(|stage| raw.get(Flag::V2Deprecation).eq_ignore_ascii_case(stage)),
+        },
+        raft: RaftConfig {
+            places_leader: raw.is_on(Flag::LeaderPlacement),
+            leader_priority: convert(Flag::LeaderPriority, number(raw, Flag::LeaderPriority)?)?,
+            heartbeat_interval,
+            election_ticks,
+            initial_election_tick_advance: raw.is_on(Flag::InitialElectionTickAdvance),
+            pre_vote: raw.is_on(Flag::PreVote),
+            snapshot_count: entry_count(raw, Flag::SnapshotCount, 10_000)?,
+            snapshot_catch_up_entries: entry_count(raw, Flag::SnapshotCatchupEntries, 5_000)?,
+            max_snapshots: files_to_keep(raw, Flag::MaxSnapshots)?,
+            max_wals: files_to_keep(raw, Flag::MaxWals)?,
+            max_learners: convert(Flag::MaxLearners, number(raw, Flag::MaxLearners)?)?,
+            strict_reconfig_check: raw.is_on(Flag::StrictReconfigCheck),
+            unsafe_no_fsync: raw.is_on(Flag::UnsafeNoFsync),
+        },
+        requests: RequestConfig {
+            closes_when_cut_off: raw.is_on(Flag::CloseWhenCutOff),
+            memory_budget: crate::memory::budget(raw.get(Flag::MemoryBudget))
+                .map_err(|text| verification_error(Flag::MemoryBudget, &text))?,
+            lease_checkpoints: gates.is_on("LeaseCheckpoint"),
+            max_request_bytes: convert(
+                Flag::MaxRequestBytes,
+                number(raw, Flag::MaxRequestBytes)?.min(REQUEST_BYTES_MAX),
+            )?,
+            max_txn_ops: convert(Flag::MaxTxnOps, number(raw, Flag::MaxTxnOps)?)?,
+            audit_leases: !raw.get(Flag::AuditLog).is_empty(),
+            watch_progress_interval: progress_interval(raw)?,
+            warning_apply: duration(raw, Flag::WarningApplyDuration)?,
+            warning_request: duration(raw, Flag::WarningUnaryRequestDuration)?,
+        },
+        auth: AuthConfig {
+            requires_client_certificates: requires_client_certificates(raw),
+            cluster_key: cluster_key(raw)?,
+            recheck_watches: raw.is_on(Flag::AuthRecheckWatches),
+            client_cert_auth: raw.get(Flag::ClientCertAuth) == "true"
+                || !raw.get(Flag::ClusterKeyFile).is_empty(),
+            token: auth_token,
+            root_password_file: Some(raw.get(Flag::RootPasswordFile))
+                .filter(|path| !path.is_empty())
+                .map(Into::into),
+            bcrypt_cost: bcrypt_cost(raw)?, // Compat: a lifetime of 0 selects the default (etcd `server/auth/simple_token.go`).
+            token_ttl: Duration::from_secs(
+                number_or(raw, Flag::AuthTokenTtl, DEFAULT_AUTH_TOKEN_TTL)?.min(AUTH_TOKEN_TTL_MAX),
+            ),
+        },
+        file: FileConfig {
+            path: raw.file().map(str::to_owned),
+            unknown_keys: raw
+                .notes()
+                .iter()
+                .filter(|note| note.message == Note::UNKNOWN_KEY)
+                .map(|note| format!("{} ({})", note.setting, note.reason))
+                .collect(),
+        },
+        store: StoreConfig {
+            compact_near_quota: raw.is_on(Flag::CompactNearQuota),
+            quota_bytes: quota(raw),
+            compaction_batch: convert(
+                Flag::CompactionBatchLimit,
+                number_or(raw, Flag::CompactionBatchLimit, 1000)?,
+            )?,
+            compaction_pause: or_default_millis(duration(raw, Flag::CompactionSleepInterval)?, 10),
+            auto_compaction,
+            sync_period: or_default_millis(duration(raw, Flag::BackendBatchInterval)?, 100),
+            sync_records: number_or(raw, Flag::BackendBatchLimit, 10_000)?, // This is only a threshold for a log line. The member never defragments at the start.
+            defragment_at_start: defragment_threshold_bytes(raw)?,
+        },
+        peers: PeerConfig {
+            local_address, // `crates/serve` sets the TLS options after it has opened the ports, because it may have to
+            // generate a certificate first.
+            tls: TlsOptions::default(),
+            client_tls: None,
+            read_timeout: peer_timeout(raw, Flag::RaftReadTimeout),
+            write_timeout: peer_timeout(raw, Flag::RaftWriteTimeout),
+        },
+        corruption: CorruptionConfig {
+            check_at_start: gates.is_on("InitialCorruptCheck"),
+            check_period: Some(duration(raw, Flag::CorruptCheckTime)?)
+                .filter(|period| !period.is_zero()),
+            check_compactions: gates.is_on("CompactHashCheck"),
+            compaction_check_period,
+        },
     };
     Ok((config, gates))
 }
@@ -446,7 +507,100 @@ mod tests {
             ["max-request-bytes", "auth-token-ttl"].map(|flag| format!("--{flag}={}", u64::MAX));
         let Ok(Action::Run(raw)) = parse(args, []) else { panic!("the flags are valid") };
         let (config, _) = member_config(&raw).expect("the values are valid");
-        assert_eq!(config.max_request_bytes as u64, REQUEST_BYTES_MAX);
-        assert_eq!(config.auth_token_ttl.as_secs(), AUTH_TOKEN_TTL_MAX);
+        assert_eq!(config.requests.max_request_bytes as u64, REQUEST_BYTES_MAX);
+        assert_eq!(config.auth.token_ttl.as_secs(), AUTH_TOKEN_TTL_MAX);
+    }
+
+    fn of(line: &str) -> Result<Config, String> {
+        let Ok(Action::Run(raw)) = parse(line.split(' ').map(str::to_owned), []) else {
+            panic!("{line}")
+        };
+        member_config(&raw).map(|(config, _)| config).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_flags_for_leaders_and_versions_take_effect() {
+        let config =
+            of("--leader-priority=7 --leader-placement=false --hold-cluster-version").unwrap();
+        assert_eq!(
+            (
+                config.raft.leader_priority,
+                config.raft.places_leader,
+                config.migration.holds_cluster_version
+            ),
+            (7, false, true)
+        );
+    }
+
+    #[test]
+    fn a_cluster_key_covers_all_hosts_and_permits_no_open_port() {
+        let secure = "--cluster-key-file=k --listen-peer-urls=https://0.0.0.0:1 --initial-advertise-peer-urls=https://peer:1 \
+            --listen-client-urls=https://[fd00::1]:2 --advertise-client-urls=https://client:2 --listen-metrics-urls=http://0.0.0.0:3";
+        assert_eq!(
+            of(&format!("{secure} --tls-extra-names=lb,10.0.0.9"))
+                .unwrap()
+                .auth
+                .cluster_key
+                .unwrap()
+                .1,
+            ["lb", "10.0.0.9", "peer", "fd00::1", "client"]
+        );
+        for (flag, remedy) in [
+            ("--listen-client-urls=http://127.0.0.1:2", "use https"),
+            ("--listen-console-urls=http://127.0.0.1:4", "use https"),
+            ("--peer-auto-tls", "remove it"),
+            ("--tls-extra-names=lb:2379", "without a scheme or a port"),
+        ] {
+            let error = of(&format!("{secure} {flag}")).unwrap_err();
+            assert!(error.contains(remedy), "{error}");
+        }
+        assert!(of("--cluster-key-file=k").is_err() && of("--tls-extra-names=lb").is_err());
+    }
+
+    #[test]
+    fn an_initial_snapshot_needs_members_that_look_for_their_cluster() {
+        assert!(of("--initial-snapshot=a.db").is_err());
+        assert_eq!(of("--discarded-recovery=r").unwrap().bootstrap.discarded_recovery, "r");
+        let config = of("--initial-snapshot=a.db --initial-cluster-state=auto").unwrap();
+        assert!(config.bootstrap.initial_snapshot.is_some());
+    }
+
+    #[test]
+    fn only_flags_let_a_member_ignore_its_backup_or_its_removal() {
+        let unsafe_choices = |line| {
+            let config = of(line).unwrap();
+            (!config.bootstrap.waits_for_restore, !config.bootstrap.stays_removed)
+        };
+        assert_eq!(unsafe_choices("--name=a"), (false, false));
+        assert_eq!(unsafe_choices("--wait-for-restore=false"), (true, false));
+        assert_eq!(unsafe_choices("--stay-removed=false"), (false, true));
+    }
+
+    #[test]
+    fn client_certificates_are_required_unless_other_machines_reach_an_open_port() {
+        for (flags, urls, is_required) in [
+            ("--trusted-ca-file=ca", "https://10.0.0.1:1", true),
+            ("--client-cert-auth", "https://10.0.0.1:1,http://127.0.0.1:2", true),
+            ("--trusted-ca-file=ca", "https://10.0.0.1:1,http://10.0.0.1:2", false),
+            ("--trusted-ca-file=ca", "http://127.0.0.1:2", false),
+            ("--auto-tls", "https://10.0.0.1:1", false),
+        ] {
+            let config =
+                of(&format!("{flags} --listen-client-urls={urls} --advertise-client-urls={urls}"))
+                    .unwrap();
+            assert_eq!(config.auth.requires_client_certificates, is_required, "{flags} {urls}");
+        }
+    }
+
+    #[test]
+    fn only_the_port_0_of_a_peer_url_is_random() {
+        for (flag, is_random) in [
+            ("--listen-peer-urls=http://127.0.0.1:0", true),
+            ("--initial-advertise-peer-urls=http://127.0.0.1:0", true),
+            ("--listen-peer-urls=http://127.0.0.1:0,http://127.0.0.1:2380", false),
+            ("--listen-metrics-urls=http://127.0.0.1:0", false),
+        ] {
+            assert_eq!(of(flag).unwrap().bootstrap.has_random_peer_port, is_random, "{flag}");
+        }
     }
 }

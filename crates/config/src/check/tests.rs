@@ -70,8 +70,8 @@ fn http_urls_access_lists_and_warning_durations_are_applied() {
     assert!(checked.extensive_metrics);
     assert_eq!(checked.access.hosts, set_of("a.example,b.example"));
     assert_eq!(checked.access.origins, set_of("http://a.example:80"));
-    assert_eq!(checked.config.warning_apply, Duration::from_secs(1));
-    assert_eq!(checked.config.warning_request, Duration::from_micros(1));
+    assert_eq!(checked.config.requests.warning_apply, Duration::from_secs(1));
+    assert_eq!(checked.config.requests.warning_request, Duration::from_micros(1));
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn timeouts_between_members_are_never_below_the_default() {
     let config = checked("--raft-read-timeout=-1s --raft-write-timeout=7s")
         .expect("both timeouts are accepted")
         .config;
-    assert_eq!(config.raft_read_timeout, Duration::from_secs(5));
-    assert_eq!(config.raft_write_timeout, Duration::from_secs(7));
+    assert_eq!(config.peers.read_timeout, Duration::from_secs(5));
+    assert_eq!(config.peers.write_timeout, Duration::from_secs(7));
 }
 
 /// Each row has a command line, and the flag that the error must name.
@@ -182,72 +182,76 @@ fn all_flags_are_applied() {
     let millis = Duration::from_millis;
     sets("--data-dir=d", &|c| c.data_dir = "d".into());
     sets("--wal-dir=w", &|c| c.wal_dir = Some("w".into()));
-    sets("--snapshot-count=7", &|c| c.snapshot_count = 7);
-    sets("--snapshot-catchup-entries=7", &|c| c.snapshot_catch_up_entries = 7);
+    sets("--snapshot-count=7", &|c| c.raft.snapshot_count = 7);
+    sets("--snapshot-catchup-entries=7", &|c| c.raft.snapshot_catch_up_entries = 7);
     // `election_ticks` is the election timeout (default: 1000 ms) divided by the heartbeat interval (default: 100 ms).
     sets("--heartbeat-interval=50", &|c| {
-        (c.heartbeat_interval, c.election_ticks) = (millis(50), 20);
+        (c.raft.heartbeat_interval, c.raft.election_ticks) = (millis(50), 20);
     });
-    sets("--election-timeout=500", &|c| c.election_ticks = 5);
-    sets("--election-timeout=50000", &|c| c.election_ticks = 500);
+    sets("--election-timeout=500", &|c| c.raft.election_ticks = 5);
+    sets("--election-timeout=50000", &|c| c.raft.election_ticks = 500);
     sets("--initial-election-tick-advance=false", &|c| {
-        c.initial_election_tick_advance = false;
+        c.raft.initial_election_tick_advance = false;
     });
-    sets("--max-snapshots=0", &|c| c.max_snapshots = usize::MAX);
-    sets("--max-wals=3", &|c| c.max_wals = 3);
-    sets("--quota-backend-bytes=5", &|c| c.quota_bytes = Some(5));
-    sets("--quota-backend-bytes=-1", &|c| c.quota_bytes = None);
-    sets("--backend-batch-interval=1s", &|c| c.store_sync_period = millis(1000));
-    sets("--backend-batch-limit=5", &|c| c.store_sync_records = 5);
-    sets("--max-txn-ops=5", &|c| c.max_txn_ops = 5);
-    sets("--max-request-bytes=5", &|c| c.max_request_bytes = 5);
-    sets("--initial-cluster-state=existing", &|c| c.new_cluster = false);
-    sets("--initial-cluster-state=auto", &|c| c.auto_join = true);
+    sets("--max-snapshots=0", &|c| c.raft.max_snapshots = usize::MAX);
+    sets("--max-wals=3", &|c| c.raft.max_wals = 3);
+    sets("--quota-backend-bytes=5", &|c| c.store.quota_bytes = Some(5));
+    sets("--quota-backend-bytes=-1", &|c| c.store.quota_bytes = None);
+    sets("--backend-batch-interval=1s", &|c| c.store.sync_period = millis(1000));
+    sets("--backend-batch-limit=5", &|c| c.store.sync_records = 5);
+    sets("--max-txn-ops=5", &|c| c.requests.max_txn_ops = 5);
+    sets("--max-request-bytes=5", &|c| c.requests.max_request_bytes = 5);
+    sets("--initial-cluster-state=existing", &|c| c.bootstrap.new_cluster = false);
+    sets("--initial-cluster-state=auto", &|c| c.bootstrap.auto_join = true);
     sets("--repair=keep-id", &|c| c.repair = server::RepairMode::KeepId);
-    sets("--memory-budget=1GiB", &|c| c.memory_budget = 1 << 30);
-    sets("--compact-near-quota", &|c| c.compact_near_quota = true);
+    sets("--memory-budget=1GiB", &|c| c.requests.memory_budget = 1 << 30);
+    sets("--compact-near-quota", &|c| c.store.compact_near_quota = true);
     sets("--repair=off", &|c| c.repair = server::RepairMode::Off);
-    sets("--force-new-cluster", &|c| c.force_new_cluster = true);
-    sets("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());
+    sets("--force-new-cluster", &|c| c.bootstrap.force_new_cluster = true);
+    sets("--initial-cluster-token=t", &|c| c.bootstrap.initial_cluster_token = "t".into());
     sets("--advertise-client-urls=http://a:1", &|c| {
         c.advertise_client_urls = vec!["http://a:1".into()];
     });
-    sets("--strict-reconfig-check=false", &|c| c.strict_reconfig_check = false);
+    sets("--strict-reconfig-check=false", &|c| c.raft.strict_reconfig_check = false);
     sets("--snapshot-count=0 --snapshot-catchup-entries=0", &|_| {});
-    sets("--pre-vote=false", &|c| c.pre_vote = false);
-    sets("--max-learners=2", &|c| c.max_learners = 2);
-    sets("--compaction-batch-limit=5", &|c| c.compaction_batch = 5);
-    sets("--compaction-sleep-interval=5ms", &|c| c.compaction_pause = millis(5));
-    sets("--watch-progress-notify-interval=1s", &|c| c.watch_progress_interval = millis(1000));
+    sets("--pre-vote=false", &|c| c.raft.pre_vote = false);
+    sets("--max-learners=2", &|c| c.raft.max_learners = 2);
+    sets("--compaction-batch-limit=5", &|c| c.store.compaction_batch = 5);
+    sets("--compaction-sleep-interval=5ms", &|c| c.store.compaction_pause = millis(5));
+    sets("--watch-progress-notify-interval=1s", &|c| {
+        c.requests.watch_progress_interval = millis(1000)
+    });
     // The interval is at least 100 ms.
-    sets("--watch-progress-notify-interval=1ms", &|c| c.watch_progress_interval = millis(100));
+    sets("--watch-progress-notify-interval=1ms", &|c| {
+        c.requests.watch_progress_interval = millis(100)
+    });
     // This is only a threshold for a log line. The member never defragments at the start.
     sets("--bootstrap-defrag-threshold-megabytes=2", &|c| {
-        c.defragment_at_start = Some(2 << 20);
+        c.store.defragment_at_start = Some(2 << 20);
     });
-    sets("--unsafe-no-fsync", &|c| c.unsafe_no_fsync = true);
-    sets("--auth-recheck-watches=false", &|c| c.recheck_watches = false);
+    sets("--unsafe-no-fsync", &|c| c.raft.unsafe_no_fsync = true);
+    sets("--auth-recheck-watches=false", &|c| c.auth.recheck_watches = false);
     sets("--auto-compaction-mode=revision --auto-compaction-retention=9", &|c| {
-        c.auto_compaction = Some(AutoCompaction::Revision(9));
+        c.store.auto_compaction = Some(AutoCompaction::Revision(9));
     });
     sets("--auto-compaction-retention=2", &|c| {
-        c.auto_compaction = Some(AutoCompaction::Periodic(millis(7_200_000)));
+        c.store.auto_compaction = Some(AutoCompaction::Periodic(millis(7_200_000)));
     });
     sets("--auto-compaction-retention=5m", &|c| {
-        c.auto_compaction = Some(AutoCompaction::Periodic(millis(300_000)));
+        c.store.auto_compaction = Some(AutoCompaction::Periodic(millis(300_000)));
     });
-    sets("--corrupt-check-time=5s", &|c| c.corrupt_check_period = Some(millis(5000)));
-    sets("--compact-hash-check-time=5s", &|c| c.compaction_check_period = millis(5000));
-    sets("--feature-gates=CompactHashCheck=true", &|c| c.check_compactions = true);
-    sets("--feature-gates=InitialCorruptCheck=true", &|c| c.check_at_start = true);
+    sets("--corrupt-check-time=5s", &|c| c.corruption.check_period = Some(millis(5000)));
+    sets("--compact-hash-check-time=5s", &|c| c.corruption.compaction_check_period = millis(5000));
+    sets("--feature-gates=CompactHashCheck=true", &|c| c.corruption.check_compactions = true);
+    sets("--feature-gates=InitialCorruptCheck=true", &|c| c.corruption.check_at_start = true);
     sets("--v2-deprecation=gone --logger=zap --feature-gates=AllAlpha=false", &|_| {});
     sets("--bcrypt-cost=12 --auth-token-ttl=600", &|c| {
-        (c.bcrypt_cost, c.auth_token_ttl) = (12, millis(600_000));
+        (c.auth.bcrypt_cost, c.auth.token_ttl) = (12, millis(600_000));
     });
     // An unsupported cost and a lifetime of 0 select the defaults.
     sets("--bcrypt-cost=3 --auth-token-ttl=0", &|_| {});
-    sets("--root-password-file=a", &|c| c.root_password_file = Some("a".into()));
-    sets("--client-cert-auth", &|c| c.client_cert_auth = true);
+    sets("--root-password-file=a", &|c| c.auth.root_password_file = Some("a".into()));
+    sets("--client-cert-auth", &|c| c.auth.client_cert_auth = true);
     sets("--downgrade-check-time=10s", &|_| {});
     sets("--auto-compaction-retention=", &|_| {});
     // The peer URLs are sorted. The local address is their first IP address that is not a loopback address.
@@ -257,13 +261,13 @@ fn all_flags_are_applied() {
         c.advertise_peer_urls = ["http://10.0.0.1:1", "http://127.0.0.1:1", "http://localhost:1"]
             .map(str::to_owned)
             .into();
-        c.local_address = Some([10, 0, 0, 1].into());
+        c.peers.local_address = Some([10, 0, 0, 1].into());
     });
     let peer_urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.168.0.1:1";
     sets(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
         c.advertise_peer_urls =
             ["http://127.0.0.1:1", "http://192.168.0.1:1"].map(str::to_owned).into();
-        c.local_address = Some([192, 168, 0, 1].into());
+        c.peers.local_address = Some([192, 168, 0, 1].into());
     });
     sets("--feature-gates=SetMemberLocalAddr=true", &|_| {});
 }
@@ -277,16 +281,16 @@ fn probable_mistakes_in_the_retention_are_logged() {
     // warning.
     config("--auto-compaction-retention=4392");
     assert_eq!(logs.take(Level::WARN), [""; 0], "half a year is plausible");
-    let hours = config("--auto-compaction-retention=5000").auto_compaction;
+    let hours = config("--auto-compaction-retention=5000").store.auto_compaction;
     assert_eq!(hours, Some(AutoCompaction::Periodic(Duration::from_secs(5000 * 3600))));
     let lines = logs.take(Level::WARN);
     assert!(lines[0].contains("set --auto-compaction-mode=revision"), "{lines:?}");
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=0s";
-    assert_eq!(config(line).auto_compaction, None);
+    assert_eq!(config(line).store.auto_compaction, None);
     assert_eq!(logs.take(Level::WARN), [""; 0], "a retention of zero causes no warning");
     // In revision mode, the nanoseconds of a duration are used as the number of revisions.
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=1us";
-    assert_eq!(config(line).auto_compaction, Some(AutoCompaction::Revision(1000)));
+    assert_eq!(config(line).store.auto_compaction, Some(AutoCompaction::Revision(1000)));
     let lines = logs.take(Level::WARN);
     assert!(lines[0].ends_with("auto_compaction_retention=\"1us\" revisions=1000"), "{lines:?}");
 }
@@ -295,7 +299,7 @@ fn probable_mistakes_in_the_retention_are_logged() {
 fn an_unsupported_cost_of_password_hashes_is_replaced_and_logged() {
     let logs = Logs::record("quorate_config");
     for (given, used) in [(3, 10), (4, 4), (31, 31), (32, 10), (u64::MAX, 10)] {
-        assert_eq!(config(&format!("--bcrypt-cost={given}")).bcrypt_cost, used, "{given}");
+        assert_eq!(config(&format!("--bcrypt-cost={given}")).auth.bcrypt_cost, used, "{given}");
         let warning = format!(
             "use default bcrypt cost instead of the invalid given cost min_cost=4 max_cost=31 \
              default_cost=10 given_cost={given}"
@@ -359,7 +363,7 @@ fn spaces_after_commas_in_lists_are_ignored() {
         other => panic!("{other:?}"),
     };
     let checked = check(&raw).expect("the flags are valid");
-    assert!(checked.config.initial_cluster.urls.keys().eq(["m", "x"]));
+    assert!(checked.config.bootstrap.initial_cluster.urls.keys().eq(["m", "x"]));
     assert_eq!(checked.access.hosts, set_of("a,b"));
     assert_eq!(checked.tls.client.cipher_suites.len(), 2);
     assert_eq!(checked.metrics_urls.len(), 2);
@@ -367,7 +371,7 @@ fn spaces_after_commas_in_lists_are_ignored() {
 
 #[test]
 fn the_default_initial_cluster_is_derived_from_a_custom_name_and_the_peer_urls() {
-    let urls = |line: &str| config(line).initial_cluster.urls;
+    let urls = |line: &str| config(line).bootstrap.initial_cluster.urls;
     let one_member = |name: &str, url: &str| [(name.to_owned(), vec![url.to_owned()])].into();
     assert_eq!(urls(""), one_member("default", "http://localhost:2380"));
     let line = "--name=m --initial-advertise-peer-urls=http://a:1";

@@ -243,6 +243,7 @@ mod tests {
     use http::HeaderMap;
     use prost::Message as _;
     use server::Config;
+    use server::config::RequestConfig;
 
     fn put(key: &'static str, lease: i64) -> PutRequest {
         PutRequest { key: key.into(), lease, ..PutRequest::default() }
@@ -326,7 +327,10 @@ mod tests {
     /// access to a key by adding other keys to the same request.
     #[tokio::test]
     async fn rules_consider_all_keys_that_a_request_reads_or_changes() {
-        let config = Config { audit_leases: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { audit_leases: true, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let test = TestLog::open("log prefix=/s/; skip");
         test.log.attach_server(&member.server);

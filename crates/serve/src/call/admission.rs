@@ -10,7 +10,7 @@
 
 use bytes::{Bytes, BytesMut};
 use grpc::{ALLOWS_OLD_DATA, Status};
-use server::Server;
+use server::{Server, Service};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -54,7 +54,7 @@ pub(crate) async fn widen_audience(
         );
         audience.send_replace(Audience::Tools);
         // Such a member never catches up, and its open files may be the last copy of the data.
-        server.log_deleted().await;
+        server.service_is(Service::is_log_deleted).await;
     };
     tokio::select! {
         biased;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use grpc::Status;
 use http::{HeaderMap, HeaderValue};
 use http2::{GATEWAY_PREFIX, Head};
-use server::{Credentials, Error, Identity, Server, WatchOptions};
+use server::{Credentials, Error, Identity, Server, Service, WatchOptions};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -163,7 +163,7 @@ impl Caller {
             let cut_off = async {
                 // With a leader, renewals may still succeed: see `renewal_overdue`.
                 loop {
-                    server.cut_off().await;
+                    server.service_is(Service::is_cut_off).await;
                     tokio::time::sleep(sending_on::PAUSE).await;
                     if !server.has_leader() {
                         break;
@@ -176,8 +176,8 @@ impl Caller {
                 () = cut_off, if moves_renewals => sending_on::stream_redirect(),
                 () = connection.draining() => api::Error::Stopped.into(),
                 () = server.stopping() => api::Error::Stopped.into(),
-                () = server.log_deleted() => api::Error::Stopped.into(),
-                () = server.fell_behind(), if needs_leader && !moves_renewals => api::Error::NoLeader.into(),
+                () = server.service_is(Service::is_log_deleted) => api::Error::Stopped.into(),
+                () = server.service_is(|service| service == Service::Behind), if needs_leader && !moves_renewals => api::Error::NoLeader.into(),
                 () = server.leader_lost(), if needs_leader => api::Error::NoLeader.into(),
             }
         })
@@ -187,7 +187,7 @@ impl Caller {
     /// Call it only while a renewal waits, because the next member may not serve at all.
     pub(crate) async fn renewal_overdue(&self, server: &Server) -> Status {
         let due = tokio::time::Instant::now() + server.config().election_timeout();
-        server.cut_off().await;
+        server.service_is(Service::is_cut_off).await;
         tokio::time::sleep_until(due).await;
         self.connection.sent_on.notify_one();
         sending_on::stream_redirect()

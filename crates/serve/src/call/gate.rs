@@ -22,6 +22,7 @@ use crate::call::caller::{Caller, Field, Metadata};
 use crate::call::refusals::{Failure, is_health_check};
 use crate::call::request::Request;
 use crate::call::resources::Resources;
+use crate::call::routes::{self, Route, route};
 use crate::call::sending_on::{self, RepeatingClient};
 use crate::call::slow_requests::RequestDetails;
 use crate::methods::{Access, Method};
@@ -33,7 +34,7 @@ use crate::status::Cause;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
-use server::Server;
+use server::{Server, Service};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -80,15 +81,19 @@ impl Gate {
             started: None,
             span: None,
         };
-        if !self.resources.server().can_serve() {
-            record.repeating_client =
-                metadata.repeating_client().filter(|client| self.may_redirect(&record, *client));
+        let service = self.resources.server().service();
+        if service != Service::Serving {
+            let attempts = &self.client.connection.watch_attempts;
+            record.repeating_client = metadata.repeating_client().filter(|client| {
+                match route(service, method, *client, record.lacks_leader) {
+                    Route::Serve => false,
+                    Route::WaitOrRedirect => true,
+                    Route::RedirectToOtherEndpoint => attempts.may_have_other_endpoint(),
+                }
+            });
         }
         // Calls that require a leader, such as the Go client's renewals, must also leave through a balancer.
-        if needs_leader
-            && self.resources.server().is_cut_off()
-            && metadata.repeating_client().is_some()
-        {
+        if needs_leader && service.is_cut_off() && metadata.repeating_client().is_some() {
             self.client.connection.sent_on.notify_one();
         }
         if let Some(counter) = &mut self.counter {
@@ -97,23 +102,6 @@ impl Gate {
             record.span = counter.span(method, address, || metadata.trace_parent());
         }
         record
-    }
-
-    /// Returns true if a call should try another member, provided that its request needs a leader.
-    fn may_redirect(&self, record: &CallRecord, client: RepeatingClient) -> bool {
-        let server = self.resources.server();
-        // This member never has a leader again, so calls that require one are redirected too.
-        if server.is_log_deleted() {
-            return record.method.is_unary() || record.method.has_request_stream();
-        }
-        let is_lost_watch = || {
-            record.method == Method::Watch
-                && client != RepeatingClient::Quorate
-                && server.is_cut_off()
-                && server.may_others_serve()
-                && self.client.connection.watch_attempts.may_have_other_endpoint()
-        };
-        !record.lacks_leader && (record.method.is_unary() || is_lost_watch())
     }
 
     /// The credentials are also read while authentication is disabled, because it can be enabled during the call.
@@ -164,7 +152,7 @@ impl Gate {
             return Err(api::Error::NoLeader.into());
         }
         // A watch that starts here would receive the missed writes as new events at its next member.
-        if method == Method::Watch && self.resources.server().is_log_deleted() {
+        if method == Method::Watch && self.resources.server().service().is_log_deleted() {
             return Err(api::Error::Stopped.into());
         }
         record.started = self.counter.as_ref().map(|counter| counter.call_started(method));
@@ -273,7 +261,7 @@ impl OpenCall {
             // The client may have logged in at another member.
             let lacks_login =
                 || server.identify_now(&self.gate.caller(&self.record).credentials).is_none();
-            if (sending_on::needs_leader(method, server) && !request.is_serializable(method))
+            if (routes::needs_leader(method, server.service()) && !request.is_serializable(method))
                 || lacks_login()
             {
                 let connection = &self.gate.client.connection;

@@ -12,6 +12,7 @@ pub(crate) mod request;
 pub(crate) mod request_queue;
 pub(crate) mod resources;
 pub(crate) mod response_size;
+mod routes;
 pub(crate) mod sending_on;
 pub(crate) mod session;
 pub(crate) mod slow_requests;

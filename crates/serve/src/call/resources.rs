@@ -73,9 +73,9 @@ pub(crate) struct PreparedCall {
 impl Resources {
     /// Creates the resources. This must be called in the runtime that runs the tasks of calls.
     pub(crate) fn new(server: Server, turns: Turns, usage: Usage, effects: Arc<Effects>) -> Self {
-        let budget = Budget::new(server.config().memory_budget, Arc::clone(&effects));
+        let budget = Budget::new(server.config().requests.memory_budget, Arc::clone(&effects));
         let headers = server.headers();
-        let slow_request_threshold = server.config().warning_request;
+        let slow_request_threshold = server.config().requests.warning_request;
         let (runtime, usage_requests) = (Handle::current(), Arc::default());
         Self {
             sending_on: Arc::new(SendingOn::new()),
@@ -128,8 +128,8 @@ impl Resources {
                 return Ok(PreparedCall { identity, share: None, is_deferred: true });
             }
             // Only a transaction that reads the same keys again and again can exceed this size.
-            let max =
-                (self.server.config().memory_budget / 4).max(3 * self.server.status().size_bytes);
+            let max = (self.server.config().requests.memory_budget / 4)
+                .max(3 * self.server.status().size_bytes);
             bytes = request.response_bytes(&self.server, &identity, max);
             if bytes >= max {
                 let text =
@@ -177,6 +177,7 @@ mod tests {
     use api::etcdserverpb::{AuthRoleAddRequest, DeleteRangeRequest};
     use futures_util::FutureExt as _;
     use server::Config;
+    use server::config::AuthConfig;
     use std::pin::pin;
 
     #[tokio::test]
@@ -199,7 +200,10 @@ mod tests {
     #[tokio::test]
     async fn the_caller_is_identified_again_after_waiting_for_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         member.put("a", 200).await;
         let root = member.enable_auth().await;

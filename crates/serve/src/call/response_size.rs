@@ -58,11 +58,15 @@ mod tests {
     use api::etcdserverpb::request_op::Request;
     use api::etcdserverpb::{RangeRequest, RequestOp};
     use server::Config;
+    use server::config::AuthConfig;
 
     /// Counting the records of many ranges takes long, so a client without permission must not be able to cause it.
     #[tokio::test]
     async fn records_are_counted_only_for_users_who_may_read_them() {
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         member.put("a", 1000).await;
         let range = RangeRequest { key: "a".into(), range_end: "b".into(), ..<_>::default() };

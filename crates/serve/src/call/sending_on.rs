@@ -9,16 +9,17 @@
 //! calls at the same time count once. A mistake only lengthens a wait.
 
 use crate::call::connection::{Connection, Origin};
-use crate::methods::{Load, Method};
+use crate::methods::Method;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{MemberListRequest, RequestOp, TxnRequest};
 use api::quoratepb::{HistoryRequest, ListRequest};
 use grpc::{Code, Status};
 use parking_lot::Mutex;
 use prost::Message as _;
-use server::Server;
+use server::{Server, Service};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -52,9 +53,16 @@ pub(crate) struct SendingOn {
     /// The start and the pause of the latest attempt, by the hash of the call.
     attempts: Mutex<HashMap<u64, (Instant, Duration)>>,
     /// The pauses of `login_pause`, by the hash of the login and their end.
-    login_waits: Mutex<BTreeMap<(u64, Duration), Duration>>,
+    login_waits: Mutex<BTreeMap<(u64, Duration), LoginWait>>,
     /// The time at which a whole burst of dismissals is possible again.
     rested_at: Mutex<Instant>,
+}
+
+/// The pause of a login, and the connection on which it has arrived.
+#[derive(Debug)]
+struct LoginWait {
+    pause: Duration,
+    connection: Weak<Connection>,
 }
 
 impl SendingOn {
@@ -71,7 +79,7 @@ impl SendingOn {
     pub(crate) async fn wait_or_redirect(
         &self,
         server: &Server,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         client: RepeatingClient,
         method: Method,
         key: &[u8],
@@ -79,12 +87,13 @@ impl SendingOn {
         if method.is_unary() {
             let is_login_of_stream =
                 method == Method::Authenticate && client == RepeatingClient::Go { timeout: None };
-            let pause =
-                if is_login_of_stream && server.is_log_deleted() && server.may_others_serve() {
-                    self.login_pause(connection.origin(), key, server.config().request_timeout())
-                } else {
-                    self.pause(client, key)
-                };
+            let pause = if is_login_of_stream
+                && server.service() == (Service::LogDeleted { others_may_serve: true })
+            {
+                self.login_pause(connection, key, server.config().request_timeout())
+            } else {
+                self.pause(client, key)
+            };
             return client.wait_for_service(server, connection, pause).await;
         }
         // Clients do not count the attempts of a stream. After a fixed pause, the round robin of a steady client could
@@ -94,21 +103,36 @@ impl SendingOn {
     }
 
     /// The Go client logs in before each stream, without a deadline, so `pause` would take all these logins for one call. Here,
-    /// a login counts as repeated only if it returns at once from the same host, as with a single endpoint.
-    fn login_pause(&self, origin: Origin, request: &[u8], pause_max: Duration) -> Duration {
+    /// a login counts as repeated only if it returns at once on its connection, as with a single endpoint. After
+    /// that connection has ended, the next one from the same host takes its place.
+    fn login_pause(
+        &self,
+        connection: &Arc<Connection>,
+        request: &[u8],
+        pause_max: Duration,
+    ) -> Duration {
+        let origin = connection.origin();
         let host = if let Origin::Address(address) = origin { Some(address.ip()) } else { None };
         let login = self.attempts.lock().hasher().hash_one((request, host));
         let now = self.began.elapsed();
         let mut waits = self.login_waits.lock();
         let just_ended = (login, now.saturating_sub(LOGIN_RETURN_TIME))..=(login, now);
-        let previous = waits.range(just_ended).next_back().map(|(wait, _)| *wait);
+        let is_own = |wait: &LoginWait| {
+            wait.connection
+                .upgrade()
+                .is_none_or(|other| Arc::ptr_eq(&other, connection) || other.is_draining())
+        };
+        let previous = waits.range(just_ended).rfind(|(_, wait)| is_own(wait)).map(|(key, _)| *key);
         let pause = previous
             .and_then(|wait| waits.remove(&wait))
-            .map_or(LOGIN_PAUSE, |pause| pause_max.min(pause * 5 / 4));
+            .map_or(LOGIN_PAUSE, |wait| pause_max.min(wait.pause * 5 / 4));
         if waits.len() >= CALLS_MAX {
             waits.clear();
         }
-        waits.insert((login, now + pause), pause);
+        waits.insert(
+            (login, now + pause),
+            LoginWait { pause, connection: Arc::downgrade(connection) },
+        );
         pause
     }
 
@@ -144,8 +168,8 @@ impl SendingOn {
         let opened_at = Instant::now();
         loop {
             sent_on.notified().await;
-            if !server.options().keeps_connections
-                && server.may_others_serve()
+            if server.config().requests.closes_when_cut_off
+                && server.service().others_may_serve()
                 && self.dismisses(opened_at.elapsed())
             {
                 return;
@@ -195,12 +219,12 @@ impl RepeatingClient {
     ) -> Result<(), Status> {
         let timeout = server.config().request_timeout();
         let cut_off = async {
-            server.cut_off().await;
+            server.service_is(Service::is_cut_off).await;
             sleep(pause).await;
         };
         tokio::select! {
             biased;
-            () = server.serving() => return Ok(()),
+            () = server.service_is(|service| service == Service::Serving) => return Ok(()),
             // The connection may end before the pause, and no client repeats a write after that.
             () = connection.draining() => {}
             // The call gets the usual error of a member that stops.
@@ -220,23 +244,6 @@ impl RepeatingClient {
 /// knows, its `KeepAliveOnce` would fail instead.
 pub(crate) fn stream_redirect() -> Status {
     Status::new(Code::Unavailable, "the member is cut off from its cluster")
-}
-
-/// Returns true for the methods that wait for a leader, unless their request is serializable.
-pub(crate) fn needs_leader(method: Method, server: &Server) -> bool {
-    match method {
-        Method::MoveLeader | Method::PastTimes => false,
-        Method::Authenticate => !server.may_have_last_copy(),
-        // An operator sends changes to a certain member, and needs its own error. The list of leases needs no quorum.
-        Method::Downgrade
-        | Method::MemberAdd
-        | Method::MemberPromote
-        | Method::MemberRemove
-        | Method::MemberUpdate
-        | Method::LeaseLeases => server.is_log_deleted(),
-        Method::Alarm | Method::AuthStatus | Method::MemberList => true,
-        _ => matches!(method.load(), Load::Read | Load::Write | Load::CountedLater),
-    }
 }
 
 /// Returns true if an encoded request accepts the member's own data.
@@ -309,17 +316,32 @@ mod tests {
     async fn only_a_login_that_returns_at_once_waits_long() {
         for (gap_millis, seconds) in [(50, 600..700), (500, 0..100)] {
             let member = SendingOn::new();
+            let connection = Arc::default();
             let mut waited = Duration::ZERO;
             for _ in 0..100 {
-                let pause = member.login_pause(Origin::Local, b"root", Duration::from_secs(7));
+                let pause = member.login_pause(&connection, b"root", Duration::from_secs(7));
                 waited += pause;
                 sleep(pause + Duration::from_millis(gap_millis)).await;
             }
             assert!(seconds.contains(&waited.as_secs()), "{waited:?}");
-            let logins = [(); 2]
-                .map(|()| member.login_pause(Origin::Local, b"root", Duration::from_secs(7)));
+            let logins =
+                [(); 2].map(|()| member.login_pause(&connection, b"root", Duration::from_secs(7)));
             assert_eq!(logins[1], LOGIN_PAUSE, "only one login inherits a long pause");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_of_a_login_belongs_to_its_connection_while_that_is_open() {
+        let member = SendingOn::new();
+        let pause = |connection: &Arc<Connection>| {
+            member.login_pause(connection, b"root", Duration::from_secs(7))
+        };
+        let first = Arc::default();
+        sleep(pause(&first)).await;
+        let other = Arc::default();
+        assert_eq!(pause(&other), LOGIN_PAUSE);
+        drop(first);
+        assert!(pause(&Arc::default()) > LOGIN_PAUSE, "the client has connected again");
     }
 
     #[tokio::test(start_paused = true)]

@@ -84,7 +84,7 @@ pub(crate) fn log_read(
     error: Option<&str>,
     texts: impl FnOnce() -> (String, String),
 ) {
-    let threshold = server.config().warning_apply;
+    let threshold = server.config().requests.warning_apply;
     if elapsed > threshold {
         server.metrics().slow_applies.inc();
         describe::log_slow_request(elapsed, threshold, prefix, error, texts);

@@ -44,7 +44,7 @@ const CHECK_DELAY: Duration = Duration::from_secs(1);
 impl RecheckedRanges {
     /// Returns `None` if permissions are checked only once.
     pub(crate) fn new(server: &Server) -> Option<Self> {
-        server.config().recheck_watches.then(Self::default)
+        server.config().auth.recheck_watches.then(Self::default)
     }
 
     /// Records a create request before it is passed to the member. `range` is `None` if the request will be rejected.

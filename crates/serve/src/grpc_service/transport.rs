@@ -51,7 +51,7 @@ impl GrpcService {
             return Err(Status::new(Code::Unimplemented, text));
         };
         let is_compressed = framing::is_compressed(&head.headers)?;
-        let limit = self.resources.server().config().max_request_bytes + OVERHEAD_BYTES;
+        let limit = self.resources.server().config().requests.max_request_bytes + OVERHEAD_BYTES;
         let requests = framing::messages(body, is_compressed, limit, method.is_unary());
         // A large response has a share of the memory budget (`budget.rs`), which must be kept until it is sent.
         let (replies, share) = match self.call(method, &head.headers, caller, requests).await? {

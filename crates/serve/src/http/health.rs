@@ -12,7 +12,7 @@ use crate::responses::{PLAIN, error, not_allowed, respond};
 use api::etcdserverpb::AlarmType;
 use http::{HeaderValue, StatusCode, header};
 use mvcc::RangeQuery;
-use server::Server;
+use server::{Server, Service};
 
 /// A single check.
 #[derive(Debug, Clone, Copy)]
@@ -254,7 +254,7 @@ async fn read(server: &Server, serializable: bool) -> Result<(), String> {
         tokio::select! {
             biased;
             // Compat: etcd has this error after its timeout.
-            () = server.cut_off() => Err(api::Error::Timeout.into()),
+            () = server.service_is(Service::is_cut_off) => Err(api::Error::Timeout.into()),
             result = server.linearizable() => result,
         }
     };
@@ -285,6 +285,7 @@ mod tests {
     use api::etcdserverpb::alarm_request::AlarmAction;
     use http_body_util::BodyExt as _;
     use server::Config;
+    use server::config::RaftConfig;
     use std::time::Duration;
     use testkit::Logs;
     use tokio::time::{sleep, timeout};
@@ -358,8 +359,10 @@ mod tests {
     #[tokio::test]
     async fn without_a_leader_a_member_is_alive_but_not_healthy() {
         let heartbeat_interval = Duration::from_millis(10);
-        let config =
-            Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { heartbeat_interval, strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let (member, metrics) = (Member::start_with(config).await, basic_metrics());
         let _port = member.add_silent_voter().await;
         let leader_lost = async {

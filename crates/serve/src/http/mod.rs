@@ -211,12 +211,16 @@ mod tests {
     use crate::testing::Member;
     use http_body_util::BodyExt as _;
     use server::Config;
+    use server::config::RaftConfig;
 
     /// Connections are still served for a moment after the member has stopped. If the member has peers, `/health` must
     /// then report an error. `/debug/vars` must still respond.
     #[tokio::test]
     async fn a_stopped_member_is_not_healthy() {
-        let config = Config { strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let metrics = Arc::new(Metrics::new(false));
         let http = Http::new(member.server.clone(), metrics, Access::default());

@@ -129,6 +129,7 @@ mod tests {
     use crate::testing::Member;
     use api::v3electionpb::LeaderRequest;
     use server::Config;
+    use server::config::{RaftConfig, RequestConfig};
     use std::time::Duration;
     use testkit::Logs;
     use tracing::Level;
@@ -137,7 +138,10 @@ mod tests {
     /// because the client did not send them.
     #[tokio::test]
     async fn only_the_call_of_the_client_is_logged_as_slow() {
-        let config = Config { warning_request: Duration::ZERO, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { warning_request: Duration::ZERO, ..<_>::default() },
+            ..Config::default()
+        };
         let (member, logs) = (Member::start_with(config).await, Logs::record("quorate_serve"));
         let request = LeaderRequest { name: "e".into() }.encode_to_vec();
         let requests = stream::iter([Ok(request.into())]).boxed();
@@ -157,8 +161,10 @@ mod tests {
     #[tokio::test]
     async fn the_lease_grant_of_a_lock_is_rejected_and_audited_without_a_leader() {
         let heartbeat_interval = Duration::from_millis(10);
-        let config =
-            Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { heartbeat_interval, strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let (member, log) = (Member::start_with(config).await, TestLog::open(""));
         let caller = Caller { needs_leader: true, ..log.caller() };
         let store = InProcessStore { resources: member.resources().clone(), caller };
@@ -176,8 +182,10 @@ mod tests {
     #[tokio::test]
     async fn the_watch_of_a_lock_reports_the_loss_of_the_leader() {
         let heartbeat_interval = Duration::from_millis(10);
-        let config =
-            Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { heartbeat_interval, strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let caller = Caller { needs_leader: true, ..Caller::default() };
         let store = InProcessStore { resources: member.resources().clone(), caller };

@@ -21,7 +21,7 @@ const WATCH_PERIOD: Duration = Duration::from_millis(500);
 
 fn response(server: &Server, service: &str) -> HealthCheckResponse {
     let status = match service {
-        READINESS if server.is_cut_off() || server.stalled_for().is_some() => {
+        READINESS if server.service().is_cut_off() || server.stalled_for().is_some() => {
             ServingStatus::NotServing
         }
         "" | READINESS => ServingStatus::Serving,

@@ -61,7 +61,7 @@ pub(crate) fn txn(
 ) {
     let (resources, server, caller) = (call.resources(), call.server(), call.caller());
     let quota = server.check_quota(apply::txn_cost(&request)).map_err(status);
-    let ops_max = server.config().max_txn_ops;
+    let ops_max = server.config().requests.max_txn_ops;
     if let Err(error) = quota.and_then(|()| Ok(check::txn(&request, ops_max)?)) {
         call.refused(Method::Txn, Request::Txn(&request), &error);
         return reject(server, error, done);
@@ -196,6 +196,7 @@ mod tests {
     use api::etcdserverpb::{AuthRoleAddRequest, RequestOp};
     use futures_util::FutureExt as _;
     use server::Config;
+    use server::config::AuthConfig;
     use std::pin::pin;
     use std::sync::Arc;
 
@@ -251,7 +252,10 @@ mod tests {
     #[tokio::test]
     async fn a_change_of_permissions_rejects_a_waiting_range() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         member.put("a", 200).await;
         let root = member.enable_auth().await;

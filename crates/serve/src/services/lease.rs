@@ -326,10 +326,14 @@ mod tests {
     use api::etcdserverpb::{AlarmType, AuthRoleAddRequest, AuthUserAddRequest};
     use futures_util::FutureExt as _;
     use server::Config;
+    use server::config::{AuthConfig, RaftConfig, StoreConfig};
 
     #[tokio::test]
     async fn a_full_store_grants_no_leases() {
-        let config = Config { quota_bytes: Some(1), ..Config::default() };
+        let config = Config {
+            store: StoreConfig { quota_bytes: Some(1), ..<_>::default() },
+            ..Config::default()
+        };
         let (member, caller) = (Member::start_with(config).await, Caller::default());
         let call = member.call(&caller, Method::LeaseGrant).await;
         let rejected = grant(call, LeaseGrantRequest { ttl: 600, id: 1 }).await;
@@ -358,7 +362,10 @@ mod tests {
     /// lost the permission for one of these keys.
     #[tokio::test]
     async fn a_change_of_permissions_fails_a_running_check_but_not_a_later_renewal() {
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let root = member.enable_auth().await;
         let call = member.call(&root, Method::UserAdd).await;
@@ -386,7 +393,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_ends_at_the_first_lease_whose_keys_the_user_may_not_write() {
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         let anonymous = Caller::default();
         for id in 1..=3 {
@@ -413,7 +423,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_stopped_member_renews_no_leases() {
-        let config = Config { strict_reconfig_check: false, ..Config::default() };
+        let config = Config {
+            raft: RaftConfig { strict_reconfig_check: false, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         // With a second voter, a renewal needs a confirmation of the leadership, which a stopped member cannot obtain.
         let _port = member.add_silent_voter().await;

@@ -69,7 +69,7 @@ pub(crate) fn own_status(server: &Server) -> StatusResponse {
         is_learner: member_status.is_learner,
         storage_version: storage_version(server),
         // -1 means that there is no quota.
-        db_size_quota: server.config().quota_bytes.map_or(-1, signed),
+        db_size_quota: server.config().store.quota_bytes.map_or(-1, signed),
         downgrade_info: Some(downgrade),
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn range_stream(
     let identity = server.identify(&caller.credentials).await.map_err(status)?;
     server.auth().check_read(identity.info(), &request.key, &request.range_end)?;
     // As in etcd, the first chunk normally has ten keys. The size of later chunks is adjusted towards `chunk_bytes`.
-    let chunk_bytes = server.config().max_request_bytes;
+    let chunk_bytes = server.config().requests.max_request_bytes;
     let mut chunks = server.view().stream(apply::range_query(&request), chunk_bytes);
     // Read the first chunk now, so that an error such as a compacted revision fails the call before a stream exists.
     let share = call.resources().reserve_if_large(chunks.next_bytes(), &caller.connection).await?;
@@ -121,6 +121,7 @@ mod tests {
     use crate::testing::Member;
     use api::etcdserverpb::AuthRoleAddRequest;
     use server::Config;
+    use server::config::{AuthConfig, RequestConfig};
 
     /// If a stream kept the memory of a chunk while it reserves memory for the next one, the stream in this test would
     /// wait for itself. With a larger budget, several streams would wait for each other.
@@ -128,7 +129,11 @@ mod tests {
     async fn a_chunk_releases_its_memory_before_the_next_one_is_read() {
         // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.
         let _limit = SMALL_RESPONSE_BYTES.set(1);
-        let member = Member::start_with(Config { memory_budget: 2048, ..<_>::default() }).await;
+        let member = Member::start_with(Config {
+            requests: RequestConfig { memory_budget: 2048, ..<_>::default() },
+            ..<_>::default()
+        })
+        .await;
         // The first chunk has ten keys (`FIRST_CHUNK` in `mvcc`), so eleven keys need a second chunk.
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {
             member.put(key, 1).await;
@@ -152,7 +157,10 @@ mod tests {
     /// A client can read slowly, and lose its permissions before the last chunk.
     #[tokio::test]
     async fn a_change_of_permissions_ends_the_stream() {
-        let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let member = Member::start_with(config).await;
         // The first chunk has ten keys (`FIRST_CHUNK` in `mvcc`).
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {

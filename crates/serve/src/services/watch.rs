@@ -286,7 +286,7 @@ impl<S: ResponseSink> Outbox<S> {
             metrics: server.stream_events(),
             watch_thread: server.watch_waker(),
             memory: call.resources().budget().watches().open(&call.caller().connection.account),
-            fragment_bytes: server.config().max_request_bytes + OVERHEAD_BYTES,
+            fragment_bytes: server.config().requests.max_request_bytes + OVERHEAD_BYTES,
         }
     }
 
@@ -325,7 +325,7 @@ impl<S: ResponseSink> Drop for Outbox<S> {
 /// Returns the interval of progress notifications. Compat: it is up to a tenth longer than
 /// configured, so that not all streams are notified at the same time.
 fn progress_period(server: &Server, stream: &WatchHandle) -> Duration {
-    let period = server.config().watch_progress_interval;
+    let period = server.config().requests.watch_progress_interval;
     // The sequence number of the stream selects the jitter: 0 to 99 thousandths of the interval.
     let period = period + period / 1000 * (stream.number() % 100);
     period.max(Duration::from_millis(1))

@@ -34,6 +34,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
     pub flags: String,
+    /// The certificates from the cluster key.
+    member_key: Option<Arc<net::MemberKey>>,
     setting_hashes: Vec<String>,
     pub certificates: Certificates,
     /// URLs that other machines can use without a certificate.
@@ -44,8 +46,12 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    pub(crate) fn new(settings: &ServerSettings, options: &server::Options, ports: &Ports) -> Self {
-        let file = options.config_file.as_ref().filter(|_| options.cluster_key.is_some());
+    pub(crate) fn new(
+        settings: &ServerSettings,
+        member_key: Option<Arc<net::MemberKey>>,
+        ports: &Ports,
+    ) -> Self {
+        let file = settings.config.file.path.as_ref().filter(|_| member_key.is_some());
         let (client, peer) = (&ports.client_tls, &ports.peer_tls);
         let authorities = client.trusted_ca_file.as_ref().zip(peer.trusted_ca_file.as_ref());
         let is_remote = |url: &&Url| matches!(&url.address.endpoint, Endpoint::Tcp(address) if !address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback()));
@@ -62,6 +68,7 @@ impl Setup {
         let is_generated = settings.tls.peer_auto && settings.tls.peer.lacks_cert_and_key();
         Self {
             flags: String::new(),
+            member_key,
             setting_hashes: file
                 .map(|file| doctor::folder::hashes_of_member(file.as_ref()))
                 .unwrap_or_default(),
@@ -240,21 +247,22 @@ impl Vitals {
         let (growth_bytes_per_second, growth_seconds) = series.growth(end);
         let open_client_urls =
             self.setup.open_client_urls.iter().filter(|_| !server.is_auth_enabled());
-        let (options, has_root_password) = (server.options(), config.root_password_file.is_some());
+        let has_root_password = config.auth.root_password_file.is_some();
         FactsResponse {
-            is_prepared: options.config_file.is_some()
-                && options.cluster_key.is_some()
+            is_prepared: config.file.path.is_some()
+                && config.auth.cluster_key.is_some()
                 && has_root_password
-                && config.auto_join,
+                && config.bootstrap.auto_join,
             has_root_password,
-            config_file: options.config_file.clone().unwrap_or_default(),
+            config_file: config.file.path.clone().unwrap_or_default(),
             damage: crate::damage::describe(&server.repairs().status(), config.repair).join("; "),
             is_repair_off: config.repair == server::RepairMode::Off,
-            unknown_keys: options.unknown_keys.clone(),
-            newest_key_generation: options
+            unknown_keys: config.file.unknown_keys.clone(),
+            newest_key_generation: self
+                .setup
                 .member_key
                 .as_ref()
-                .and_then(|(key, _)| key.newest_generation())
+                .and_then(|key| key.newest_generation())
                 .unwrap_or_default(),
             first_expiring_client: self.setup.certificates.first_expiring_client(),
             shares_authority: self.setup.shares_authority,
@@ -276,11 +284,12 @@ impl Vitals {
             syncs,
             sync_seconds,
             elections: series.recent(end, 15).map(|sample| sample.elections).sum(),
-            quota_bytes: config.quota_bytes.unwrap_or(0) as f64,
+            quota_bytes: config.store.quota_bytes.unwrap_or(0) as f64,
             free_disk_bytes: free_bytes.map_or(-1.0, |bytes| bytes as f64),
             growth_bytes_per_second,
             growth_seconds,
-            compacts_automatically: config.auto_compaction.is_some() || config.compact_near_quota,
+            compacts_automatically: config.store.auto_compaction.is_some()
+                || config.store.compact_near_quota,
             seconds_since_compaction: end
                 .seconds
                 .min((end.time / 1000 - server.metrics().compactions.last.get()) as f64),
@@ -312,7 +321,7 @@ impl Vitals {
             rejections: self.rejections(),
             foreign_peers: server.foreign_peers(),
             ignored_members: server.ignored_members(),
-            joins_automatically: config.auto_join,
+            joins_automatically: config.bootstrap.auto_join,
             has_authentication: server.is_auth_enabled(),
             history_share: history_share.unwrap_or_default(),
             ..self.backup_facts()
@@ -342,8 +351,8 @@ impl Vitals {
     pub(crate) fn backup_facts(&self) -> FactsResponse {
         let (config, backup) =
             (self.server.config(), self.server.backup_status().unwrap_or_default());
-        let key = self.server.options().member_key.as_ref();
-        let (key_generations, key_error) = key.map(|(key, _)| key.status()).unwrap_or_default();
+        let key = self.setup.member_key.as_ref();
+        let (key_generations, key_error) = key.map(|key| key.status()).unwrap_or_default();
         FactsResponse {
             key_generations,
             key_error: key_error.unwrap_or_default(),
@@ -375,6 +384,7 @@ impl Vitals {
     async fn history_share(&self) -> Option<f64> {
         self.server
             .config()
+            .store
             .quota_bytes
             .filter(|quota| self.server.status().size_bytes > quota / 2)?;
         let (view, deadline) = (self.server.view(), Instant::now() + OBSERVATION);
@@ -408,7 +418,7 @@ impl Vitals {
 }
 
 fn shared_settings(config: &Config) -> Vec<String> {
-    let retention = match config.auto_compaction {
+    let retention = match config.store.auto_compaction {
         Some(AutoCompaction::Periodic(period)) => go::format_duration(period),
         Some(AutoCompaction::Revision(count)) => count.to_string(),
         None => "none".to_owned(),
@@ -416,13 +426,13 @@ fn shared_settings(config: &Config) -> Vec<String> {
     let mut settings = vec![
         format!("--auto-compaction-retention={retention}"),
         format!("--backup-to={}", config.backup.as_ref().map_or("none", |backup| &backup.location)),
-        format!("--client-cert-auth={}", config.client_cert_auth),
+        format!("--client-cert-auth={}", config.auth.client_cert_auth),
         format!("--election-timeout={}", config.election_timeout().as_millis()),
-        format!("--heartbeat-interval={}", config.heartbeat_interval.as_millis()),
-        format!("--max-learners={}", config.max_learners),
-        format!("--max-request-bytes={}", config.max_request_bytes),
-        format!("--max-txn-ops={}", config.max_txn_ops),
-        format!("--pre-vote={}", config.pre_vote),
+        format!("--heartbeat-interval={}", config.raft.heartbeat_interval.as_millis()),
+        format!("--max-learners={}", config.raft.max_learners),
+        format!("--max-request-bytes={}", config.requests.max_request_bytes),
+        format!("--max-txn-ops={}", config.requests.max_txn_ops),
+        format!("--pre-vote={}", config.raft.pre_vote),
     ];
     if let Some(backup) = &config.backup {
         let keys = if backup.keys.is_empty() {

@@ -9,6 +9,7 @@ use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest, SnapshotRequest, Wa
 use futures_util::stream;
 use net::{Endpoint, Listener, Security, SocketOptions};
 use peer::NoFallback;
+use server::config::{BootstrapConfig, RaftConfig};
 use server::{Config, Server};
 use std::path::Path;
 use std::time::Duration;
@@ -23,11 +24,17 @@ async fn start(folder: &Path, name: &str, address: &str, others: &str) -> Server
     let config = Config {
         name: name.to_owned(),
         data_dir: folder.join(name),
-        initial_cluster: member::InitialCluster::parse(&cluster).expect("valid URLs"),
-        new_cluster: others.is_empty(),
         advertise_peer_urls: vec![format!("http://{address}")],
-        // A busy machine must not cause an election.
-        heartbeat_interval: Duration::from_millis(300),
+        bootstrap: BootstrapConfig {
+            initial_cluster: member::InitialCluster::parse(&cluster).expect("valid URLs"),
+            new_cluster: others.is_empty(),
+            ..<_>::default()
+        },
+        raft: RaftConfig {
+            // A busy machine must not cause an election.
+            heartbeat_interval: Duration::from_millis(300),
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let server = Server::start(config).await.expect("the member starts");

@@ -6,6 +6,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::{AuthDisableRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
 use futures_util::stream;
+use server::config::{AuthConfig, RaftConfig};
 use server::{Config, Server};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -67,9 +68,12 @@ async fn renewals_stay_in_order_when_authentication_is_disabled() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let config = Config {
         data_dir: folder.path().join("data"),
-        bcrypt_cost: 4,
-        // The wait for an unknown token ends after one heartbeat.
-        heartbeat_interval: Duration::from_secs(60),
+        auth: AuthConfig { bcrypt_cost: 4, ..<_>::default() },
+        raft: RaftConfig {
+            // The wait for an unknown token ends after one heartbeat.
+            heartbeat_interval: Duration::from_secs(60),
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let server = Server::start(config).await.expect("it starts");

@@ -24,6 +24,7 @@ use net::ClientCertificate;
 use quorate_serve::config::Http2Limits;
 use quorate_serve::metrics::RequestMetrics;
 use quorate_serve::{Api, Client, GrpcService};
+use server::config::AuthConfig;
 use server::{Config, Server};
 use std::fmt::Debug;
 use std::path::Path;
@@ -166,7 +167,11 @@ async fn other_calls(channel: &Channel, responses: &mut ResponseLog) {
 
 pub async fn member(folder: &Path, recheck_watches: bool) -> Server {
     let data_dir = folder.join("data");
-    let config = Config { data_dir, recheck_watches, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        data_dir,
+        auth: AuthConfig { recheck_watches, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let server = Server::start(config).await.expect("it starts");
     assert!(server.ready().await);
     server

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use server::config::AuthConfig;
 use server::{AuthToken, Config, Jwt, JwtOptions, Server};
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -56,7 +57,11 @@ async fn each_call_of_a_connection_has_its_own_user() {
 async fn the_certificate_of_a_gateway_does_not_identify_its_clients() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let data_dir = folder.path().join("data");
-    let config = Config { data_dir, client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        data_dir,
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let server = Server::start(config).await.expect("the member starts");
     assert!(server.ready().await);
     let channel = serve_clients_with_certificate(&server, Some("root")).await;
@@ -118,8 +123,11 @@ async fn the_header_fields_of_a_call_apply_if_authentication_is_enabled_before_i
     ] {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data_dir = folder.path().join("data");
-        let config =
-            Config { data_dir, client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            data_dir,
+            auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the member starts");
         assert!(server.ready().await);
         let channel = serve_clients_with_certificate(&server, Some("root")).await;
@@ -190,8 +198,11 @@ async fn a_rejected_watch_has_the_same_reasons_as_in_etcd() {
     });
     let config = Config {
         data_dir: folder.path().join("data"),
-        bcrypt_cost: 4,
-        auth_token: AuthToken::Jwt(jwt.expect("a valid key")),
+        auth: AuthConfig {
+            bcrypt_cost: 4,
+            token: AuthToken::Jwt(jwt.expect("a valid key")),
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let server = Server::start(config).await.expect("the member starts");

@@ -33,7 +33,7 @@ pub(crate) fn open_target(config: &Config) -> Result<Option<Arc<dyn Target>>, Fa
     let warn = |warning: &str| tracing::warn!(warning, "a setting for the bucket is not used");
     let target =
         config.backup.as_ref().map(|settings| backup::open(&settings.location, warn)).transpose();
-    target.map_err(|error| Fatal::Config {
+    target.map_err(|error| Fatal::Setting {
         field: "backup-to",
         reason: format!("--backup-to: {error}"),
     })
@@ -143,13 +143,13 @@ pub(crate) fn backup_writer(
         fs: Arc::clone(&shared.dirs.history_fs),
         log_dir: shared.dirs.wal.clone(),
         cluster_id: shared.cluster_id,
-        owner: match shared.options().cluster_key {
-            Some(_) => backup::owner(&shared.config.initial_cluster_token),
+        owner: match shared.config.auth.cluster_key {
+            Some(_) => backup::owner(&shared.config.bootstrap.initial_cluster_token),
             None => String::new(),
         },
         name: shared.config.name.clone(),
         min_lease_ttl: shared.config.min_lease_ttl(),
-        waits_for_restore: !shared.options().ignores_backup,
+        waits_for_restore: shared.config.bootstrap.waits_for_restore,
     };
     Some((Arc::clone(&feed), Writer::new(feed, target, source, random)))
 }

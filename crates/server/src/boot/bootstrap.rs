@@ -432,7 +432,7 @@ fn repeat_first_start(config: &Config, metadata: &Metadata, raw: &mut RawNode<Lo
 fn raft_config(config: &Config, id: u64, applied: u64) -> raft::Config {
     raft::Config {
         id,
-        election_tick: config.election_ticks,
+        election_tick: config.raft.election_ticks,
         heartbeat_tick: 1,
         applied,
         async_storage_writes: true,
@@ -442,7 +442,7 @@ fn raft_config(config: &Config, id: u64, applied: u64) -> raft::Config {
         // A follower that catches up holds these bytes twice until its disk has them: in its log and in its store.
         max_inflight_bytes: 64 << 20,
         check_quorum: true,
-        pre_vote: config.pre_vote,
+        pre_vote: config.raft.pre_vote,
         seed: id,
         ..raft::Config::default()
     }

@@ -19,11 +19,12 @@ mod survey;
 
 pub(crate) use survey::Survey;
 
+use crate::config::MigrationConfig;
 use crate::data_dir::Dirs;
 use crate::data_dir::install::{self, Database};
 use crate::data_dir::layout::IMPORTED;
 use crate::data_dir::store::{self, OldStore};
-use crate::{Fatal, Options, v2_keys};
+use crate::{Fatal, v2_keys};
 use apply::StateMachine;
 use backend::{Bucket, Opened};
 use raftpb::{Entry, Snapshot};
@@ -114,7 +115,7 @@ fn databases(dirs: &Dirs) -> Result<Vec<PathBuf>, Fatal> {
 /// the v2 keys.
 pub(crate) fn with_first_import<T>(
     dirs: &Dirs,
-    options: &Options,
+    migration: &MigrationConfig,
     open: impl FnOnce() -> Result<T, Fatal>,
 ) -> Result<T, Fatal> {
     if !Survey::is_needed(dirs)? {
@@ -125,7 +126,7 @@ pub(crate) fn with_first_import<T>(
         Err(error) if error.is_damage() => return open(),
         survey => survey?,
     };
-    v2_keys::check_unused(&v2_store, options)?;
+    v2_keys::check_unused(&v2_store, migration)?;
     database.map(|database| database.check_space(dirs)).transpose()?;
     v2_keys::save(dirs, &v2_store).and_then(|()| open()).inspect_err(|error| {
         if !dirs.has_store() && !error.is_locked() {

@@ -28,7 +28,7 @@ use wal::{Contents, Wal};
 /// Makes `id` the only member. Returns true if the log has changed and must be read again.
 ///
 /// # Errors
-/// [`Fatal::Config`] if the member was removed from the cluster; errors of the log.
+/// [`Fatal::Refused`] if the member was removed from the cluster; errors of the log.
 pub(crate) fn remove_others(
     config: &Config,
     machine: &StateMachine,
@@ -49,7 +49,7 @@ pub(crate) fn remove_others(
              start it on another member's data directory, or restore a backup",
             format_id(id)
         );
-        return Err(Fatal::Config { field: "force-new-cluster", reason });
+        return Err(Fatal::Refused { field: "force-new-cluster", reason });
     };
     if members.len() == 1 && !is_learner && !had_others {
         info!("--force-new-cluster: this is already the only member; remove the flag");
@@ -171,6 +171,7 @@ fn change(kind: ConfChangeType, id: u64, context: Bytes) -> ConfChange {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::BootstrapConfig;
     use crate::simulated::Change;
     use crate::simulated::testing::{SingleMember, put};
     use mvcc::{RangeQuery, Read as _};
@@ -227,8 +228,11 @@ mod tests {
     fn a_forced_new_cluster_keeps_the_writes_that_are_not_known_to_be_committed() {
         let disk: Arc<dyn Fs> = Arc::new(MemFs::new());
         let start = |force_new_cluster| {
-            let config =
-                Config { data_dir: "/data".into(), force_new_cluster, ..Config::default() };
+            let config = Config {
+                data_dir: "/data".into(),
+                bootstrap: BootstrapConfig { force_new_cluster, ..<_>::default() },
+                ..Config::default()
+            };
             SingleMember::start_on(Arc::clone(&disk), config)
         };
         let mut single = start(false);
@@ -331,7 +335,13 @@ mod tests {
             single.settle();
             assert!(result.try_recv().is_err(), "this member does not know of a commit");
             drop(single);
-            let single = SingleMember::start_on(disk, Config { force_new_cluster: true, ..config });
+            let single = SingleMember::start_on(
+                disk,
+                Config {
+                    bootstrap: BootstrapConfig { force_new_cluster: true, ..config.bootstrap },
+                    ..config
+                },
+            );
             assert!(single.member.raft().leads, "removal: {has_removal}");
             assert_eq!(single.member.view().revision(), 2, "removal: {has_removal}");
         }

@@ -10,7 +10,7 @@ use crate::data_dir::{Dirs, Layout, log_failed_cleanup, remove_dir};
 use crate::membership::decisions::{Reply, Start};
 use crate::membership::neighbours::Neighbours;
 use crate::offline::{self, ProgressFilter, Restore};
-use crate::{Config, Fatal, Options};
+use crate::{Config, Fatal};
 use backup::Target;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,8 +19,7 @@ use std::time::Duration;
 /// The time for which a member that lists only itself listens for former peers. They call it every 100 ms.
 const LISTENING_TIME: Duration = Duration::from_millis(500);
 
-/// The default founds an empty cluster at once.
-#[derive(Default)]
+/// The conditions under which a member without data founds its cluster.
 pub(crate) struct Founding {
     pub snapshot: Option<PathBuf>,
     /// Whether only a call can show that this member has had peers.
@@ -29,14 +28,14 @@ pub(crate) struct Founding {
 }
 
 impl Founding {
-    pub(crate) fn new(config: &Config, options: &Options, target: Option<Arc<dyn Target>>) -> Self {
+    pub(crate) fn new(config: &Config, target: Option<Arc<dyn Target>>) -> Self {
         // Tests and tools start such members often, and other machines cannot reach them.
         let is_local = config.advertise_peer_urls == Config::default().advertise_peer_urls
-            || options.has_random_peer_port;
+            || config.bootstrap.has_random_peer_port;
         Self {
-            snapshot: options.initial_snapshot.clone(),
+            snapshot: config.bootstrap.initial_snapshot.clone(),
             listens: !is_local && (Start { config }).other_members().next().is_none(),
-            backup: target.filter(|_| !options.ignores_backup).map(BackupListing::new),
+            backup: target.filter(|_| config.bootstrap.waits_for_restore).map(BackupListing::new),
         }
     }
 
@@ -100,8 +99,8 @@ impl Founding {
             data_dir: unfinished.clone(),
             wal_dir: config.wal_dir.clone(),
             name: config.name.clone(),
-            initial_cluster: &config.initial_cluster.to_string(),
-            initial_cluster_token: config.initial_cluster_token.clone(),
+            initial_cluster: &config.bootstrap.initial_cluster.to_string(),
+            initial_cluster_token: config.bootstrap.initial_cluster_token.clone(),
             initial_advertise_peer_urls: &config.advertise_peer_urls.join(","),
             skip_hash_check: false,
             bump_revision: 0,
@@ -145,5 +144,5 @@ fn unusable(error: Fatal) -> Fatal {
         "cannot restore --initial-snapshot; if its copy was interrupted, repeat that: {}",
         error.finding()
     );
-    Fatal::Config { field: "initial-snapshot", reason }
+    Fatal::Setting { field: "initial-snapshot", reason }
 }

@@ -14,7 +14,7 @@ use crate::membership::join::{JoinedCluster, MemberList, request_founders};
 use crate::membership::neighbours::{ImageRefusal, ImageRequest, Neighbours, Refusal};
 use crate::peer_messages::Path;
 use crate::peer_messages::join_all_small::join_all_small;
-use crate::{Config, Fatal, Options, Repairs};
+use crate::{Config, Fatal, Repairs};
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use hyper::StatusCode;
@@ -50,33 +50,20 @@ const IMAGE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum size in bytes of a response with an id or an error.
 const TEXT_BYTES_MAX: u16 = 1024;
 
-/// The state of a member's ports during its start.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ports {
-    /// The caller responds to peers and probes, so the start can wait for a repair.
-    Served,
-    Closed,
-}
-
-/// Opens the data directory, and waits for other members where that is needed and possible. `empty` serves the peer port
+/// Opens the data directory, and waits for other members where that is needed. `empty` serves the peer port
 /// of a member without data.
 pub(crate) async fn open(
     config: &Config,
-    options: &Options,
     backup: Option<Arc<dyn backup::Target>>,
-    (dirs, repairs): (Dirs, Arc<Repairs>),
-    (dialer, client_dialer): (&Dialer, Dialer),
+    dirs: Dirs,
+    repairs: Arc<Repairs>,
+    dialer: &Dialer,
+    client_dialer: Dialer,
     empty: Option<&EmptyMember>,
-    ports: Ports,
 ) -> Result<Opened, Fatal> {
     let (ticket, callers) =
         empty.map_or((repairs.ticket, &repairs.callers), |empty| (empty.ticket, &empty.callers));
-    let (_start, network) = Network::new(
-        config,
-        dialer,
-        (ports == Ports::Served).then_some(ticket),
-        Arc::clone(callers),
-    );
+    let (_start, network) = Network::new(config, dialer, ticket, Arc::clone(callers));
     let network = Network { client_dialer, ..network };
     let random = getrandom::u64().expect("the system has a source of random numbers");
     let retries = ReadRetries::new(READ_RETRY_TIME, |error| {
@@ -87,16 +74,18 @@ pub(crate) async fn open(
     });
     let opening = spawn_blocking({
         let config = config.clone();
-        let options = options.clone();
         let repairs = Arc::clone(&repairs);
         move || {
-            super::replaced::check(&*dirs.history_fs, &config.data_dir, &options)?;
-            Opening::new(config, dirs, repairs, random, retries)
+            super::replaced::check(
+                &*dirs.history_fs,
+                &config.data_dir,
+                &config.bootstrap.discarded_recovery,
+            )?;
+            Opening::new(config, dirs, repairs, backup, random, retries)
         }
     });
     // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
     let mut opening = opening.await.map_err(Fatal::ended("start"))??;
-    opening.set_options(options, backup);
     let (started, mut pause, mut log) = (Instant::now(), PAUSE_MIN, WaitingLog::default());
     loop {
         let mut network = network.clone();
@@ -117,7 +106,6 @@ pub(crate) async fn open(
                 let has_failed = matches!(obstacle, Obstacle::UnlistedBackup { error: Some(_) });
                 sleep(if has_failed { LISTING_PAUSE } else { SEARCH_PAUSE }).await;
             }
-            Progress::Waiting if ports == Ports::Closed => return Err(opening.into_error()),
             Progress::Waiting => {
                 sleep(pause).await;
                 pause = (pause * 5 / 4).min(PAUSE_MAX);
@@ -128,7 +116,7 @@ pub(crate) async fn open(
 
 impl Repairs {
     /// Responds to a request on the peer port of a member that starts, and records its sender.
-    pub fn respond(self: Arc<Self>, incoming: net::Incoming) -> Boxed<'static, ()> {
+    pub(crate) fn respond(self: Arc<Self>, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
             serve_one_request(incoming, |request| {
                 self.callers.record(request);
@@ -179,8 +167,8 @@ pub(super) struct Network {
     dialer: Dialer,
     client_dialer: Dialer,
     runtime: Runtime,
-    /// `None` if the peer port is not served, so that the ticket cannot be confirmed.
-    ticket: Option<u64>,
+    /// The secret that this process confirms at its peer port.
+    ticket: u64,
     callers: Arc<Callers>,
 }
 
@@ -189,7 +177,7 @@ impl Network {
     pub(super) fn new(
         config: &Config,
         dialer: &Dialer,
-        ticket: Option<u64>,
+        ticket: u64,
         callers: Arc<Callers>,
     ) -> (watch::Sender<()>, Self) {
         let (sender, start) = watch::channel(());

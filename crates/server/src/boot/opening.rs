@@ -24,7 +24,7 @@ use crate::repair::from_peers::{Fetched, FromPeers};
 use crate::repair::journal;
 use crate::repair::new_id::Obstacle;
 use crate::v2_keys::V3_6;
-use crate::{Config, Fatal, Options, Repairs};
+use crate::{Config, Fatal, Repairs};
 use lineage::Record;
 use member::Version;
 use std::collections::BTreeSet;
@@ -44,7 +44,6 @@ pub(crate) struct Opening {
     founding: Founding,
     /// The URLs at which a forced start has found no quorum.
     without_quorum: BTreeSet<String>,
-    options: Options,
     /// Whether a forced start has found a quorum, and may run beside it.
     is_copy: bool,
     is_restart: bool,
@@ -94,40 +93,29 @@ impl Opened {
 }
 
 impl Opening {
-    /// Reads the first facts. `random` identifies this process.
+    /// Reads the first facts. `backup` is the target of the continuous backup, and `random` identifies this process.
     pub(crate) fn new(
         config: Config,
         dirs: Dirs,
         repairs: Arc<Repairs>,
+        backup: Option<Arc<dyn backup::Target>>,
         random: u64,
         mut retries: ReadRetries,
     ) -> Result<Self, Fatal> {
         let disk = retries.run(|| Disk::read(config, dirs, repairs))?;
         Ok(Self {
             is_restart: disk.facts.log != Log::Missing,
+            founding: Founding::new(&disk.config, backup),
             disk,
             peers: Peers::Unasked,
             obstacle: None,
             joined: None,
             search: None,
-            founding: Founding::default(),
             without_quorum: BTreeSet::new(),
-            options: Options::default(),
             is_copy: false,
             random,
             retries,
         })
-    }
-
-    /// `backup` is the target of the continuous backup.
-    pub(crate) fn set_options(
-        &mut self,
-        options: &Options,
-        backup: Option<Arc<dyn backup::Target>>,
-    ) {
-        self.disk.intent.stays_removed = !options.rejoins_after_removal;
-        self.options.clone_from(options);
-        self.founding = Founding::new(&self.disk.config, options, backup);
     }
 
     /// Makes an attempt to open the member.
@@ -155,7 +143,7 @@ impl Opening {
                         self.disk.suspect(error)
                     }
                     // These errors can name `--force-new-cluster` as a remedy.
-                    Err(error @ Fatal::Config { field: "wal-dir" | "data-dir", .. })
+                    Err(error @ Fatal::Refused { field: "wal-dir" | "data-dir", .. })
                         if matches!(step, Step::Import | Step::Open) =>
                     {
                         self.disk.arm_force_flag()?;
@@ -170,6 +158,7 @@ impl Opening {
     }
 
     /// Returns the error for a caller that cannot wait for a repair.
+    #[cfg(any(test, feature = "stages"))]
     pub(crate) fn into_error(self) -> Fatal {
         let Disk { config, repairs, damage, .. } = self.disk;
         let reason = repairs.status().waits_for.unwrap_or_default();
@@ -247,7 +236,7 @@ impl Opening {
 
     fn read_files(&self) -> Result<Files, Fatal> {
         let Disk { config, dirs, .. } = &self.disk;
-        etcd_directory::with_first_import(dirs, &self.options, || Files::read(config, dirs))
+        etcd_directory::with_first_import(dirs, &config.migration, || Files::read(config, dirs))
     }
 
     fn open(&mut self) -> Result<Progress, Fatal> {
@@ -356,7 +345,7 @@ impl Opening {
         let history = saved.as_ref().map(|record| record.history.clone()).unwrap_or_default();
         let reports = neighbours.reports_with_quorum(&urls)?;
         start.check_force(cluster_id, &history, &reports).or_else(|refusal| {
-            self.is_copy = start.is_apart_from(&reports, &self.options.listen_urls);
+            self.is_copy = start.is_apart_from(&reports, &self.disk.config.listen_urls);
             if self.is_copy { Ok(()) } else { Err(refusal) }
         })
     }
@@ -425,7 +414,7 @@ impl Opening {
                     "{}. --repair does not permit a new id, so {commands}",
                     damage.finding()
                 );
-                Fatal::Config { field: "repair", reason }
+                Fatal::Refused { field: "repair", reason }
             }
             (Cause::Damage, _, Some(damage)) => self.disk.arm_force_flag().err().unwrap_or(damage),
             _ => without_log::check_no_data(&self.disk.dirs)
@@ -452,7 +441,7 @@ impl Opening {
             // Otherwise, only the new log would have the new id.
             history_file::write(dirs, &record)?;
         }
-        if self.options.initial_snapshot.is_some() {
+        if self.disk.config.bootstrap.initial_snapshot.is_some() {
             replaced::mark_others(&*dirs.history_fs, &config.data_dir);
         }
         if let Err(error) = short_log::note_place(config, dirs) {

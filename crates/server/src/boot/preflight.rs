@@ -16,7 +16,7 @@ use crate::membership::join::{JoinedCluster, request_members, request_version};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{self, Versions, is_decided};
 use crate::users::RootPassword;
-use crate::{Config, Fatal, Options, v2_keys};
+use crate::{Config, Fatal, v2_keys};
 use api::etcdserverpb::AlarmType;
 use apply::StateMachine;
 use member::{Cluster, Member, Version};
@@ -81,16 +81,14 @@ pub struct Origin {
 /// it reads.
 pub async fn check(
     config: &Config,
-    options: &Options,
     outputs: &[PathBuf],
     dialer: Option<&Dialer>,
 ) -> (Report, Origin) {
     // Reading can rename a damaged snapshot.
     let snap_fs = Arc::new(OverlayFs::new(Arc::new(OsFs)));
     let dirs = Dirs { snap_fs, ..Dirs::new(config, &Arc::default()) };
-    let mut checks =
-        Checks { config, options, dirs, report: Report::default(), origin: Origin::default() };
-    let password = config.root_password_file.as_deref().map(RootPassword::read).transpose();
+    let mut checks = Checks { config, dirs, report: Report::default(), origin: Origin::default() };
+    let password = config.auth.root_password_file.as_deref().map(RootPassword::read).transpose();
     checks.report.require("settings", password);
     if !checks.permissions(outputs) {
         checks.report.add(Status::Unchecked, "data", "all further checks need these permissions");
@@ -123,7 +121,6 @@ enum Role {
 
 struct Checks<'a> {
     config: &'a Config,
-    options: &'a Options,
     dirs: Dirs,
     report: Report,
     origin: Origin,
@@ -193,7 +190,7 @@ impl Checks<'_> {
         let survey = Survey::read(&self.dirs)?;
         let metadata =
             Metadata::decode(survey.log.metadata.clone()).map_err(Fatal::lost(&self.dirs.wal))?;
-        let database = survey.database.as_ref().ok_or_else(|| Fatal::Config {
+        let database = survey.database.as_ref().ok_or_else(|| Fatal::Refused {
             field: "data-dir",
             reason: format!(
                 "{} is missing, or older than the log. Check --data-dir, or let etcd run until it has caught up",
@@ -225,7 +222,7 @@ impl Checks<'_> {
             let text = "this member was removed from its cluster: add a new one, with an empty data directory";
             self.report.add(Status::Obstacle, "members", text);
         }
-        if self.config.force_new_cluster && cluster.members().len() > 1 {
+        if self.config.bootstrap.force_new_cluster && cluster.members().len() > 1 {
             let text = "--force-new-cluster would remove the other members: remove the flag";
             self.report.add(Status::Obstacle, "members", text);
         }
@@ -290,7 +287,7 @@ impl Checks<'_> {
     /// Reports whether a member that finds no cluster would wait for a restore.
     fn backup(&mut self) {
         let obstacle = open_target(self.config).and_then(|target| {
-            let mut founding = Founding::new(self.config, self.options, target);
+            let mut founding = Founding::new(self.config, target);
             founding
                 .missing_snapshot()
                 .map_or_else(|| founding.backup_obstacle(), |missing| Ok(Some(missing)))
@@ -326,7 +323,9 @@ impl Checks<'_> {
                 format!("{} MB are free", free / 1_000_000),
             ),
             Ok(None) => self.report.add(Status::Unchecked, "space", "the disk does not report it"),
-            Err(Fatal::Config { reason, .. }) => self.report.add(Status::Obstacle, "space", reason),
+            Err(Fatal::Refused { reason, .. }) => {
+                self.report.add(Status::Obstacle, "space", reason)
+            }
             Err(error) => return Err(error),
         }
         self.version(machine.cluster().version());
@@ -345,7 +344,7 @@ impl Checks<'_> {
             (Status::Obstacle, ": upgrade etcd to 3.4 first")
         } else if version > newest {
             (Status::Obstacle, ": use a newer release of Quorate")
-        } else if version < newest && !self.options.holds_cluster_version {
+        } else if version < newest && !self.config.migration.holds_cluster_version {
             (
                 Status::Warning,
                 ", and it will rise: start Quorate with hold-cluster-version, so that this etcd can return",
@@ -359,7 +358,7 @@ impl Checks<'_> {
     /// Checks for keys of the v2 API, which Quorate does not serve.
     fn v2_keys(&mut self, store: &member::V2Store) {
         let (status, text) =
-            match (v2_keys::check_unused(store, self.options), store.keys().count()) {
+            match (v2_keys::check_unused(store, &self.config.migration), store.keys().count()) {
                 (Err(error), _) => (Status::Obstacle, error.with_remedy()),
                 (Ok(()), 0) => (Status::Passed, "there are none".to_owned()),
                 (Ok(()), count) => (
@@ -453,11 +452,11 @@ impl Checks<'_> {
             }
         };
         self.version(request_version(dialer, url, PEER_TIMEOUT).await);
-        let is_added = members.len() >= self.config.initial_cluster.urls.len()
+        let is_added = members.len() >= self.config.bootstrap.initial_cluster.urls.len()
             || members.iter().any(|member| start.is_own(member));
         if FirstStart::of(self.config) == FirstStart::Search {
             self.report.add(Status::Passed, "members", names(&members));
-            if !self.options.rejoins_after_removal
+            if self.config.bootstrap.stays_removed
                 && let Ok(Some(id)) = search::removed_id(self.config, &self.dirs)
                 && let Ok(cluster) = request_cluster(dialer, url, PEER_TIMEOUT).await
             {

@@ -54,7 +54,7 @@ pub(crate) fn check_same_history(
          lacks. To keep what was written since then, start with the --wal-dir of the last start. To return \
          to this log instead, move {store} away, and start the member once with --force-new-cluster"
     );
-    Err(Fatal::Config { field: "wal-dir", reason })
+    Err(Fatal::Refused { field: "wal-dir", reason })
 }
 
 /// Like [`check_same_history`], for a log that ends before the store. The store has continued from its newest snapshot,
@@ -85,7 +85,7 @@ pub(super) fn check_not_restored(dirs: &Dirs, restored_at: u64) -> Result<(), Fa
         dirs.store.display(),
         dirs.member.display()
     );
-    Err(Fatal::Config { field: "data-dir", reason })
+    Err(Fatal::Refused { field: "data-dir", reason })
 }
 
 /// Returns the member that may continue from this store without its log: the only one, or with `--force-new-cluster`
@@ -143,7 +143,7 @@ pub(crate) fn other_member_error(dirs: &Dirs, data: &Path, cluster: &Cluster) ->
         only.peer_urls.join(","),
         dirs.member.display()
     );
-    Some(Fatal::Config { field: "wal-dir", reason })
+    Some(Fatal::Refused { field: "wal-dir", reason })
 }
 
 /// Fails if a member has lost its store, and its log has a gap. Only the store would show whether the gap is an
@@ -162,6 +162,7 @@ pub(crate) fn check_log_without_store(dirs: &Dirs) -> Result<(), Fatal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::BootstrapConfig;
     use member::ValidChange;
     use std::sync::Arc;
 
@@ -179,8 +180,11 @@ mod tests {
             // A member that has always been alone can have a new name.
             ("b", true, false, Some(1)),
         ] {
-            let config =
-                Config { name: name.to_owned(), new_cluster, auto_join, ..Config::default() };
+            let config = Config {
+                name: name.to_owned(),
+                bootstrap: BootstrapConfig { new_cluster, auto_join, ..<_>::default() },
+                ..Config::default()
+            };
             assert_eq!(
                 member_to_continue(&config, Intent::new(&config, None, false), &cluster),
                 expected,

@@ -3,8 +3,8 @@
 //! The directories of a member are `<first>`, and `<first>-recovery-<id>` or `<first>/recovery-<id>`. A start from a recovery
 //! puts a mark into the others.
 
+use crate::Fatal;
 use crate::data_dir::{Layout, log_failed_cleanup};
-use crate::{Fatal, Options};
 use std::path::{Path, PathBuf};
 use vfs::{Fs, OpenMode};
 
@@ -17,7 +17,7 @@ fn mark(dir: &Path) -> PathBuf {
 }
 
 /// Fails if `dir` was replaced, unless the operator has discarded that recovery.
-pub(super) fn check(fs: &dyn Fs, dir: &Path, options: &Options) -> Result<(), Fatal> {
+pub(super) fn check(fs: &dyn Fs, dir: &Path, discarded_recovery: &str) -> Result<(), Fatal> {
     let path = mark(dir);
     // The start reports and repairs the faults of the disk.
     if !fs.exists(&path).unwrap_or(false) {
@@ -25,7 +25,7 @@ pub(super) fn check(fs: &dyn Fs, dir: &Path, options: &Options) -> Result<(), Fa
     }
     let content = fs.read(&path).map_err(Fatal::disk(&path))?;
     let successor = String::from_utf8_lossy(&content);
-    if !options.discarded_recovery.is_empty() && successor.ends_with(&options.discarded_recovery) {
+    if !discarded_recovery.is_empty() && successor.ends_with(discarded_recovery) {
         mark_others(fs, dir);
         return fs.remove(&path).map_err(Fatal::disk(&path));
     }
@@ -35,7 +35,7 @@ pub(super) fn check(fs: &dyn Fs, dir: &Path, options: &Options) -> Result<(), Fa
         dir.display(),
         path.display()
     );
-    Err(Fatal::Config { field: "data-dir", reason })
+    Err(Fatal::Refused { field: "data-dir", reason })
 }
 
 /// Marks the member's directories other than `dir`.
@@ -81,10 +81,7 @@ mod tests {
             fs.create_dir_all(&dir.join("member")).unwrap();
         }
         mark_others(&fs, recovered);
-        let starts = |dir, discarded: &str| {
-            let options = Options { discarded_recovery: discarded.into(), ..Options::default() };
-            check(&fs, dir, &options).is_ok()
-        };
+        let starts = |dir, discarded: &str| check(&fs, dir, discarded).is_ok();
         assert!(!starts(first, "") && !starts(first, "recovery-0000000a"));
         assert!(starts(recovered, "recovery-0000000a"));
         assert!(starts(first, "recovery-0000000b"));

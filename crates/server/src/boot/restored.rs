@@ -32,7 +32,7 @@ pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
          change the restored keys. Move both directories away, and restore again with the --data-dir and --wal-dir of \
          this server"
     );
-    Err(Fatal::Config { field: "wal-dir", reason })
+    Err(Fatal::Refused { field: "wal-dir", reason })
 }
 
 /// Rejects a `--wal-dir` that does not continue the log with which a restored member has run without that flag.
@@ -64,7 +64,7 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
         "this member has run with the log in {own}, and the log in {other} has other writes. Start without --wal-dir, or \
          replace the files in {other} with those in {own}"
     );
-    Err(Fatal::Config { field: "wal-dir", reason })
+    Err(Fatal::Refused { field: "wal-dir", reason })
 }
 
 fn is_other_log(dirs: &Dirs, default_log: &Path, restore: &Snapshot) -> bool {

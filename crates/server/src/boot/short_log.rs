@@ -37,7 +37,7 @@ pub(super) fn check_separate_log(
         last_start.unwrap_or_default(),
         dirs.member.display()
     );
-    Err(Fatal::Config { field: "wal-dir", reason })
+    Err(Fatal::Refused { field: "wal-dir", reason })
 }
 
 /// Rejects a directory over which an earlier copy was copied. Call this before the store is opened, which removes the
@@ -56,7 +56,7 @@ pub(super) fn check_not_overwritten(dirs: &Dirs) -> Result<(), Fatal> {
         dirs.store.display(),
         dirs.member.display()
     );
-    Err(Fatal::Config { field: "data-dir", reason })
+    Err(Fatal::Refused { field: "data-dir", reason })
 }
 
 /// Returns the refusal with which a directory with a store would start, and changes nothing.

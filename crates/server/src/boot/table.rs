@@ -1,9 +1,57 @@
-//! [`next_step`]: the table that decides each step of a start. It has no I/O. `ARCHITECTURE.md` shows it in words.
+//! [`next_step`]: the table that decides each step of a start. It has no I/O.
 //!
 //! Invariants, which the tests check for all combinations:
 //! - an ignored `--force-new-cluster` changes no step;
 //! - a member with peers that has lost a vote or an entry votes with its id again only if that flag takes effect;
 //! - nothing is repaired with `--repair=off`, or while the log may only be in another place.
+//!
+//! # The steps of a start
+//!
+//! `next_step` is a pure function of the flags, the facts on the disk, and the
+//! peers' last reply. One loop carries out its step and refreshes the facts, until the member runs, waits or refuses. The
+//! simulator runs the same loop. `server/src/data_dir` has the names of the files (`docs/formats/directory.md`), and the
+//! operations that replace them.
+//!
+//! - The *state* is `--initial-cluster-state`. `--repair` is `all` (the default), `keep-id` or `off`.
+//! - `--force-new-cluster` is *ignored* if the last start that opened the member had it too, or if the file `history`, which records
+//!   that, is damaged. The member then behaves as without the flag. In all other cases, the flag is *effective*.
+//! - A read that fails is repeated for a minute, and is damage only after that. A last write that a power failure has torn is no
+//!   damage. Neither are files of another store in `store/`, which get the suffix `.foreign`.
+//! - Damage that an earlier process has saved counts too. It is dropped if it is in the store, and all of the store can
+//!   be read now.
+//!
+//! In each table, the first matching row applies. Before any damage is known:
+//!
+//! | the directory has | condition | step |
+//! |---|---|---|
+//! | a new id that the member has not used yet | | `NewId` completes the change, then `Join` |
+//! | nothing | the state is `new` | `Found` creates the cluster. It refuses if a peer replies that this member has run before, or if it lists only itself and a peer opens a raft stream to it. It waits beside a backup, unless a peer already has this cluster |
+//! | nothing | `existing` | `Join`, with the entry that an operator has added |
+//! | nothing | `auto` | `Search`. If a cluster replies, its leader adds a learner with a new id, in place of an earlier one at this URL; the member does `Join`, and promotes itself. If all listed members reply that they are empty, `Found`, with the data of `--initial-snapshot`, unless the backup has more, or cannot be listed. Otherwise `Wait` |
+//! | data, but no log | `existing` | `Refuse` |
+//! | data, but no log | `new` or `auto` | `Import` creates a log for an only member, or with the effective flag. An only member with `--wal-dir` needs the flag. For any other member, this is damage |
+//! | a log | the flag is effective | `Force` removes the other members. It refuses if one of them proves a quorum |
+//! | a log | | `Open`. It also converts a database of etcd, and continues an only member whose intact log ends before its store, unless that log is in `--wal-dir`, or is from an earlier copy of the directory. It refuses an old log beside restored data, and a first import without enough space or with v2 keys in use |
+//!
+//! After damage, the member refuses with `--repair=off`. Unless the state is `auto`, it also refuses if its log is missing, or is in
+//! `--wal-dir` and ends before the store, because that can be a wrong mount. Otherwise, `Examine` reads all that is readable. The member
+//! is *alone* if nothing names another member, or if the flag is effective. Its log is *sufficient* if neither the log itself, the store
+//! nor `history` shows a lost vote or lost last entries. For a member that is alone, a log with a cut end is sufficient too.
+//!
+//! | the examination shows | step |
+//! |---|---|
+//! | files that may be another member's | `Refuse` |
+//! | a sufficient log, and an intact store | `RestartLog`: a new log starts at the store, with the readable later entries |
+//! | a sufficient log that reaches back to the damage in the store | `RewindStore`: the log is applied again |
+//! | the member is alone | `Refuse` |
+//! | a sufficient log, unless all running peers are etcd | `FetchStore` from any one peer. The id stays |
+//! | `--repair=keep-id` | `Refuse` |
+//! | anything else | `NewId`: the leader replaces the id, after it has reached this very process at the member's URL. The member then sets its data aside, and does `Join` |
+//!
+//! `FetchStore` needs one peer, and `NewId` a quorum. Until then, the member does `Wait`, and changes nothing. It finds peers in its
+//! files, in its flags, and among the members that connect to it. In two cases, `Postpone` opens the member where the second table would
+//! wait or refuse. Either its store only lacks some records. Or a peer has proved that its disk is an old copy, and the peers have no
+//! quorum without its log; the guard then keeps it from voting.
 
 use crate::RepairMode;
 use crate::membership::intent::{FirstStart, Intent};

@@ -43,7 +43,7 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
             "--wal-dir: there is no log in {wal_dir}, but the log of this member is in {log}: move its \
              files, or start without --wal-dir"
         );
-        return Err(Fatal::Config { field: "wal-dir", reason });
+        return Err(Fatal::Refused { field: "wal-dir", reason });
     }
     if dirs.exists(&dirs.member)? {
         return Ok(());
@@ -55,7 +55,7 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
              this directory",
             partial.display()
         );
-        return Err(Fatal::Config { field: "data-dir", reason });
+        return Err(Fatal::Refused { field: "data-dir", reason });
     }
     // These files belong in `<data-dir>/member`. If they are directly in `--data-dir`, the flag is one level too deep.
     let deeper = Layout::inside(data_dir);
@@ -74,14 +74,14 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
     };
     let reason =
         format!("--data-dir: {data_dir_text} has files that belong in <data-dir>/member: {remedy}");
-    Err(Fatal::Config { field: "data-dir", reason })
+    Err(Fatal::Refused { field: "data-dir", reason })
 }
 
 /// Opens the store. If the directory has a database of etcd with data, and the store is empty or has applied fewer
 /// entries, the content of the database first replaces the store.
 ///
 /// # Errors
-/// [`Fatal::Config`] if other members may have entries that the database lacks, or if the database has keys but no
+/// [`Fatal::Refused`] if other members may have entries that the database lacks, or if the database has keys but no
 /// applied index. No existing file has changed.
 pub(super) fn open_store(config: &Config, intent: Intent, dirs: &Dirs) -> Result<Opened, Fatal> {
     let opened = store::open(dirs)?;
@@ -137,7 +137,7 @@ fn missing_log_error(
          from it with `quorate restore --skip-hash-check`",
         names.join(", ")
     );
-    Fatal::Config { field: "wal-dir", reason }
+    Fatal::Refused { field: "wal-dir", reason }
 }
 
 /// Rejects a directory with files of an earlier member. Call this only if the member will not continue from these
@@ -155,7 +155,7 @@ pub(super) fn check_no_data(dirs: &Dirs) -> Result<(), Fatal> {
         dirs.wal.display(),
         dirs.member.display()
     );
-    Err(Fatal::Config { field: "data-dir", reason })
+    Err(Fatal::Refused { field: "data-dir", reason })
 }
 
 /// Returns a file that shows that a member has run in this directory, or `None`: etcd's database with data, a segment

@@ -100,6 +100,7 @@ impl InitialCheck {
 mod tests {
     use super::*;
     use crate::Server;
+    use crate::config::CorruptionConfig;
     use crate::peer_api::mock::MockMember;
     use crate::peer_messages::HashKvResponse;
     use crate::simulated::testing::{SingleMember, put};
@@ -123,7 +124,11 @@ mod tests {
         let own = own.expect("the current revision is readable");
         server.stop().await;
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, check_at_start: true, ..Config::default() };
+        let config = Config {
+            data_dir,
+            corruption: CorruptionConfig { check_at_start: true, ..<_>::default() },
+            ..Config::default()
+        };
         // The mock reports `hash`. The last case shows that a failed check does not prevent a later start.
         for (hash, is_same) in [(own.hash, true), (own.hash ^ 1, false), (own.hash, true)] {
             let hash = KeyHash { hash, ..own };

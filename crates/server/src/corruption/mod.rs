@@ -41,11 +41,12 @@ use std::collections::BTreeMap;
 /// Starts the comparisons of a running member.
 pub(crate) fn spawn(spawner: &mut Spawner<'_>) {
     let config = spawner.server.config();
-    if let Some(period) = config.corrupt_check_period {
+    if let Some(period) = config.corruption.check_period {
         spawner.run(|server| monitor_current_keys(server, period));
     }
-    if config.check_compactions {
-        spawner.run(|server| monitor_compactions(server, config.compaction_check_period));
+    if config.corruption.check_compactions {
+        spawner
+            .run(|server| monitor_compactions(server, config.corruption.compaction_check_period));
     }
     spawner.run(compare_states);
     spawner.supervise("keys", compare_unchecked);

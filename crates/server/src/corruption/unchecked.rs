@@ -123,6 +123,7 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::RaftConfig;
     use crate::peer_api::mock::MockMember;
     use crate::peer_messages::HashKvResponse;
     use crate::simulated::testing::put;
@@ -208,8 +209,11 @@ mod tests {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let config = crate::Config {
                 data_dir: dir.path().to_owned(),
-                max_learners: 3,
-                strict_reconfig_check: false,
+                raft: RaftConfig {
+                    max_learners: 3,
+                    strict_reconfig_check: false,
+                    ..<_>::default()
+                },
                 ..crate::Config::default()
             };
             let server = Server::start(config).await.expect("the directory is new");

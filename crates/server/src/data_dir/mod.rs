@@ -58,7 +58,10 @@ impl Dirs {
             store_fs: measured_disk(failpoint_fs::disk(), metrics, Part::Store),
             snap_fs: measured_disk(failpoint_fs::disk(), metrics, Part::Snapshots),
             history_fs: Arc::new(OsFs),
-            wal_options: wal::Options { sync: !config.unsafe_no_fsync, ..wal::Options::default() },
+            wal_options: wal::Options {
+                sync: !config.raft.unsafe_no_fsync,
+                ..wal::Options::default()
+            },
             store_options: backend::Options::default(),
         }
     }

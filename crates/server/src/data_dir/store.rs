@@ -42,12 +42,12 @@ pub(crate) fn fill_new(
 pub(crate) fn restore(config: &Config, opened: Opened) -> Result<RestoredMachine, Fatal> {
     let settings = Settings {
         min_lease_ttl: config.min_lease_ttl(),
-        max_learners: config.max_learners,
+        max_learners: config.raft.max_learners,
         persist_checkpoints: true,
-        quota_bytes: config.quota_bytes,
+        quota_bytes: config.store.quota_bytes,
     };
     let restored = StateMachine::restore(opened, settings)?;
-    if let Some(threshold) = config.defragment_at_start {
+    if let Some(threshold) = config.store.defragment_at_start {
         let usage = restored.reader.usage();
         // Compat: etcd logs this line if it does not defragment at the start, and users search for it. Quorate never
         // defragments at the start, because the store reclaims space continuously, one segment at a time.

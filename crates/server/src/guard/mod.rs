@@ -84,7 +84,7 @@ impl Shared {
         if (Start { config: &self.config }).sets_aside(self.removal.confirmed_at().is_some(), exit)
         {
             removed_data::set_aside(&*self.dirs.fs, &self.config);
-            if !self.options().rejoins_after_removal && exit.is_none() {
+            if self.config.bootstrap.stays_removed && exit.is_none() {
                 tracing::warn!(
                     hint = Start { config: &self.config }.way_back(),
                     "this member was removed, and does not join again by itself"

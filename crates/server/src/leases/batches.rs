@@ -221,7 +221,11 @@ mod tests {
         let leader_id = server.peers()[0].0;
         let renewals = [ForwardedRenewal { id: 7, renewed: tokio::sync::oneshot::channel().0 }];
         assert_eq!(send_batch(&server, leader_id, &renewals).await, Some(vec![60]));
-        server.shared.raft.set_log_deleted();
+        server
+            .shared
+            .raft
+            .service
+            .set(crate::shared::service::Service::LogDeleted { others_may_serve: true });
         assert_eq!(ForwardedBatch::new(&server.shared, leader_id, vec![7]).term, None);
         server.stop().await;
     }

@@ -144,7 +144,8 @@ fn submit_checkpoints(shared: &Shared, waiter: Waiter) -> Vec<i64> {
     let (_expiry, due) = loop {
         // As in `due_leases`, an empty result can be incomplete. Renewals get the lock before the next call.
         let (mut expiry, now) = shared.expiry_now();
-        let due = expiry.due_checkpoints(now, checkpoints_max(shared.config.max_request_bytes));
+        let due =
+            expiry.due_checkpoints(now, checkpoints_max(shared.config.requests.max_request_bytes));
         if !due.is_empty() || expiry.next_checkpoint().is_none_or(|next| next > now) {
             break (expiry, due);
         }

@@ -104,7 +104,7 @@ impl Start<'_> {
     /// Returns the names and URLs of the other members in `--initial-cluster`.
     pub fn other_members(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
         // DNS discovery can list this member under another name, so also compare the URLs.
-        let members = self.config.initial_cluster.urls.iter();
+        let members = self.config.bootstrap.initial_cluster.urls.iter();
         members.filter(|(name, urls)| **name != self.config.name && !self.has_own_url(urls))
     }
 
@@ -164,7 +164,7 @@ impl Start<'_> {
 
     /// Returns true if the flags mean this cluster, and not only one of its addresses.
     fn belongs_to(&self, cluster: &KnownCluster, findings: &Findings) -> bool {
-        let listed = &self.config.initial_cluster.urls;
+        let listed = &self.config.bootstrap.initial_cluster.urls;
         let is_listed = |member: &Member| match listed.get(&member.name) {
             Some(urls) => shares_url(member, urls),
             // After `member add`, the entry of this member has no name yet.
@@ -176,8 +176,8 @@ impl Start<'_> {
         };
         // Unrelated clusters share the default token. So if the flags describe a whole cluster, they must have something
         // in common with this one.
-        let is_token_enough = self.config.initial_cluster_token
-            != Config::default().initial_cluster_token
+        let is_token_enough = self.config.bootstrap.initial_cluster_token
+            != Config::default().bootstrap.initial_cluster_token
             || findings.new_cluster_id.is_none()
             || cluster.members.iter().any(is_partly_listed);
         let has_token =
@@ -192,10 +192,14 @@ impl Start<'_> {
     /// Returns true if a cluster still has its initial members and the initial data in the flags, and this member has never started.
     fn is_expected_by(&self, cluster: &KnownCluster, findings: &Findings) -> bool {
         // A replacement of this member has not started either, but it has another id.
-        let initial = self.config.initial_cluster.members(&self.config.initial_cluster_token);
+        let initial = self
+            .config
+            .bootstrap
+            .initial_cluster
+            .members(&self.config.bootstrap.initial_cluster_token);
         let is_initial = |own: &&Member| initial.iter().flatten().any(|member| member.id == own.id);
         let own = cluster.members.iter().find(|member| self.is_own(member)).filter(is_initial);
-        cluster.members.len() == self.config.initial_cluster.urls.len()
+        cluster.members.len() == self.config.bootstrap.initial_cluster.urls.len()
             && own.is_some_and(|own| !self.was_active(own, cluster.version))
             && cluster
                 .identity
@@ -277,7 +281,7 @@ impl Start<'_> {
             return Ok(());
         }
         let reason = format!("member {id:x} was removed from its cluster. {}", self.way_back());
-        Err(Fatal::Config { field: "stay-removed", reason })
+        Err(Fatal::Refused { field: "stay-removed", reason })
     }
 
     /// Returns the instructions for retiring or readmitting a removed member.
@@ -292,7 +296,7 @@ impl Start<'_> {
     /// have completed a linearizable read.
     ///
     /// # Errors
-    /// [`Fatal::Config`].
+    /// [`Fatal::Setting`].
     pub fn check_force(
         &self,
         cluster_id: u64,
@@ -308,7 +312,7 @@ impl Start<'_> {
              that this member lacks. Remove the flag. To run a copy beside the cluster, set peer and client URLs that no member \
              has. To continue with only this member's data instead, stop the others first"
         );
-        Err(Fatal::Config { field: "force-new-cluster", reason })
+        Err(Fatal::Refused { field: "force-new-cluster", reason })
     }
 
     /// Returns true if the flags have explicit URLs at which no peer and no client expects a member of these clusters.
@@ -364,13 +368,13 @@ impl Start<'_> {
             owner.name,
             owner.id
         );
-        Err(Fatal::Config { field: "data-dir", reason })
+        Err(Fatal::Refused { field: "data-dir", reason })
     }
 
     /// Returns true if a member that stops sets its data aside, so that its next start joins the cluster again. Data of
     /// another history stays, because the cluster does not have it.
     pub(crate) fn sets_aside(&self, is_removed: bool, exit: Option<Exit>) -> bool {
-        self.config.auto_join
+        self.config.bootstrap.auto_join
             && match exit {
                 None => is_removed,
                 Some(Exit::Emptied | Exit::RolledBack) => true,
@@ -380,7 +384,7 @@ impl Start<'_> {
 
     /// Tells an operator how to replace the member `id`.
     pub(crate) fn replacement_commands(&self, id: u64) -> String {
-        if self.config.auto_join {
+        if self.config.bootstrap.auto_join {
             return "start it with an empty data directory, and an empty --wal-dir if it has one"
                 .to_owned();
         }
@@ -393,7 +397,8 @@ impl Start<'_> {
 
     /// Returns the error with which the member `id` stops.
     pub(crate) fn refusal(&self, id: u64, exit: Exit) -> Fatal {
-        let Config { data_dir, auto_join, .. } = self.config;
+        let data_dir = &self.config.data_dir;
+        let auto_join = &self.config.bootstrap.auto_join;
         let (dir, replace) = (data_dir.display(), self.replacement_commands(id));
         let lost = format!(
             "member {id:x} has already been bootstrapped, but {dir} lacks votes or entries that it has acknowledged"
@@ -422,12 +427,12 @@ impl Start<'_> {
                  directory. Stop the other process first, or add this one as a new member with an empty data directory"
             ),
         };
-        Fatal::Config { field: "data-dir", reason }
+        Fatal::Refused { field: "data-dir", reason }
     }
 
     /// Returns the value of [`ClusterIdentity::token`].
     pub(crate) fn token(&self) -> u32 {
-        crc32c::crc32c(self.config.initial_cluster_token.as_bytes())
+        crc32c::crc32c(self.config.bootstrap.initial_cluster_token.as_bytes())
     }
 
     /// Returns true if `member` is the entry of this member in a list of members.

@@ -23,16 +23,17 @@ impl InitialMembers {
     /// Returns the initial members that the flags specify. Blocks if a host name must be looked up.
     ///
     /// # Errors
-    /// [`Fatal::Config`].
+    /// [`Fatal::Setting`].
     pub(crate) fn of_config(config: &Config) -> Result<Self, Fatal> {
-        let invalid = |reason: String| Fatal::Config { field: "initial-cluster", reason };
-        if config.initial_cluster.has_duplicate_url() {
+        let invalid = |reason: String| Fatal::Setting { field: "initial-cluster", reason };
+        if config.bootstrap.initial_cluster.has_duplicate_url() {
             return Err(invalid(format!(
                 "initial cluster {} has duplicate url",
-                config.initial_cluster
+                config.bootstrap.initial_cluster
             )));
         }
-        let members = config.initial_cluster.members(&config.initial_cluster_token);
+        let members =
+            config.bootstrap.initial_cluster.members(&config.bootstrap.initial_cluster_token);
         let members = members.map_err(|error| invalid(go::error_text(&error)))?;
         let own_index = members.iter().position(|member| member.name == config.name);
         let own_index = own_index.ok_or_else(|| {
@@ -44,7 +45,7 @@ impl InitialMembers {
         let mut advertised = config.advertise_peer_urls.clone();
         advertised.sort();
         if !PeerUrlMatcher::new().is_same(&advertised, &members[own_index].peer_urls) {
-            return Err(Fatal::Config {
+            return Err(Fatal::Setting {
                 field: "initial-advertise-peer-urls",
                 reason: url_mismatch(&config.name, &members[own_index].peer_urls, &advertised),
             });
@@ -96,6 +97,7 @@ fn url_mismatch(name: &str, listed: &[String], advertised: &[String]) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::BootstrapConfig;
     use member::InitialCluster;
 
     #[test]
@@ -103,8 +105,11 @@ mod tests {
         let error = |cluster: &str, advertised: &[&str]| {
             let config = Config {
                 name: "a".to_owned(),
-                initial_cluster: InitialCluster::parse(cluster).expect("the URLs are valid"),
                 advertise_peer_urls: advertised.iter().map(|url| (*url).to_owned()).collect(),
+                bootstrap: BootstrapConfig {
+                    initial_cluster: InitialCluster::parse(cluster).expect("the URLs are valid"),
+                    ..<_>::default()
+                },
                 ..Config::default()
             };
             InitialMembers::of_config(&config).err().map(|error| error.to_string())

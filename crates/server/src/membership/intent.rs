@@ -35,7 +35,7 @@ pub(crate) enum FirstStart {
 
 impl FirstStart {
     pub(crate) fn of(config: &Config) -> Self {
-        match (config.new_cluster, config.auto_join) {
+        match (config.bootstrap.new_cluster, config.bootstrap.auto_join) {
             (false, _) => Self::Join,
             (true, false) => Self::Found,
             (true, true) => Self::Search,
@@ -50,7 +50,7 @@ impl Intent {
         previous: Option<&Record>,
         is_history_damaged: bool,
     ) -> Self {
-        let force = if !config.force_new_cluster {
+        let force = if !config.bootstrap.force_new_cluster {
             Force::No
         } else if is_history_damaged || previous.is_some_and(|record| record.had_force_flag) {
             Force::Ignored
@@ -60,8 +60,8 @@ impl Intent {
         Self {
             force,
             first_start: FirstStart::of(config),
-            rejoins: config.auto_join,
-            stays_removed: false,
+            rejoins: config.bootstrap.auto_join,
+            stays_removed: config.bootstrap.stays_removed,
             repair: config.repair,
             has_wal_dir: config.wal_dir.is_some(),
         }

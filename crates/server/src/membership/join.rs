@@ -140,11 +140,12 @@ impl JoinedCluster {
     /// enough if one reply matches, and no reply shows that this member's id has been active.
     ///
     /// # Errors
-    /// [`Fatal::Config`] if no member replies, the flags list other members than the cluster has, the replies keep
+    /// [`Fatal::Setting`] if no member replies, the flags list other members than the cluster has, the replies keep
     /// reporting different ids for this member, or the cluster's version is too new. [`Fatal::Forgotten`] if this
     /// member's id has been active.
     pub(crate) async fn request(config: &Config, dialer: &Dialer) -> Result<JoinedCluster, Fatal> {
-        let others = config.initial_cluster.urls.iter().filter(|(name, _)| **name != config.name);
+        let others =
+            config.bootstrap.initial_cluster.urls.iter().filter(|(name, _)| **name != config.name);
         let others: Vec<&String> = others.flat_map(|(_, urls)| urls).collect();
         let (start, has_late_name) = (Instant::now(), has_unknown_name(config).await);
         loop {
@@ -167,7 +168,8 @@ impl JoinedCluster {
         members: Vec<Member>,
         version: Option<Version>,
     ) -> Result<JoinedCluster, Fatal> {
-        let ids = match_by_urls(&config.initial_cluster, &members, PeerUrlMatcher::new())?;
+        let ids =
+            match_by_urls(&config.bootstrap.initial_cluster, &members, PeerUrlMatcher::new())?;
         let own = ids.iter().find(|(name, _)| *name == config.name);
         let &(_, id) = own.ok_or_else(|| {
             initial_cluster_error(format!(
@@ -194,7 +196,7 @@ impl JoinedCluster {
             let reason = format!(
                 "incompatible with current running cluster: the cluster version is {version}, but the server version is {server_version}"
             );
-            return Err(Fatal::Config { field: "initial-cluster-state", reason });
+            return Err(Fatal::Refused { field: "initial-cluster-state", reason });
         }
         Ok(JoinedCluster { id, cluster_id, version, members })
     }
@@ -386,7 +388,7 @@ pub(crate) async fn request_version(
 }
 
 fn initial_cluster_error(reason: String) -> Fatal {
-    Fatal::Config { field: "initial-cluster", reason }
+    Fatal::Setting { field: "initial-cluster", reason }
 }
 
 #[cfg(test)]

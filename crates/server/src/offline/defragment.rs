@@ -94,6 +94,7 @@ fn defragment_store(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::StoreConfig;
     use crate::metrics::{Part, measured_disk};
     use crate::simulated::testing::SingleMember;
     use mvcc::{RangeQuery, Read as _};
@@ -167,7 +168,11 @@ mod tests {
     fn an_interrupted_compaction_is_completed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, compaction_batch: 1, ..Config::default() };
+        let config = Config {
+            data_dir,
+            store: StoreConfig { compaction_batch: 1, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start_on(Arc::new(OsFs), config.clone());
         for _ in 0..5 {
             single.put("key", &"v".repeat(1000));

@@ -57,7 +57,7 @@ impl NewMember<'_> {
     /// Writes the data directory. `bytes` is the approximate size of `database`, and is used only to report progress.
     ///
     /// # Errors
-    /// [`Fatal::Config`] if the directory contains files; errors of the source and of the disk. The written files are
+    /// [`Fatal::Refused`] if the directory contains files; errors of the source and of the disk. The written files are
     /// then removed.
     pub(super) fn write(
         &self,
@@ -185,7 +185,7 @@ pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) ->
     if wal_dir.is_some_and(|wal_dir| absolute(wal_dir) == absolute(data_dir)) {
         let reason =
             format!("wal-dir \"{}\" must differ from the data directory", data_dir.display());
-        return Err(Fatal::Config { field: "wal-dir", reason });
+        return Err(Fatal::Refused { field: "wal-dir", reason });
     }
     let dirs = [("data-dir", Some(data_dir)), ("wal-dir", wal_dir)];
     for (field, dir) in dirs.into_iter().filter_map(|(field, dir)| Some((field, dir?))) {
@@ -198,7 +198,7 @@ pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) ->
             let reason = format!(
                 "{field} \"{dir}\" is not empty: use a new or empty directory, and start the server with that one"
             );
-            return Err(Fatal::Config { field, reason });
+            return Err(Fatal::Setting { field, reason });
         }
     }
     Ok(())

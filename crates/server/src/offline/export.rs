@@ -83,7 +83,7 @@ pub fn export(
     let release = export.release.or(cluster_version).unwrap_or(newest).major_minor();
     if !(OLDEST_RELEASE..=newest).contains(&release) {
         let reason = format!("to-version {release} is not one of 3.4, 3.5, 3.6 or 3.7");
-        return Err(Fatal::Config { field: "to-version", reason });
+        return Err(Fatal::Setting { field: "to-version", reason });
     }
     check_entries(release, &log.entries, export.data_dir)?;
     let lowered_from = cluster_version.filter(|version| *version > release);
@@ -132,7 +132,7 @@ fn check_entries(release: Version, entries: &[Entry], data_dir: &Path) -> Result
                 entry.index(),
                 data_dir.display()
             );
-            return Err(Fatal::Config { field: "to-version", reason });
+            return Err(Fatal::Setting { field: "to-version", reason });
         }
     }
     Ok(())
@@ -162,12 +162,12 @@ fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
                 dirs.store.display()
             )
         };
-        return Err(Fatal::Config { field: "data-dir", reason });
+        return Err(Fatal::Refused { field: "data-dir", reason });
     }
     if !dirs.has_log()? {
         let reason =
             format!("there is no log in {}: name its directory with --wal-dir", dirs.wal.display());
-        return Err(Fatal::Config { field: "wal-dir", reason });
+        return Err(Fatal::Refused { field: "wal-dir", reason });
     }
     Ok(())
 }
@@ -236,6 +236,7 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::RaftConfig;
     use crate::simulated::Change;
     use crate::simulated::testing::{SingleMember, put};
     use api::etcdserverpb::{AuthStatusRequest, InternalRaftRequest};
@@ -395,9 +396,12 @@ mod tests {
     #[test]
     fn a_log_that_starts_after_the_store_is_rejected() {
         let config = Config {
-            snapshot_count: 5,
-            snapshot_catch_up_entries: 1,
-            max_wals: 1,
+            raft: RaftConfig {
+                snapshot_count: 5,
+                snapshot_catch_up_entries: 1,
+                max_wals: 1,
+                ..<_>::default()
+            },
             ..Config::default()
         };
         let source = Source::new(config, |single| {

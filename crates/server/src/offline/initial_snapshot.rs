@@ -81,7 +81,7 @@ pub fn create_snapshot_file(
     let _unfinished = Unfinished::new(vec![partial.clone()]);
     let (store, file) = (partial.join("store"), partial.join("db"));
     let written = replay(&store)
-        .map_err(|reason| Fatal::Config { field: "from", reason })
+        .map_err(|reason| Fatal::Setting { field: "from", reason })
         .and_then(|replayed| write_initial_snapshot(replayed, &store, &file, report_progress))
         // A signal must not end the process between the steps of the installation.
         .and_then(|()| Unfinished::new(Vec::new()).finish(|| install_privately(&file, path)));
@@ -104,7 +104,7 @@ fn cannot_create(path: &Path, error: io::Error) -> Fatal {
         _ => "choose another folder",
     };
     let reason = format!("--to-file: {}: {remedy}", go::path_error_text("create", path, &error));
-    Fatal::Config { field: "to-file", reason }
+    Fatal::Setting { field: "to-file", reason }
 }
 
 /// Returns true if [`write_initial_snapshot`] has written the file, so that its revision is above all that clients have

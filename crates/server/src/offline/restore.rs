@@ -8,6 +8,7 @@
 
 use super::directory::{NewMember, check_new};
 use super::{Progress, ProgressCallback, not_a_database};
+use crate::config::BootstrapConfig;
 use crate::data_dir::Layout;
 use crate::data_dir::install::open_database;
 use crate::membership::initial_members::InitialMembers;
@@ -103,7 +104,7 @@ pub(crate) fn write_member(
     // Every database of etcd has the bucket `key`. `Fatal::image` converts an error from reading the database.
     if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
         let reason = format!("{} is not an etcd database", restore.snapshot.display());
-        return Err(Fatal::Config { field: "snapshot", reason });
+        return Err(Fatal::Setting { field: "snapshot", reason });
     }
     let bytes = reader.used_bytes();
     let cluster = Cluster::with_members(initial.members.clone());
@@ -156,7 +157,7 @@ pub fn restore_replayed(
     restore: &Restore<'_>,
     mut replay: impl FnMut(&Path) -> Result<(backup::Replayed, i64), String>,
 ) -> Result<RestoredMember, Fatal> {
-    let invalid = |reason| Fatal::Config { field: "from", reason };
+    let invalid = |reason| Fatal::Setting { field: "from", reason };
     let initial = InitialMembers::of_config(&config(restore)?)?;
     let (cluster, metadata) =
         (Cluster::with_members(initial.members.clone()), initial.log_metadata().encode_to_vec());
@@ -181,7 +182,7 @@ pub fn restore_replayed(
 /// Converts the options to the configuration from which the members of the new cluster are computed.
 fn config(restore: &Restore<'_>) -> Result<Config, Fatal> {
     let invalid = |field: &'static str| {
-        move |error: member::UrlError| Fatal::Config {
+        move |error: member::UrlError| Fatal::Setting {
             field,
             reason: format!("--{field}: {error}"),
         }
@@ -190,9 +191,12 @@ fn config(restore: &Restore<'_>) -> Result<Config, Fatal> {
     let peer_urls = parse_urls(restore.initial_advertise_peer_urls.split(','));
     Ok(Config {
         name: restore.name.clone(),
-        initial_cluster: initial_cluster.map_err(invalid("initial-cluster"))?,
-        initial_cluster_token: restore.initial_cluster_token.clone(),
         advertise_peer_urls: peer_urls.map_err(invalid("initial-advertise-peer-urls"))?,
+        bootstrap: BootstrapConfig {
+            initial_cluster: initial_cluster.map_err(invalid("initial-cluster"))?,
+            initial_cluster_token: restore.initial_cluster_token.clone(),
+            ..<_>::default()
+        },
         ..Config::default()
     })
 }
@@ -204,7 +208,7 @@ fn check_file(
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), Fatal> {
     let path = restore.snapshot;
-    let invalid = |reason: String| Err(Fatal::Config { field: "snapshot", reason });
+    let invalid = |reason: String| Err(Fatal::Setting { field: "snapshot", reason });
     // `not_a_database` returns the reason why the file cannot be a database, if it finds one. If the file cannot be
     // read, the next step reports the error.
     if let Ok(Some(reason)) = not_a_database(path) {

@@ -1,5 +1,6 @@
 //! A mock of another member: an HTTP server that replies to requests as a test specifies.
 
+use crate::config::{BootstrapConfig, RaftConfig};
 use crate::{Config, Server};
 use member::InitialCluster;
 use prost::Message;
@@ -57,10 +58,16 @@ impl MockMember {
         let config = Config {
             name: "follower".to_owned(),
             data_dir: dir.path().to_owned(),
-            initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
             advertise_peer_urls: vec!["http://follower:1".to_owned()],
-            // There is no election while the test runs.
-            heartbeat_interval: Duration::from_secs(10),
+            bootstrap: BootstrapConfig {
+                initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
+                ..<_>::default()
+            },
+            raft: RaftConfig {
+                // There is no election while the test runs.
+                heartbeat_interval: Duration::from_secs(10),
+                ..<_>::default()
+            },
             ..Config::default()
         };
         let server = Server::start(config).await.expect("the directory is new");

@@ -64,8 +64,8 @@ pub(crate) fn transport(runtime: &Handle, shared: &Arc<Shared>, dialer: Dialer) 
     let local = Local { id: shared.id, cluster_id: shared.cluster_id, urls };
     let handler = Arc::new(RaftHandler { shared: Arc::downgrade(shared) });
     let settings = Settings {
-        read_timeout: shared.config.raft_read_timeout,
-        write_timeout: shared.config.raft_write_timeout,
+        read_timeout: shared.config.peers.read_timeout,
+        write_timeout: shared.config.peers.write_timeout,
         dialer,
         ..Settings::plain(shared.config.election_timeout())
     };

@@ -11,8 +11,8 @@ use crate::Server;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::driver::Input;
+use crate::shared::service::Service;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -37,7 +37,7 @@ pub(super) async fn run(server: Server) {
         let others = cluster.voters().filter(|voter| voter.id != server.id());
         let confirmed = join_all_small(others.map(|voter| confirms_quorum(&server, voter))).await;
         let has_quorum = confirmed.contains(&true);
-        server.shared.raft.may_have_last_copy.store(!has_quorum, Ordering::Release);
+        server.shared.raft.service.set(Service::LogDeleted { others_may_serve: has_quorum });
         server.repairs().waits(if has_quorum { Wait::Replacement } else { Wait::LastCopy });
         sleep(CHECK_PERIOD).await;
     }
@@ -70,7 +70,7 @@ async fn withdraw(server: &Server) {
     server.transfer_leadership_before_stop().await;
     // This comes first, so that the last step of the store has all acknowledged writes.
     shared.waiters.close(shared.now());
-    shared.raft.set_log_deleted();
+    shared.raft.service.set(Service::LogDeleted { others_may_serve: true });
     server.transport.withdraw();
     // Wakes an idle driver. One with a full queue is awake.
     let _ = server.send_to_driver(Input::Tick);
@@ -120,7 +120,10 @@ mod tests {
         assert!(shared.history.guard().exit().is_some());
         shared.own_removal_confirmed();
 
-        testkit::eventually("the member withdraws", async || server.may_have_last_copy()).await;
+        testkit::eventually("the member withdraws", async || {
+            server.service() == Service::LAST_COPY
+        })
+        .await;
         assert!(!server.has_failed(), "the report of a duplicate");
         assert!(!*shared.life.stopping.borrow(), "the report of its removal");
         server.stop().await;

@@ -76,7 +76,7 @@ pub(super) fn check(
     }
     let others: Vec<&Member> =
         cluster.members.iter().filter(|member| !start.is_own(member)).collect();
-    if others.iter().filter(|member| member.is_learner).count() >= config.max_learners {
+    if others.iter().filter(|member| member.is_learner).count() >= config.raft.max_learners {
         let reason =
             "the cluster has as many learners as --max-learners permits: promote or remove one";
         return Err(Obstacle::Temporary(reason.to_owned()));

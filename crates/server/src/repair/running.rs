@@ -4,6 +4,7 @@ use super::journal;
 use crate::damage::finding::{Cause, Finding, Part, Wait};
 use crate::membership::cluster_requests::confirm_quorum;
 use crate::shared::Shared;
+use crate::shared::service::Service;
 use crate::tasks::history::delete_superseded_data;
 use crate::tasks::promotion::promote_itself;
 use crate::{Fatal, RepairMode, Server};
@@ -36,7 +37,7 @@ pub(crate) async fn run(server: Server) -> Result<(), Fatal> {
     };
     tokio::select! {
         () = work => {}
-        () = server.log_deleted() => return Ok(()),
+        () = server.service_is(Service::is_log_deleted) => return Ok(()),
         () = server.repairs().wait_for(|status| status.damage.contains_key(&Part::State)) => {}
     }
     let reason = server.repairs().status().damage.remove(&Part::State).unwrap_or_default();
@@ -156,7 +157,7 @@ impl Shared {
         // With `auto_join`, the member sets its data aside when it stops.
         if self.history.guard().exit() == Some(Exit::RolledBack)
             && mode == RepairMode::All
-            && !self.config.auto_join
+            && !self.config.bootstrap.auto_join
         {
             repairs.report(Finding::new(
                 Part::Promises,

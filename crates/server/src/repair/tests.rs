@@ -1,5 +1,6 @@
 //! A single member gets back everything that its files still have, and never starts silently with less.
 
+use crate::config::BootstrapConfig;
 use crate::damage::finding::Part;
 use crate::damage::finding::{Cause, Finding};
 use crate::data_dir::history_file;
@@ -160,7 +161,16 @@ fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
             fs.open(&first_file(&fs, "wal"), OpenMode::Write).unwrap().set_len(1024).unwrap();
         }
         let starts = |force_new_cluster| {
-            matches!(start(&fs, Config { force_new_cluster, ..config() }), Ok(Some(_)))
+            matches!(
+                start(
+                    &fs,
+                    Config {
+                        bootstrap: BootstrapConfig { force_new_cluster, ..config().bootstrap },
+                        ..config()
+                    }
+                ),
+                Ok(Some(_))
+            )
         };
         // A start without the flag arms it again, although that start waits or fails.
         assert_eq!(
@@ -175,7 +185,15 @@ fn a_leftover_force_flag_does_not_excuse_a_lost_log() {
 fn a_damaged_history_does_not_arm_a_leftover_force_flag() {
     let (fs, history) = (with_leftover_flag(), Path::new("/data/member/history"));
     let is_forced = || {
-        let member = start(&fs, Config { force_new_cluster: true, ..config() }).unwrap().unwrap();
+        let member = start(
+            &fs,
+            Config {
+                bootstrap: BootstrapConfig { force_new_cluster: true, ..config().bootstrap },
+                ..config()
+            },
+        )
+        .unwrap()
+        .unwrap();
         member.greeting(0).history.forced_at > 0
     };
     fs.damage(history, 3, b"?");

@@ -125,7 +125,7 @@ impl Server {
                 return Err(Error::Other(NOT_ADDED.to_owned()));
             }
         };
-        match decide(&cluster, old, self.config().max_learners)? {
+        match decide(&cluster, old, self.config().raft.max_learners)? {
             Admission::Use(_) => return Ok(cluster),
             Admission::Add => {}
             Admission::Replace(id) => {
@@ -150,8 +150,8 @@ impl Server {
     /// Returns true if the applicant may add any member.
     fn may_add(&self, proofs: Proofs) -> bool {
         let is_client_port_open =
-            !self.is_auth_enabled() && !self.shared.options().requires_client_certificates;
-        is_client_port_open || proofs.has_certificate || self.config().auto_join
+            !self.is_auth_enabled() && !self.config().auth.requires_client_certificates;
+        is_client_port_open || proofs.has_certificate || self.config().bootstrap.auto_join
     }
 
     /// Returns true if an earlier request of the applicant has already removed its old entry.
@@ -176,8 +176,7 @@ impl Server {
         let runs = old.id == self.id() || self.transport.active_since(old.id).is_some();
         let is_applicant_at_url = match proofs.ticket {
             Some(ticket) => has_been_active && !runs && self.is_ticket_of(old.id, ticket).await,
-            // A member whose program does not serve the peer port during the start has no ticket.
-            None => self.may_add(proofs),
+            None => false,
         };
         Ok(Predecessor { id: old.id, has_been_active, runs, is_applicant_at_url })
     }

@@ -24,7 +24,7 @@ pub(crate) async fn catch_up(shared: &Shared) {
             return;
         }
         // A full queue rejects the read at once.
-        shared.sleep_until(shared.now() + shared.config.heartbeat_interval).await;
+        shared.sleep_until(shared.now() + shared.config.raft.heartbeat_interval).await;
     }
 }
 

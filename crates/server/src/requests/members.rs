@@ -58,7 +58,7 @@ impl Server {
     /// [`api::Error::MemberNotEnoughStarted`], `Unhealthy`, `MemberExist`, `PeerUrlExist`,
     /// `TooManyLearners`, and those of [`Server::propose`].
     pub async fn add_member(&self, member: &Member) -> Result<Arc<Cluster>, Error> {
-        if self.shared.config.strict_reconfig_check {
+        if self.shared.config.raft.strict_reconfig_check {
             self.check_healthy(|cluster, available| check_add(cluster, member, available)).await?;
         }
         self.configure(addition(member)).await
@@ -81,7 +81,7 @@ impl Server {
 
     async fn propose_removal(&self, removal: ConfChange) -> Result<Arc<Cluster>, Error> {
         let id = removal.node_id();
-        if self.shared.config.strict_reconfig_check {
+        if self.shared.config.raft.strict_reconfig_check {
             let check = |cluster: &Cluster, available| {
                 let is_running = id == self.shared.id || self.transport.active_since(id).is_some();
                 check_remove(cluster, id, is_running, available)
@@ -170,7 +170,7 @@ impl Server {
                 ready => break ready?,
             }
         }
-        check_started(&self.cluster(), self.shared.config.strict_reconfig_check)?;
+        check_started(&self.cluster(), self.shared.config.raft.strict_reconfig_check)?;
         self.configure(promotion(id)).await
     }
 
@@ -191,7 +191,7 @@ impl Server {
             if let Some(to) = self.connected_successor() {
                 drop(self.send_to_driver(Input::TransferLead { to }));
             }
-            return sleep(shared.config.heartbeat_interval).await;
+            return sleep(shared.config.raft.heartbeat_interval).await;
         }
         let began = Instant::now();
         let transferred = async {
@@ -201,7 +201,7 @@ impl Server {
             let to = lead.wait_for(is_other).await.map_or(raft::NONE, |lead| *lead);
             log_transferred(shared.id, to, began);
             // Other members still send requests here until they know the new leader.
-            sleep(shared.config.heartbeat_interval).await;
+            sleep(shared.config.raft.heartbeat_interval).await;
         };
         let failure = tokio::select! {
             () = transferred => return,
@@ -584,7 +584,7 @@ mod tests {
         let leads = &server.shared.raft.leads;
         leads.store(true, Ordering::Release);
         tokio::time::pause();
-        let heartbeat_interval = server.config().heartbeat_interval;
+        let heartbeat_interval = server.config().raft.heartbeat_interval;
         assert_takes(heartbeat_interval, server.transfer_leadership_before_stop()).await;
         tokio::time::resume();
         leads.store(false, Ordering::Release);

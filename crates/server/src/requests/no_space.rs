@@ -24,7 +24,7 @@ impl Server {
     /// # Errors
     /// [`api::Error::NoSpace`].
     pub fn check_quota(&self, cost: i64) -> Result<(), Error> {
-        let Some(quota) = self.shared.config.quota_bytes.filter(|_| cost != 0) else {
+        let Some(quota) = self.shared.config.store.quota_bytes.filter(|_| cost != 0) else {
             return Ok(());
         };
         let size = self.shared.file_bytes();
@@ -59,6 +59,7 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
+    use crate::config::{RequestConfig, StoreConfig};
     use crate::{Config, Server};
     use std::time::Duration;
     use testkit::Logs;
@@ -70,7 +71,11 @@ mod tests {
     async fn a_full_store_accepts_only_requests_without_cost() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, quota_bytes: Some(1), ..Config::default() };
+        let config = Config {
+            data_dir,
+            store: StoreConfig { quota_bytes: Some(1), ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
         assert_eq!(server.check_quota(1), Err(api::Error::NoSpace.into()));
@@ -91,7 +96,7 @@ mod tests {
         let (dir, quota) = (tempfile::tempdir().expect("a temporary directory"), 1_000_000);
         let config = Config {
             data_dir: dir.path().to_owned(),
-            quota_bytes: Some(quota),
+            store: StoreConfig { quota_bytes: Some(quota), ..<_>::default() },
             ..Config::default()
         };
         let server = Server::start(config).await.expect("the directory is new");
@@ -113,8 +118,11 @@ mod tests {
     async fn rejected_requests_get_a_response_if_the_alarm_cannot_be_activated() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         // No request is small enough, not even the one that activates the alarm.
-        let config =
-            Config { data_dir: dir.path().to_owned(), max_request_bytes: 1, ..Config::default() };
+        let config = Config {
+            data_dir: dir.path().to_owned(),
+            requests: RequestConfig { max_request_bytes: 1, ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the directory is new");
         let (sender, responded) = oneshot::channel();
         let logs = Logs::record("quorate_server");

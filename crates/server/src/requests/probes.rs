@@ -134,7 +134,7 @@ impl Server {
         let applied =
             timeout_at(deadline, self.change_alarm(AlarmAction::Get, AlarmType::None, 0)).await;
         // A follower can apply an entry that only the others have stored.
-        let is_synced = || self.config().unsafe_no_fsync || syncs() > earlier_syncs;
+        let is_synced = || self.config().raft.unsafe_no_fsync || syncs() > earlier_syncs;
         match applied {
             Ok(Ok(())) if becomes_true(deadline, is_synced).await => Ok(()),
             Ok(Ok(())) => Err("its disk has not synced a new entry"),

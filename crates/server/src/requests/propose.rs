@@ -150,7 +150,7 @@ impl Shared {
         let id = self.requests.ids.next();
         request.header.get_or_insert_default().id = id;
         let data = apply::encode_request(&request);
-        if data.len() > self.config.max_request_bytes {
+        if data.len() > self.config.requests.max_request_bytes {
             // Compat: etcd's request metric counts this rejection as a success (`true`), like a request that entered
             // the log.
             self.metrics.requests.of(op).record(true, Duration::ZERO);
@@ -225,6 +225,7 @@ pub(crate) async fn result_of(result: oneshot::Receiver<RequestResult>) -> Reque
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::config::RequestConfig;
     use crate::shared::apply_lag::{APPLY_DELAY_MAX, APPLY_LAG_MAX};
     use crate::simulated::testing::{SingleMember, put};
     use std::sync::atomic::Ordering;
@@ -233,7 +234,10 @@ mod tests {
     fn a_request_is_rejected_only_above_the_maximum_size() {
         // Returns the size of the request and its error.
         let submit = |max_request_bytes| {
-            let config = Config { max_request_bytes, ..Config::default() };
+            let config = Config {
+                requests: RequestConfig { max_request_bytes, ..<_>::default() },
+                ..Config::default()
+            };
             let mut single = SingleMember::start(config);
             let (sender, receiver) = std::sync::mpsc::sync_channel(1);
             let waiter = move |outcome: Outcome| {

@@ -123,6 +123,7 @@ impl Shared {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::config::RaftConfig;
     use crate::simulated::testing::SingleMember;
     use std::time::Duration;
     use tokio::time::{Instant, sleep};
@@ -130,7 +131,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn leader_loss_is_reported_after_consecutive_election_timeouts_without_a_leader() {
         let _limit = LEADERLESS_TIMEOUTS_MAX.set(2);
-        let single = SingleMember::start(Config { election_ticks: 20, ..Config::default() });
+        let single = SingleMember::start(Config {
+            raft: RaftConfig { election_ticks: 20, ..<_>::default() },
+            ..Config::default()
+        });
         let (shared, began) = (single.member.shared(), Instant::now());
         let leader_changes = async {
             // Each pair is a pause, and the id of the leader after the pause; 0 means no leader.

@@ -1,6 +1,7 @@
 //! Tells the protocols whether this member can serve requests that need a leader (`stages/driver/service.rs`).
 
 use crate::Server;
+use crate::shared::service::Service;
 use crate::sync::lock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,58 +10,15 @@ use std::time::Duration;
 const STALL_TIMEOUTS: u32 = 10;
 
 impl Server {
-    /// Returns true if this member has a leader, and is not cut off.
+    /// Returns the state of this member's service.
     #[must_use]
-    pub fn can_serve(&self) -> bool {
-        self.shared.raft.can_serve.load(Ordering::Acquire) && !self.is_log_deleted()
+    pub fn service(&self) -> Service {
+        self.shared.raft.service.get()
     }
 
-    /// Waits until [`Server::can_serve`] is true.
-    pub async fn serving(&self) {
-        self.shared.raft.wait_until(|| self.can_serve()).await;
-    }
-
-    /// Waits until clients should use another member: for three election timeouts, this one has had no leader that hears
-    /// it, has applied none of the committed entries, or has written nothing while its memory has nearly filled.
-    pub async fn cut_off(&self) {
-        self.shared.raft.wait_until(|| self.is_cut_off()).await;
-    }
-
-    /// Returns true if [`Server::cut_off`] would return at once.
-    #[must_use]
-    pub fn is_cut_off(&self) -> bool {
-        self.shared.raft.is_cut_off.load(Ordering::Acquire) || self.is_log_deleted()
-    }
-
-    /// Returns true if the log of this member is deleted. It is then also cut off.
-    #[must_use]
-    pub fn is_log_deleted(&self) -> bool {
-        self.shared.raft.is_log_deleted()
-    }
-
-    /// Returns false if the peers have shown that no majority serves.
-    #[must_use]
-    pub fn may_others_serve(&self) -> bool {
-        match self.shared.raft.is_log_deleted() {
-            true => !self.may_have_last_copy(),
-            false => !self.shared.raft.knows_no_majority.load(Ordering::Acquire),
-        }
-    }
-
-    /// Returns true if the log is deleted, and no peer confirms a quorum.
-    #[must_use]
-    pub fn may_have_last_copy(&self) -> bool {
-        self.shared.raft.may_have_last_copy.load(Ordering::Acquire)
-    }
-
-    /// Waits until this member applies no further entries, because its log is deleted.
-    pub async fn log_deleted(&self) {
-        self.shared.raft.wait_until(|| self.shared.raft.is_log_deleted()).await;
-    }
-
-    /// Waits until this member is cut off although the leader is known to serve.
-    pub async fn fell_behind(&self) {
-        self.shared.raft.wait_until(|| self.shared.raft.is_behind.load(Ordering::Acquire)).await;
+    /// Waits until [`Server::service`] fulfils a condition.
+    pub async fn service_is(&self, condition: impl Fn(Service) -> bool) {
+        self.shared.raft.service.wait_for(condition).await;
     }
 
     /// Describes a long stall, or the known cause for which this member is cut off. A missing quorum is neither.
@@ -70,7 +28,7 @@ impl Server {
             format!("the disk or the entries have made no progress for {} s", time.as_secs())
         });
         self.known_cause()
-            .filter(|_| stall.is_some() || self.is_cut_off())
+            .filter(|_| stall.is_some() || self.service().is_cut_off())
             .map(str::to_owned)
             .or(stall)
     }

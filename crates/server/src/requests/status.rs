@@ -195,12 +195,6 @@ impl Server {
         self.shared.rules_version()
     }
 
-    /// Returns the settings beside those of [`Server::config`].
-    #[must_use]
-    pub fn options(&self) -> &crate::Options {
-        self.shared.options()
-    }
-
     /// Returns the members without digests whose keys were found equal to those of this one, each with the revision.
     #[must_use]
     pub fn equal_keys(&self) -> Vec<(u64, i64)> {
@@ -292,7 +286,7 @@ impl Server {
             !shared.comparison.is_unchecked()
                 && *applied >= shared.raft.committed.load(Ordering::Acquire)
                 && has_started(&shared.cluster())
-                && (shared.config.root_password_file.is_none() || self.is_auth_enabled())
+                && (shared.config.auth.root_password_file.is_none() || self.is_auth_enabled())
         };
         // The sender lives as long as this handle.
         drop(applied.wait_for(served_before).await);
@@ -349,6 +343,7 @@ impl Server {
 mod tests {
     use super::*;
     use crate::Fatal;
+    use crate::config::StoreConfig;
     use crate::queues::inputs::{Replacing, StoreRequest};
     use crate::simulated::testing::put;
     use crate::stages::channels::STORE_REQUESTS_MAX;
@@ -399,7 +394,10 @@ mod tests {
     async fn a_physical_compaction_fails_if_the_member_stops_or_fails_before_its_end() {
         for fails in [false, true] {
             let compaction_pause = Duration::from_secs(3600);
-            let config = Config { compaction_batch: 1, compaction_pause, ..Config::default() };
+            let config = Config {
+                store: StoreConfig { compaction_batch: 1, compaction_pause, ..<_>::default() },
+                ..Config::default()
+            };
             let (_dir, running) = start(config).await;
             let (failure_sender, failure) = watch::channel(None);
             let server = Server { failure, ..running.clone() };

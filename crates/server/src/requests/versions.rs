@@ -70,7 +70,7 @@ impl Server {
         let held = self
             .cluster()
             .version()
-            .filter(|version| self.options().holds_cluster_version && is_decided(version));
+            .filter(|version| self.config().migration.holds_cluster_version && is_decided(version));
         held.unwrap_or(member::SERVER_VERSION)
     }
 }

@@ -310,6 +310,7 @@ fn decode(data: &[u8]) -> LeaseEntry {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::config::RequestConfig;
     use crate::leases::expiry::revoke_request;
     use crate::simulated::testing::{SingleMember, put};
     use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
@@ -329,7 +330,10 @@ mod tests {
 
     #[test]
     fn a_revocation_records_the_keys_that_it_deletes() {
-        let config = Config { audit_leases: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { audit_leases: true, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());
         for request in
@@ -360,7 +364,10 @@ mod tests {
 
     #[test]
     fn an_expired_lease_is_reported_even_if_its_revoke_request_times_out() {
-        let config = Config { audit_leases: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { audit_leases: true, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());
         let (sender, reports) = std::sync::mpsc::sync_channel(4);
@@ -408,7 +415,10 @@ mod tests {
 
     #[test]
     fn an_expired_lease_is_reported_once_if_the_leader_changes() {
-        let config = Config { audit_leases: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { audit_leases: true, ..<_>::default() },
+            ..Config::default()
+        };
         let mut members = [(); 2].map(|()| SingleMember::start(config.clone()));
         let (sender, reports) = std::sync::mpsc::sync_channel(6);
         for (name, single) in ["previous leader", "next leader"].into_iter().zip(&mut members) {
@@ -464,7 +474,10 @@ mod tests {
 
     #[test]
     fn an_unrecorded_creator_is_unknown_with_authentication_and_empty_without() {
-        let config = Config { audit_leases: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { audit_leases: true, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());
         let (sender, creators) = std::sync::mpsc::sync_channel(2);

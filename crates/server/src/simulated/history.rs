@@ -104,6 +104,6 @@ impl Member {
                 is_applicant_at_url: is_at_url,
             }
         });
-        admission::decide(&cluster, old, self.shared().config.max_learners)
+        admission::decide(&cluster, old, self.shared().config.raft.max_learners)
     }
 }

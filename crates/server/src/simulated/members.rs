@@ -204,7 +204,7 @@ impl Member {
     /// See `Server::add_member` and the similar methods.
     pub fn check(&self, change: &Change, connected: usize) -> Result<(), api::Error> {
         let cluster = self.cluster();
-        let strict = self.shared().config.strict_reconfig_check;
+        let strict = self.shared().config.raft.strict_reconfig_check;
         match change {
             Change::Add(member) if strict => members::check_add(&cluster, member, connected),
             // `true`: the member to remove is assumed to run.

@@ -76,9 +76,10 @@ impl Starting {
             _ => None,
         };
         let opening = Opening::new(
-            config.clone(),
+            for_opening(&config),
             dirs,
             Arc::clone(&repairs),
+            None,
             random,
             ReadRetries::counted(READ_RETRIES),
         )?;
@@ -147,7 +148,7 @@ impl Neighbours for Isolated {
     fn own_entry(&mut self) -> Result<JoinedCluster, Fatal> {
         let reason = "a member that joins needs the member list of the cluster".to_owned();
         let (config, (cluster_id, members)) =
-            self.0.take().ok_or(Fatal::Config { field: "initial-cluster", reason })?;
+            self.0.take().ok_or(Fatal::Setting { field: "initial-cluster", reason })?;
         JoinedCluster::from_members(&config, cluster_id, members, None)
     }
 
@@ -160,6 +161,14 @@ impl Neighbours for Isolated {
     }
 }
 
+/// Returns the configuration of a start that does not listen for former peers, and joins again after a removal.
+fn for_opening(config: &Config) -> Config {
+    let mut config = config.clone();
+    config.bootstrap.has_random_peer_port = true;
+    config.bootstrap.stays_removed = false;
+    config
+}
+
 /// Opens an intact member in one attempt. Damage is an error.
 pub(super) fn open_intact(
     config: &Config,
@@ -168,8 +177,9 @@ pub(super) fn open_intact(
     random: u64,
 ) -> Result<Opened, Fatal> {
     let mut neighbours = Isolated(join_response.map(|response| (config.clone(), response)));
-    let config = Config { repair: RepairMode::Off, ..config.clone() };
-    let mut opening = Opening::new(config, dirs, Arc::default(), random, ReadRetries::counted(0))?;
+    let config = Config { repair: RepairMode::Off, ..for_opening(config) };
+    let mut opening =
+        Opening::new(config, dirs, Arc::default(), None, random, ReadRetries::counted(0))?;
     match opening.advance(&mut neighbours, Time { unix_seconds: 0, waited: Duration::MAX })? {
         Progress::Opened(opened) => Ok(*opened),
         Progress::Searching(_) | Progress::Waiting => Err(opening.into_error()),
@@ -207,8 +217,7 @@ impl Member {
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
         let (clock, started_unix_millis) = (Clock::Simulated(launch.clock), launch.unix_millis);
-        let process =
-            Process { config, options: <_>::default(), metrics, clock, started_unix_millis };
+        let process = Process { config, metrics, clock, started_unix_millis };
         Self::from_parts(assemble(process, opened, |_shared| mailbox))
     }
 
@@ -236,8 +245,8 @@ impl Disk {
             data_dir: config.data_dir.clone(),
             wal_dir: None,
             name: config.name.clone(),
-            initial_cluster: &config.initial_cluster.to_string(),
-            initial_cluster_token: config.initial_cluster_token.clone(),
+            initial_cluster: &config.bootstrap.initial_cluster.to_string(),
+            initial_cluster_token: config.bootstrap.initial_cluster_token.clone(),
             initial_advertise_peer_urls: &config.advertise_peer_urls.join(","),
             skip_hash_check: true,
             bump_revision: 0,

@@ -221,11 +221,7 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
     let booted = open_intact(&config, dirs, None, 1).expect("the disk works");
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1)));
     // The 1 next to the clock is the member's start time in Unix milliseconds, from which request ids are derived.
-    assemble(
-        Process { config, options: <_>::default(), metrics, clock, started_unix_millis: 1 },
-        booted,
-        |_| peers,
-    )
+    assemble(Process { config, metrics, clock, started_unix_millis: 1 }, booted, |_| peers)
 }
 
 /// Returns the hash of a password, as requests contain it.

@@ -272,7 +272,7 @@ impl<O: EventHandler> ApplyStage<O> {
     ) -> Result<Option<mvcc::Error>, Fatal> {
         let waiters = &self.shared.waiters;
         failpoint::hit("beforeApplyOneEntryNormal");
-        let audit = self.shared.config.audit_leases.then_some(&self.shared.lease_audit);
+        let audit = self.shared.config.requests.audit_leases.then_some(&self.shared.lease_audit);
         if let Some(audit) = audit {
             audit.before_entry(entry.data(), self.machine.lessor());
         }
@@ -315,7 +315,7 @@ impl<O: EventHandler> ApplyStage<O> {
         // Compat: a request for a revision that is already compacted counts as successful.
         let good = matches!(applied.reply, Ok(_) | Err(api::Error::Compacted));
         metrics.applies.of(applied.op).record(good, took);
-        let expected = self.shared.config.warning_apply;
+        let expected = self.shared.config.requests.warning_apply;
         if took > expected {
             metrics.slow_applies.inc();
             let error = applied.reply.as_ref().err().map(ToString::to_string);

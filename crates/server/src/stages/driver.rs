@@ -133,11 +133,11 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(id: u64, raw: RawNode<LogStorage>, applied: u64, config: &Config) -> Self {
-        let tick = config.heartbeat_interval.as_millis().max(1);
+        let tick = config.raft.heartbeat_interval.as_millis().max(1);
         let ticks = |time: Duration| u32::try_from(time.as_millis() / tick).unwrap_or(u32::MAX);
         let request_ticks = ticks(config.request_timeout());
         let appends = AppendQueue::new(raw.basic_status().hard_state, APPENDS_MAX.get());
-        let log_retention = LogRetention::new(raw.election_ticks(), config.memory_budget);
+        let log_retention = LogRetention::new(raw.election_ticks(), config.requests.memory_budget);
         let peer_activity = PeerActivity::new(raw.election_ticks());
         let removal_sync = RemovalSync::new(&log_storage::changes(&raw), applied);
         let ack_coalescing = AckCoalescing::new(raw.election_ticks());
@@ -159,7 +159,7 @@ impl Driver {
             condition: Condition::default(),
             local_reads_from: None,
             appends,
-            log_disk: LogDisk::new(config.heartbeat_interval),
+            log_disk: LogDisk::new(config.raft.heartbeat_interval),
             late_sync: LateSync::default(),
             applies: ApplyQueue::new(APPLIES_MAX.get()),
             ack_coalescing,
@@ -177,11 +177,6 @@ impl Driver {
         driver.raw.let_senders_confirm_reads();
         driver.campaign_if_single_voter();
         driver
-    }
-
-    pub(crate) fn with_options(mut self, options: &crate::Options) -> Self {
-        self.leadership.set_options(options);
-        self
     }
 
     /// Sets the time since the member started. The caller does this before each step.

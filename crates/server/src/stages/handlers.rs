@@ -38,7 +38,7 @@ impl<P> DriverOutputHandler<P> {
     /// Records that a heartbeat is sent to the member `to`. Warns if more than two heartbeat intervals have passed
     /// since the previous one (etcd `pkg/contention`).
     fn warn_if_heartbeat_late(&mut self, to: u64) {
-        let interval = self.shared.config.heartbeat_interval;
+        let interval = self.shared.config.raft.heartbeat_interval;
         let now = Instant::now();
         let Some(last) = self.heartbeats.insert(to, now) else { return };
         let exceeded = (now - last).saturating_sub(2 * interval);

@@ -69,7 +69,7 @@ pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
         index.load(Ordering::Relaxed).max(shared.snapshots.installed.load(Ordering::Acquire));
     let bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed)
         - applied_bytes.load(Ordering::Relaxed);
-    applied > last.saturating_add(shared.config.snapshot_count)
+    applied > last.saturating_add(shared.config.raft.snapshot_count)
         || (bytes > SNAPSHOT_LOG_BYTES.get() && applied > last)
 }
 
@@ -125,14 +125,15 @@ impl SnapshotWriter {
             .saturating_sub(snapshots.applied_bytes_at_last.load(Ordering::Relaxed));
         let entries = state.index.saturating_sub(snapshots.last_index.load(Ordering::Relaxed));
         let fitting = LOCKED_LOG_BYTES.saturating_mul(entries) / bytes.max(1);
-        let keep = self.shared.config.snapshot_catch_up_entries.min(fitting);
+        let keep = self.shared.config.raft.snapshot_catch_up_entries.min(fitting);
         let (lock_to, applied_bytes) = (state.index.saturating_sub(keep), state.applied_bytes);
         Ok(Some(SavedSnapshot { snapshot, record, lock_to, applied_bytes }))
     }
 
     /// Removes older entries from memory, after the WAL has recorded the snapshot.
     pub(crate) fn finish(&self, saved: SavedSnapshot) {
-        let (index, keep) = (saved.snapshot.index(), self.shared.config.snapshot_catch_up_entries);
+        let (index, keep) =
+            (saved.snapshot.index(), self.shared.config.raft.snapshot_catch_up_entries);
         let snapshots = &self.shared.snapshots;
         snapshots.last_index.store(index, Ordering::Relaxed);
         snapshots.applied_bytes_at_last.store(saved.applied_bytes, Ordering::Relaxed);
@@ -148,10 +149,10 @@ impl SnapshotWriter {
         // A database that a leader sent for an index below this member's last snapshot is no longer needed, because the
         // store already contains that state.
         let last = self.shared.snapshots.last_index.load(Ordering::Relaxed);
-        let log_files = config.max_wals.max(continuous::log_files_for_backup(&self.shared));
+        let log_files = config.raft.max_wals.max(continuous::log_files_for_backup(&self.shared));
         // One file that cannot be removed must not let the others fill the disk.
         let removals = [
-            self.snapshotter.purge(config.max_snapshots).map_err(Fatal::from),
+            self.snapshotter.purge(config.raft.max_snapshots).map_err(Fatal::from),
             self.snapshotter.release_snap_dbs(last).map_err(Fatal::from),
             received_stores::remove_before(dirs, last),
             store::remove_old(dirs),
@@ -262,6 +263,7 @@ async fn run_blocking<T: Send + 'static>(
 mod tests {
     use super::*;
     use crate::assemble::Parts;
+    use crate::config::RaftConfig;
     use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
     use crate::stages::channels::{APPLY_REQUESTS_MAX, STORE_REQUESTS_MAX};
     use crate::{Config, Server};
@@ -272,7 +274,10 @@ mod tests {
     #[test]
     fn a_snapshot_is_due_after_a_number_of_entries_or_bytes() {
         let _limit = SNAPSHOT_LOG_BYTES.set(100);
-        let mut single = SingleMember::start(Config { snapshot_count: 7, ..Config::default() });
+        let mut single = SingleMember::start(Config {
+            raft: RaftConfig { snapshot_count: 7, ..<_>::default() },
+            ..Config::default()
+        });
         let shared = single.member.shared();
         let last = shared.snapshots.last_index.load(Ordering::Relaxed);
         let is_due = |entries, bytes| {
@@ -294,7 +299,10 @@ mod tests {
 
     #[test]
     fn the_highest_snapshot_count_is_never_reached() {
-        let single = SingleMember::start(Config { snapshot_count: u64::MAX, ..Config::default() });
+        let single = SingleMember::start(Config {
+            raft: RaftConfig { snapshot_count: u64::MAX, ..<_>::default() },
+            ..Config::default()
+        });
         let shared = single.member.shared();
         shared.snapshots.installed.store(100, Ordering::Release);
         let bytes = shared.snapshots.applied_bytes_at_last.load(Ordering::Relaxed);
@@ -307,7 +315,11 @@ mod tests {
         let _limits = (APPLY_REQUESTS_MAX.set(0), STORE_REQUESTS_MAX.set(0));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, snapshot_count: 5, ..Config::default() };
+        let config = Config {
+            data_dir,
+            raft: RaftConfig { snapshot_count: 5, ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
         assert_eq!(server.leases().await, Err(api::Error::TooManyRequests.into()));
@@ -343,7 +355,11 @@ mod tests {
     async fn a_failed_snapshot_is_retried() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, snapshot_count: 5, ..Config::default() };
+        let config = Config {
+            data_dir,
+            raft: RaftConfig { snapshot_count: 5, ..<_>::default() },
+            ..Config::default()
+        };
         let logs = Logs::record("quorate_server");
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);

@@ -89,7 +89,7 @@ impl ClosedStoreStage {
     pub(crate) fn open(self, mut flusher: Flusher, compactor: Compactor) -> StoreStage {
         let Self { views, shared, durable } = self;
         flusher
-            .set_sync_interval(shared.config.store_sync_period, shared.config.store_sync_records);
+            .set_sync_interval(shared.config.store.sync_period, shared.config.store.sync_records);
         StoreStage {
             sweeps_to: None,
             frees_until: Duration::ZERO,
@@ -174,7 +174,7 @@ impl StoreStage {
     /// Returns the bytes for the next part of a rewrite. They follow the rate of writes, and grow in the last quarter of the quota.
     fn step_bytes(&self, is_repairing: bool) -> u64 {
         let size = self.shared.file_bytes();
-        let quota = self.shared.config.quota_bytes.unwrap_or(u64::MAX);
+        let quota = self.shared.config.store.quota_bytes.unwrap_or(u64::MAX);
         let speedup_min = match self.sweeps_to {
             _ if is_repairing => SPEEDUP_MAX,
             Some(_) => DEFRAGMENTATION_SPEEDUP,

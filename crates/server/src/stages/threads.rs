@@ -101,7 +101,7 @@ impl FailureReporter {
         stages: &Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
     ) -> tokio::task::JoinHandle<()> {
         let stages = Stages { log: Arc::clone(&stages.log), apply: Arc::clone(&stages.apply) };
-        let period = self.shared.config.heartbeat_interval;
+        let period = self.shared.config.raft.heartbeat_interval;
         let running = runtime.spawn(boxed(run_driver(driver_loop, channels, stages, period)));
         let reporter = self.clone();
         runtime.spawn(boxed(async move {

@@ -41,7 +41,7 @@ pub(crate) fn spawn(spawner: &mut Spawner<'_>, restored_alarms: Vec<u64>) {
     spawner.run(warn_of_ignored_members);
     spawner.run(cluster_version::decide);
     spawner.run(cluster_version::end_downgrade);
-    if let Some(keep) = spawner.server.config().auto_compaction {
+    if let Some(keep) = spawner.server.config().store.auto_compaction {
         spawner.run(|server| compact(server, keep));
     }
     spawner.run(expire_waiters);
@@ -71,13 +71,13 @@ async fn warn_of_ignored_members(server: Server) {
 /// arrives within the remaining ticks. Otherwise, the members elect a leader sooner.
 pub(crate) async fn advance_ticks(server: Server) {
     let config = &server.shared.config;
-    let election_ticks = config.election_ticks;
+    let election_ticks = config.raft.election_ticks;
     let id = peer::identity::format_id(server.shared.id);
     let log = |ticks: u32, peers: Option<usize>, message: &str| {
         tracing::info!(
             local_member_id = id,
             forward_ticks = ticks,
-            forward_duration = format_duration(config.heartbeat_interval * ticks),
+            forward_duration = format_duration(config.raft.heartbeat_interval * ticks),
             election_ticks,
             election_timeout = format_duration(config.election_timeout()),
             active_remote_members = peers,
@@ -92,7 +92,7 @@ pub(crate) async fn advance_ticks(server: Server) {
             "started as single-node; fast-forwarding election ticks",
         );
     }
-    if !config.initial_election_tick_advance {
+    if !config.raft.initial_election_tick_advance {
         tracing::info!(election_ticks, "skipping initial election tick advance");
         return;
     }
@@ -117,7 +117,7 @@ pub(crate) async fn advance_ticks(server: Server) {
 /// counts the members in `--initial-cluster`.
 fn initial_member_count(applied: &Cluster, config: &Config) -> usize {
     match applied.members().len() {
-        0 => config.initial_cluster.urls.len(),
+        0 => config.bootstrap.initial_cluster.urls.len(),
         count => count,
     }
 }

@@ -71,7 +71,7 @@ async fn reconcile(server: &Server) {
         return;
     }
     let (id, flag_urls) = (member::format_id(server.id()), advertised.join(","));
-    let automatic = match server.config().auto_join {
+    let automatic = match server.config().bootstrap.auto_join {
         true => "This member does so itself if only the URLs of the flag lead to it",
         false => {
             "Without a quorum, restart all members with --initial-cluster-state=auto and the new --initial-cluster"
@@ -91,7 +91,7 @@ async fn reconcile(server: &Server) {
         hint,
         "--initial-advertise-peer-urls differs from the URLs in the member list"
     );
-    if server.config().auto_join {
+    if server.config().bootstrap.auto_join {
         update(server, &stored).await;
     }
 }
@@ -103,7 +103,7 @@ async fn update(server: &Server, stored: &[String]) {
     let (mut failed_checks, mut logged_error) = (0, None);
     // Raft drops a membership change while another is in progress, so members that have moved together take turns.
     let position = server.cluster().members().filter(|member| member.id < id).count();
-    let delay = config.heartbeat_interval * u32::try_from(position).unwrap_or_default();
+    let delay = config.raft.heartbeat_interval * u32::try_from(position).unwrap_or_default();
     loop {
         // The flag's URLs are checked first: until the peer port is served, the stored ones fail in any case.
         let can_update = can_propose_update(server)
@@ -176,7 +176,7 @@ async fn is_reached_at_stored_url(server: &Server) -> Option<bool> {
 /// Connects to unreachable members at the URLs that `--initial-cluster` has for their names. The list can be outdated,
 /// and requests to peers contain tokens of clients, so the transport receives only URLs that lead to the right member.
 async fn find_moved_peers(server: &Server) {
-    if !server.config().auto_join {
+    if !server.config().bootstrap.auto_join {
         return;
     }
     let mut redirected = BTreeSet::new();
@@ -213,7 +213,7 @@ fn unstored_urls(server: &Server, member: &Member) -> Vec<String> {
     let config = server.config();
     // Names need not be unique, and the default of `--initial-cluster` has this member's name.
     let is_other = member.id != server.id() && member.name != config.name;
-    let listed = config.initial_cluster.urls.get(&member.name).filter(|_| is_other);
+    let listed = config.bootstrap.initial_cluster.urls.get(&member.name).filter(|_| is_other);
     listed.into_iter().flatten().filter(|url| !member.peer_urls.contains(url)).cloned().collect()
 }
 

@@ -11,7 +11,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Like [`promote_itself`], after `--promotion-delay`. kubeadm fails to add a node whose learner is already a voter.
 pub(crate) async fn promote_after_delay(server: Server) {
     if server.ready().await {
-        sleep(server.options().promotion_delay).await;
+        sleep(server.config().bootstrap.promotion_delay).await;
         promote_itself(server).await;
     }
 }

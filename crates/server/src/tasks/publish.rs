@@ -171,6 +171,7 @@ async fn publish_again(server: &Server) {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::config::RequestConfig;
     use crate::peer_api::mock::MockMember;
     use crate::simulated::testing::SingleMember;
     use api::membershippb::ClusterVersionSetRequest;
@@ -272,7 +273,11 @@ mod tests {
         let (_dir, running) = other.start_real_follower().await;
         // The request with this URL is too large, so each attempt fails.
         let advertise_client_urls = vec![format!("http://{}:1", "h".repeat(100))];
-        let config = Config { advertise_client_urls, max_request_bytes: 60, ..Config::default() };
+        let config = Config {
+            advertise_client_urls,
+            requests: RequestConfig { max_request_bytes: 60, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start(config);
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: "3.7.0".to_owned() });
         let request = InternalRaftRequest { cluster_version_set, ..<_>::default() };

@@ -37,11 +37,11 @@ const GAIN_PERCENT: u64 = 5;
 const DISARM_DELAY: Duration = Duration::from_secs(2);
 
 fn percent_of_quota(shared: &Shared, percent: u64) -> u64 {
-    shared.config.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
+    shared.config.store.quota_bytes.unwrap_or(u64::MAX) / 100 * percent
 }
 
 fn free_bytes(shared: &Shared, file_bytes: u64) -> u64 {
-    shared.config.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
+    shared.config.store.quota_bytes.unwrap_or(u64::MAX).saturating_sub(file_bytes)
 }
 
 /// Frees space in a store that is nearly full.
@@ -77,7 +77,7 @@ pub(crate) async fn reclaim(server: Server) {
             defragmented_at = defragment(shared)
                 .await
                 .map(|()| (compacted, shared.file_bytes().min(usage.file_bytes)));
-        } else if shared.config.compact_near_quota
+        } else if shared.config.store.compact_near_quota
             && !is_compacting
             && usage.in_use_bytes() + gain >= nearly_full
         {
@@ -103,7 +103,7 @@ async fn warn_of_quota(server: &Server, usage: &backend::Usage) {
     };
     tracing::warn!(
         size_bytes = usage.file_bytes,
-        quota_bytes = server.config().quota_bytes,
+        quota_bytes = server.config().store.quota_bytes,
         current_bytes = sizes.bytes,
         history_bytes = sizes.old_bytes,
         revision = server.revision(),
@@ -210,11 +210,12 @@ impl Alarms<'_> {
             return;
         };
         // Room for the largest request is always enough.
-        let needed = free_at_alarm.min(shared.config.max_request_bytes as u64)
+        let needed = free_at_alarm.min(shared.config.requests.max_request_bytes as u64)
             + percent_of_quota(shared, GAIN_PERCENT);
         let has_room = is_active(shared) && free_bytes(shared, shared.file_bytes()) > needed;
         self.has_room_since = has_room.then(|| self.has_room_since.unwrap_or_else(Instant::now));
-        let delay = if shared.config.compact_near_quota { Duration::ZERO } else { DISARM_DELAY };
+        let delay =
+            if shared.config.store.compact_near_quota { Duration::ZERO } else { DISARM_DELAY };
         if self.has_room_since.is_some_and(|since| since.elapsed() >= delay) {
             self.clear(shared.id, "the store has room again").await;
         }

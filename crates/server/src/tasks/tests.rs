@@ -1,6 +1,7 @@
 //! Tests of the background tasks. `periods.rs` tests their timing.
 
 use super::*;
+use crate::config::{BootstrapConfig, RaftConfig, RequestConfig, StoreConfig};
 use crate::peer_api::mock::MockMember;
 use member::InitialCluster;
 use std::sync::{Arc, Mutex};
@@ -43,8 +44,11 @@ async fn the_first_election_is_only_hastened_if_the_configuration_allows_it() {
     let urls = format!("default=http://localhost:2380,other={}", other.url);
     let config = Config {
         data_dir: dir.path().to_owned(),
-        initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
-        initial_election_tick_advance: false,
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
+            ..<_>::default()
+        },
+        raft: RaftConfig { initial_election_tick_advance: false, ..<_>::default() },
         ..Config::default()
     };
     let server = Server::start(config).await.expect("the directory is new");
@@ -74,9 +78,12 @@ async fn a_member_that_joins_a_cluster_does_not_count_as_alone() {
     let urls = format!("default=http://h:1,other={}", other.url);
     let config = Config {
         data_dir: dir.path().to_owned(),
-        initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
-        new_cluster: false,
-        initial_election_tick_advance: false,
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
+            new_cluster: false,
+            ..<_>::default()
+        },
+        raft: RaftConfig { initial_election_tick_advance: false, ..<_>::default() },
         ..Config::default()
     };
     let logs = Logs::record("quorate_server");
@@ -96,9 +103,15 @@ async fn a_failed_automatic_compaction_is_repeated() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config {
         data_dir: dir.path().to_owned(),
-        auto_compaction: Some(AutoCompaction::Periodic(Duration::from_millis(10))),
-        // No request is small enough.
-        max_request_bytes: 1,
+        store: StoreConfig {
+            auto_compaction: Some(AutoCompaction::Periodic(Duration::from_millis(10))),
+            ..<_>::default()
+        },
+        requests: RequestConfig {
+            // No request is small enough.
+            max_request_bytes: 1,
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let logs = Logs::record("quorate_server");

@@ -7,6 +7,7 @@
 use crate::credentials::auth_token::AuthToken;
 use crate::credentials::passwords::IDLE_PROCESSOR_TIMEOUT;
 use crate::credentials::tokens;
+use crate::shared::service::Service;
 use crate::{Error, Server};
 use api::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
 use auth::AuthStore;
@@ -22,7 +23,7 @@ impl Server {
     /// errors of [`Server::propose`].
     pub async fn log_in(&self, name: &str, password: String) -> Result<String, Error> {
         let password: Arc<str> = password.into();
-        if self.may_have_last_copy() {
+        if self.service() == Service::LAST_COPY {
             return self.log_in_locally(name, &password).await;
         }
         self.linearizable().await?;
@@ -30,7 +31,7 @@ impl Server {
             let auth = self.auth();
             let revision = auth.revision();
             self.check_password(auth, name, &password).await?;
-            let token = match &self.config().auth_token {
+            let token = match &self.config().auth.token {
                 AuthToken::Simple => self.issue_token(name).await?,
                 AuthToken::Jwt(jwt) => {
                     let (jwt, user) = (jwt.clone(), name.to_owned());
@@ -122,7 +123,7 @@ impl Server {
     /// # Errors
     /// An error text if the password is too long; [`api::Error::TooManyRequests`].
     pub async fn hash_password(&self, password: String) -> Result<String, Error> {
-        let cost = self.config().bcrypt_cost;
+        let cost = self.config().auth.bcrypt_cost;
         // All password changes wait in the same queue, which is that of the empty user name.
         let hash = move || auth::hash_password(&password, cost);
         self.shared
@@ -140,6 +141,7 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::AuthConfig;
     use crate::simulated::testing::{enable_auth, hashed};
     use crate::test_clock::assert_waits;
     use crate::{Config, Credentials};
@@ -150,7 +152,11 @@ mod tests {
     async fn start(auth_token: AuthToken) -> (tempfile::TempDir, Server) {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
-        let config = Config { data_dir, auth_token, bcrypt_cost: 4, ..Config::default() };
+        let config = Config {
+            data_dir,
+            auth: AuthConfig { token: auth_token, bcrypt_cost: 4, ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
         for request in enable_auth() {

@@ -182,7 +182,7 @@ impl Server {
         let applied = async {
             // A quiet cluster may never reach this index. After a linearizable read, an unknown token is invalid.
             let caught_up = async {
-                tokio::time::sleep(self.config().heartbeat_interval).await;
+                tokio::time::sleep(self.config().raft.heartbeat_interval).await;
                 self.linearizable().await
             };
             tokio::select! {
@@ -205,12 +205,12 @@ pub(crate) fn identify_now(
     }
     let Some(token) = &credentials.token else {
         let username = credentials.common_name.clone();
-        let username = username.filter(|_| shared.config.client_cert_auth);
+        let username = username.filter(|_| shared.config.auth.client_cert_auth);
         let revision = if username.is_some() { shared.auth().revision() } else { 0 };
         return Some(Ok(Identity { username, revision, auth_was_enabled: true }));
     };
     let is_local = token.ends_with(LOCAL_TOKEN_SUFFIX);
-    let kind = if is_local { &AuthToken::Simple } else { &shared.config.auth_token };
+    let kind = if is_local { &AuthToken::Simple } else { &shared.config.auth.token };
     let user_and_revision = match kind {
         AuthToken::Simple => {
             // Read the revision before looking up the token. If users or roles change between the two steps,
@@ -253,6 +253,7 @@ fn login_index(token: &str) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::config::AuthConfig;
     use crate::simulated::testing::{SingleMember, enable_auth};
     use api::authpb::permission::Type;
     use api::authpb::{Permission, UserAddOptions};
@@ -372,7 +373,10 @@ mod tests {
     #[test]
     fn a_client_without_a_token_is_identified_by_its_certificate() {
         for client_cert_auth in [true, false] {
-            let mut single = SingleMember::start(Config { client_cert_auth, ..Config::default() });
+            let mut single = SingleMember::start(Config {
+                auth: AuthConfig { client_cert_auth, ..<_>::default() },
+                ..Config::default()
+            });
             let identify = |single: &SingleMember, token: Option<&str>| {
                 let (token, common_name) = (token.map(Into::into), Some("bob".into()));
                 let identity = single.member.identify(&Credentials { token, common_name });

@@ -31,7 +31,7 @@ impl RootPassword {
         let read =
             File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
         let parsed = read.map_err(|error| go::error_text(&error)).and_then(|_| Self::parse(&bytes));
-        parsed.map_err(|reason| Fatal::Config {
+        parsed.map_err(|reason| Fatal::Setting {
             field: "root-password-file",
             reason: format!("{}: {reason}", path.display()),
         })

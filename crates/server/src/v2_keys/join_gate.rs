@@ -4,7 +4,8 @@
 //! cost the quorum. So the gate reads the leader's messages before raft does, and refuses only before that point.
 
 use super::{V2Keys, check_unused};
-use crate::{Fatal, Options};
+use crate::Fatal;
+use crate::config::MigrationConfig;
 use member::V2Store;
 use parking_lot::Mutex;
 use raftpb::{Entry, Message, MessageType};
@@ -27,7 +28,7 @@ pub(crate) struct JoinGate {
 #[derive(Default)]
 struct State {
     id: u64,
-    options: Options,
+    migration: MigrationConfig,
     store: V2Store,
     holds_since: Option<Duration>,
     has_refused: bool,
@@ -35,12 +36,18 @@ struct State {
 
 impl JoinGate {
     /// Closes the gate of the member `id`. An earlier start may have received `keys` and `entries`.
-    pub(crate) fn close(&self, id: u64, options: Options, keys: &V2Keys, entries: &[Entry]) {
+    pub(crate) fn close(
+        &self,
+        id: u64,
+        migration: MigrationConfig,
+        keys: &V2Keys,
+        entries: &[Entry],
+    ) {
         let mut store = keys.store.lock().clone();
         for entry in entries {
             store.apply(entry);
         }
-        *self.state.lock() = State { id, options, store, ..State::default() };
+        *self.state.lock() = State { id, migration, store, ..State::default() };
         self.is_closed.store(true, Ordering::Release);
     }
 
@@ -70,7 +77,7 @@ impl JoinGate {
         if store.applied < message.commit() / 10 * 9 {
             return true;
         }
-        if check_unused(store, &state.options).is_err() {
+        if check_unused(store, &state.migration).is_err() {
             let now = now();
             let is_complete = store.applied >= message.commit();
             if is_complete && store.is_learner(state.id) {
@@ -91,6 +98,6 @@ impl JoinGate {
     pub(crate) async fn refusal(&self) -> Result<(), Fatal> {
         self.refused.notified().await;
         let state = self.state.lock();
-        check_unused(&state.store, &state.options)
+        check_unused(&state.store, &state.migration)
     }
 }

@@ -9,8 +9,9 @@ mod tests;
 
 pub(crate) use join_gate::JoinGate;
 
+use crate::Fatal;
+use crate::config::MigrationConfig;
 use crate::data_dir::{Dirs, replace_file};
-use crate::{Fatal, Options};
 use member::{V2Store, Version};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -23,9 +24,9 @@ use tokio::sync::Notify;
 pub(crate) const V3_6: Version = Version { major: 3, minor: 6, patch: 0 };
 
 /// Fails if there are keys in use, and the operator has not agreed to lose them.
-pub(crate) fn check_unused(store: &V2Store, options: &Options) -> Result<(), Fatal> {
+pub(crate) fn check_unused(store: &V2Store, migration: &MigrationConfig) -> Result<(), Fatal> {
     let Some((example, _)) = store.keys().next() else { return Ok(()) };
-    let evidence = match (options.drops_v2_keys, options.enables_v2, store.has_client_writes) {
+    let evidence = match (migration.drops_v2_keys, migration.enables_v2, store.has_client_writes) {
         (true, ..) | (_, false, false) => return Ok(()),
         (_, true, _) => "--enable-v2 is set",
         _ => "the log has writes to them",
@@ -36,7 +37,7 @@ pub(crate) fn check_unused(store: &V2Store, options: &Options) -> Result<(), Fat
          --v2-deprecation=write-only-drop-data, which saves the keys to a file. Set this flag for Quorate only",
         store.keys().count()
     );
-    Err(Fatal::Config { field: "v2-deprecation", reason })
+    Err(Fatal::Setting { field: "v2-deprecation", reason })
 }
 
 /// Writes the keys for the operator, and the store for the next start. Creates no file without keys.

@@ -27,7 +27,7 @@ fn log(is_learner: bool, requests: &[(u64, &str)]) -> Vec<Entry> {
 /// Sends the log in three parts, at the given seconds, and returns which of them reach raft.
 fn admitted(log: &[Entry], parts: [(std::ops::Range<usize>, u64); 3]) -> [bool; 3] {
     let gate = JoinGate::default();
-    gate.close(OWN_ID, Options::default(), &V2Keys::default(), &[]);
+    gate.close(OWN_ID, MigrationConfig::default(), &V2Keys::default(), &[]);
     parts.map(|(part, seconds)| {
         let message = Message {
             r#type: Some(MessageType::MsgApp.into()),

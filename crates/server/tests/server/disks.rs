@@ -2,6 +2,7 @@
 
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use mvcc::{RangeQuery, Read as _};
+use quorate_server::config::{BootstrapConfig, RaftConfig};
 use quorate_server::simulated::{Change, Disk, Member, Stage};
 use quorate_server::{Config, Fatal};
 use std::path::{Path, PathBuf};
@@ -32,7 +33,10 @@ impl TestDirectory {
     fn of_three() -> Self {
         let urls = "default=http://localhost:2380,b=http://localhost:1,c=http://localhost:2";
         let initial_cluster = member::InitialCluster::parse(urls).expect("three members");
-        Self::new(Config { initial_cluster, ..Config::default() })
+        Self::new(Config {
+            bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+            ..Config::default()
+        })
     }
 
     fn start(&self) -> Result<Member, Fatal> {
@@ -216,8 +220,10 @@ fn a_damaged_store_is_kept_and_restored_from_the_log() {
 
 #[test]
 fn a_store_that_is_older_than_the_last_snapshot_is_completed_from_the_log() {
-    let directory =
-        TestDirectory::new(Config { snapshot_count: 20, max_wals: 100, ..Config::default() });
+    let directory = TestDirectory::new(Config {
+        raft: RaftConfig { snapshot_count: 20, max_wals: 100, ..<_>::default() },
+        ..Config::default()
+    });
     let mut member = directory.run().expect("a new directory");
     put(&mut member, "old");
     directory.stop(member);
@@ -235,9 +241,12 @@ fn a_store_that_is_older_than_the_last_snapshot_is_completed_from_the_log() {
 #[test]
 fn a_damaged_store_that_the_log_cannot_restore_is_kept() {
     let config = Config {
-        snapshot_count: 20,
-        snapshot_catch_up_entries: 1,
-        max_wals: 1,
+        raft: RaftConfig {
+            snapshot_count: 20,
+            snapshot_catch_up_entries: 1,
+            max_wals: 1,
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let directory = TestDirectory::new(config);

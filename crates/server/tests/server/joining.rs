@@ -3,6 +3,7 @@
 use member::InitialCluster;
 use net::{Endpoint, Listener, Security, SocketOptions};
 use peer::NoFallback;
+use quorate_server::config::{BootstrapConfig, RaftConfig};
 use quorate_server::{Config, Server};
 use std::path::Path;
 use std::time::Duration;
@@ -16,12 +17,18 @@ fn config(dir: &Path, name: &str, address: &str, others: &str) -> Config {
     Config {
         name: name.to_owned(),
         data_dir: dir.join(name),
-        initial_cluster: InitialCluster::parse(&format!("{others}{name}={own}")).expect("URLs"),
-        new_cluster: others.is_empty(),
-        advertise_peer_urls: vec![own],
+        advertise_peer_urls: vec![own.clone()],
         advertise_client_urls: Vec::new(),
-        // A busy machine must not cause an election.
-        heartbeat_interval: Duration::from_millis(300),
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(&format!("{others}{name}={own}")).expect("URLs"),
+            new_cluster: others.is_empty(),
+            ..<_>::default()
+        },
+        raft: RaftConfig {
+            // A busy machine must not cause an election.
+            heartbeat_interval: Duration::from_millis(300),
+            ..<_>::default()
+        },
         ..Config::default()
     }
 }

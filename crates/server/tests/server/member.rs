@@ -8,6 +8,7 @@ use api::etcdserverpb::{
 };
 use apply::Reply;
 use mvcc::{RangeQuery, Read as _};
+use quorate_server::config::{BootstrapConfig, PeerConfig, RaftConfig, RequestConfig, StoreConfig};
 use quorate_server::{
     Config, Credentials, Error, Fatal, Server, WatchItem, WatchOptions, WatchStream,
 };
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 fn config(dir: &Path) -> Config {
     Config {
         data_dir: dir.to_owned(),
-        heartbeat_interval: Duration::from_millis(20),
+        raft: RaftConfig { heartbeat_interval: Duration::from_millis(20), ..<_>::default() },
         ..Config::default()
     }
 }
@@ -57,9 +58,12 @@ async fn all(server: &Server) -> Vec<(String, String)> {
 async fn keys_survive_restarts_and_log_snapshots() {
     let dir = tempfile::tempdir().expect("a place for files");
     let config = Config {
-        snapshot_count: 20,
-        snapshot_catch_up_entries: 5,
-        max_snapshots: 2,
+        raft: RaftConfig {
+            snapshot_count: 20,
+            snapshot_catch_up_entries: 5,
+            max_snapshots: 2,
+            ..config(dir.path()).raft
+        },
         ..config(dir.path())
     };
     let mut want = Vec::new();
@@ -227,7 +231,10 @@ async fn raft_status_is_reported_as_json() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn puts_are_rejected_while_the_nospace_alarm_is_active() {
     let dir = tempfile::tempdir().expect("a place for files");
-    let config = Config { quota_bytes: Some(64 << 10), ..config(dir.path()) };
+    let config = Config {
+        store: StoreConfig { quota_bytes: Some(64 << 10), ..config(dir.path()).store },
+        ..config(dir.path())
+    };
     let server = start(&config).await;
     let big = "x".repeat(8 << 10);
     let error = loop {
@@ -275,7 +282,10 @@ async fn puts_are_rejected_while_the_nospace_alarm_is_active() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_has_space_after_a_defragmentation() {
     let dir = tempfile::tempdir().expect("a place for files");
-    let config = Config { quota_bytes: Some(64 << 10), ..config(dir.path()) };
+    let config = Config {
+        store: StoreConfig { quota_bytes: Some(64 << 10), ..config(dir.path()).store },
+        ..config(dir.path())
+    };
     let server = start(&config).await;
     let big = "x".repeat(8 << 10);
     server.propose(put("other", &big)).await.expect("there is room");
@@ -352,7 +362,11 @@ async fn a_physical_compaction_is_complete_and_survives_a_restart() {
 #[tokio::test]
 async fn too_large_requests_do_not_enter_the_log() {
     let dir = tempfile::tempdir().expect("a place for files");
-    let config = Config { max_request_bytes: 1000, quota_bytes: None, ..config(dir.path()) };
+    let config = Config {
+        requests: RequestConfig { max_request_bytes: 1000, ..config(dir.path()).requests },
+        store: StoreConfig { quota_bytes: None, ..config(dir.path()).store },
+        ..config(dir.path())
+    };
     let server = start(&config).await;
     let index = server.status().committed;
     let error = server.propose(put("k", &"x".repeat(1000))).await;
@@ -419,7 +433,11 @@ async fn only_a_stop_with_a_synced_log_is_recorded_as_clean() {
     let record =
         || std::fs::read_to_string(dir.path().join("member/clean-stop")).expect("it exists");
     for unsafe_no_fsync in [false, true] {
-        let server = start(&Config { unsafe_no_fsync, ..config(dir.path()) }).await;
+        let server = start(&Config {
+            raft: RaftConfig { unsafe_no_fsync, ..config(dir.path()).raft },
+            ..config(dir.path())
+        })
+        .await;
         assert_eq!(record(), "");
         server.stop().await;
         assert_eq!(record().contains(".wal "), !unsafe_no_fsync);
@@ -432,7 +450,8 @@ async fn a_lost_log_is_reported_before_the_other_members_are_asked() {
     let config = config(dir.path());
     start(&config).await.stop().await;
     // No member replies.
-    let config = Config { new_cluster: false, ..config };
+    let config =
+        Config { bootstrap: BootstrapConfig { new_cluster: false, ..config.bootstrap }, ..config };
     let wal_dir = Some(dir.path().join("other"));
     let error = Server::start(Config { wal_dir, ..config.clone() }).await;
     let error = error.expect_err("the log is not there").to_string();
@@ -447,12 +466,16 @@ async fn a_start_error_names_the_flag() {
     let dir = tempfile::tempdir().expect("a place for files");
     let config = Config { name: "other".to_owned(), ..config(dir.path()) };
     let error = Server::start(config.clone()).await.expect_err("nobody of this name");
-    assert!(matches!(error, Fatal::Config { field: "initial-cluster", .. }), "{error}");
+    assert!(matches!(error, Fatal::Setting { field: "initial-cluster", .. }), "{error}");
     let etcds = "couldn't find local name \"other\" in the initial cluster configuration";
     assert_eq!(error.to_string(), etcds);
     let peer_tls = net::TlsOptions { cert_file: Some("/missing".into()), ..<_>::default() };
-    let config = Config { peer_tls, name: "default".to_owned(), ..config };
+    let config = Config {
+        name: "default".to_owned(),
+        peers: PeerConfig { tls: peer_tls, ..config.peers },
+        ..config
+    };
     let error = Server::start(config).await.expect_err("there is no certificate");
-    assert!(matches!(error, Fatal::Config { field: "peer-cert-file", .. }), "{error}");
+    assert!(matches!(error, Fatal::Setting { field: "peer-cert-file", .. }), "{error}");
     assert!(error.to_string().contains("/missing"), "{error}");
 }

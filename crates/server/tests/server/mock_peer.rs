@@ -1,6 +1,7 @@
 //! Tests with one real member. The other member of its cluster is simulated by the test.
 
 use member::Member;
+use quorate_server::config::{BootstrapConfig, CorruptionConfig, RaftConfig};
 use quorate_server::{Config, Error, Server};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -39,14 +40,25 @@ fn respond(mut stream: TcpStream) -> std::io::Result<()> {
 
 fn config(dir: &Path) -> Config {
     let heartbeat_interval = Duration::from_millis(20);
-    Config { data_dir: dir.to_owned(), heartbeat_interval, ..Config::default() }
+    Config {
+        data_dir: dir.to_owned(),
+        raft: RaftConfig { heartbeat_interval, ..<_>::default() },
+        ..Config::default()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_without_the_log_is_not_promoted_and_gets_an_alarm() {
     let dir = tempfile::tempdir().expect("a place for files");
     let corrupt_check_period = Some(Duration::from_millis(50));
-    let server = Server::start(Config { corrupt_check_period, ..config(dir.path()) }).await;
+    let server = Server::start(Config {
+        corruption: CorruptionConfig {
+            check_period: corrupt_check_period,
+            ..config(dir.path()).corruption
+        },
+        ..config(dir.path())
+    })
+    .await;
     let server = server.expect("it starts");
     assert!(server.ready().await);
     let unknown = server.promote_member(77).await;
@@ -75,7 +87,11 @@ async fn a_member_without_a_quorum_has_no_leader() {
     let dir = tempfile::tempdir().expect("a place for files");
     let members = format!("default=http://localhost:2380,other={}", start_mock_peer());
     let initial_cluster = member::InitialCluster::parse(&members).expect("two members");
-    let server = Server::start(Config { initial_cluster, ..config(dir.path()) }).await;
+    let server = Server::start(Config {
+        bootstrap: BootstrapConfig { initial_cluster, ..config(dir.path()).bootstrap },
+        ..config(dir.path())
+    })
+    .await;
     let server = server.expect("it starts");
     assert!(!server.has_leader() && !server.leads());
     let lost = tokio::time::timeout(Duration::from_secs(20), server.leader_lost()).await;

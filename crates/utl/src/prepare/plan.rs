@@ -227,6 +227,7 @@ impl Plan {
         config::check_log(&raw).map_err(invalid)?;
         let member = config::check(&raw).map_err(invalid)?.config;
         if member
+            .bootstrap
             .initial_cluster
             .urls
             .get(&member.name)
@@ -240,7 +241,7 @@ impl Plan {
             backup::open(&backup.location, |_| ())
                 .map_err(|error| Exit::error(format!("backup-to: {error}")))?;
         }
-        if let Some(key) = config::options(&raw).map_err(invalid)?.unknown_keys.first() {
+        if let Some(key) = member.file.unknown_keys.first() {
             return Err(Exit::error(format!("unknown key {key}")));
         }
         if let Some(note) =
@@ -248,13 +249,13 @@ impl Plan {
         {
             return Err(Exit::error(format!("{}: {}", note.setting, note.reason)));
         }
-        let harm = if member.quota_bytes.is_some_and(|bytes| bytes < QUOTA_BYTES_MIN) {
+        let harm = if member.store.quota_bytes.is_some_and(|bytes| bytes < QUOTA_BYTES_MIN) {
             format!(
                 "quota-backend-bytes is in bytes, and must be at least {QUOTA_BYTES_MIN}; 8 GiB are 8589934592"
             )
-        } else if member.max_request_bytes < REQUEST_BYTES_MIN {
+        } else if member.requests.max_request_bytes < REQUEST_BYTES_MIN {
             format!("max-request-bytes is in bytes, and must be at least {REQUEST_BYTES_MIN}")
-        } else if member.max_txn_ops == 0 {
+        } else if member.requests.max_txn_ops == 0 {
             "max-txn-ops must be at least 1, because 0 rejects all transactions".to_owned()
         } else {
             return Ok(());

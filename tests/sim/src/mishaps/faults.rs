@@ -132,7 +132,7 @@ impl World {
             Mishap::Force => {
                 several.for_each(|other| self.crash(other, 30));
                 self.crash(n, 1);
-                self.hosts[n].config.force_new_cluster = true;
+                self.hosts[n].config.bootstrap.force_new_cluster = true;
             }
             Mishap::Removal => {
                 if let Some(leader) = self.leader_of(size - 1) {
@@ -173,8 +173,9 @@ impl World {
             self.size - usize::from(self.rng.per_mille(400)),
             self.random_below(self.backups.len()),
         );
-        let initial_cluster = self.hosts[self.size - 1].config.initial_cluster.clone();
-        let members = initial_cluster.members(&self.hosts[0].config.initial_cluster_token);
+        let initial_cluster = self.hosts[self.size - 1].config.bootstrap.initial_cluster.clone();
+        let members =
+            initial_cluster.members(&self.hosts[0].config.bootstrap.initial_cluster_token);
         let ids: BTreeMap<_, _> = members
             .expect("the URLs are valid")
             .into_iter()
@@ -187,7 +188,7 @@ impl World {
             );
             let file = volume.fs.open(path, OpenMode::CreateNew).expect("the disk works");
             file.write_at(&self.backups[index], 0).expect("the disk works");
-            self.hosts[n].config.initial_cluster = initial_cluster.clone();
+            self.hosts[n].config.bootstrap.initial_cluster = initial_cluster.clone();
             volume.disk().restore(&self.hosts[n].config, path).expect("the backup is intact");
             self.mount(n, volume, Point::LostByRestore);
             if kind == Point::DifferentBackups && self.rng.coin() {
@@ -224,11 +225,12 @@ impl World {
         if !self.serving.iter().any(|n| self.leader_of(*n).is_some()) {
             return;
         }
-        let all = self.hosts[self.size - 1].config.initial_cluster.clone();
+        let all = self.hosts[self.size - 1].config.bootstrap.initial_cluster.clone();
         for host in self.hosts.iter_mut().filter(|host| host.is_refused) {
             self.damaged.insert(host.volume.id);
             (host.volume, host.is_refused) = (Volume::default(), false);
-            (host.config.auto_join, host.config.initial_cluster) = (true, all.clone());
+            (host.config.bootstrap.auto_join, host.config.bootstrap.initial_cluster) =
+                (true, all.clone());
         }
     }
 }

@@ -25,11 +25,11 @@ impl World {
         self.note(format_args!("{n} does not start: {error:.200}", error = error.with_remedy()));
         self.hosts[n].start_at = self.now + 10;
         match error {
-            Fatal::Config { field: "force-new-cluster", .. } => {
+            Fatal::Refused { field: "force-new-cluster", .. } => {
                 self.coverage.hit(Point::ForceRejected);
-                self.hosts[n].config.force_new_cluster = false;
+                self.hosts[n].config.bootstrap.force_new_cluster = false;
             }
-            Fatal::Config { field: "data-dir", .. } | Fatal::Forgotten { .. } => self.refused(n),
+            Fatal::Refused { field: "data-dir", .. } | Fatal::Forgotten { .. } => self.refused(n),
             error if self.has_damage && error.with_remedy().contains("member remove") => {
                 self.refused(n)
             }
@@ -104,7 +104,7 @@ impl World {
             is_published: false,
             has_met_witness: false,
         });
-        let has_flag = host.config.force_new_cluster;
+        let has_flag = host.config.bootstrap.force_new_cluster;
         let is_forced = has_flag && !std::mem::replace(&mut host.volume.had_force_flag, has_flag);
         host.volume.had_force_flag = has_flag;
         self.coverage.add(Point::ForceIgnored, u64::from(has_flag && !is_forced));

@@ -8,6 +8,7 @@ use crate::seeds::Simulated;
 use crate::trace::Trace;
 use crate::world::Outcome;
 use api::etcdserverpb::{InternalRaftRequest, PutRequest};
+use server::config::{BootstrapConfig, RaftConfig, StoreConfig};
 use server::simulated::{Change, Member, Stage};
 use server::{Config, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,13 +125,16 @@ impl World {
     fn of_size(size: usize, has_grown: bool, mut rng: Rng, traced: bool) -> Self {
         let common = Config {
             data_dir: "/data".into(),
-            auto_join: rng.per_mille(650),
-            heartbeat_interval: Duration::from_millis(TICK_MILLIS),
-            election_ticks: ELECTION_TICKS,
-            pre_vote: rng.per_mille(850),
-            snapshot_count: rng.pick(&[10, 1000]),
-            snapshot_catch_up_entries: 3,
-            quota_bytes: None,
+            bootstrap: BootstrapConfig { auto_join: rng.per_mille(650), ..<_>::default() },
+            raft: RaftConfig {
+                heartbeat_interval: Duration::from_millis(TICK_MILLIS),
+                election_ticks: ELECTION_TICKS,
+                pre_vote: rng.per_mille(850),
+                snapshot_count: rng.pick(&[10, 1000]),
+                snapshot_catch_up_entries: 3,
+                ..<_>::default()
+            },
+            store: StoreConfig { quota_bytes: None, ..<_>::default() },
             ..Config::default()
         };
         let entry = |n: usize| (format!("m{n}"), vec![format!("http://m{n}:2380")]);
@@ -138,9 +142,18 @@ impl World {
             let listed = if n == size { n..n + 1 } else { 0..if has_grown { n + 1 } else { size } };
             let initial_cluster = member::InitialCluster { urls: listed.map(entry).collect() };
             let (name, advertise_peer_urls) = entry(n);
-            let auto_join = n < size && (common.auto_join || (has_grown && n > 0));
+            let auto_join = n < size && (common.bootstrap.auto_join || (has_grown && n > 0));
             Host::new(
-                Config { name, advertise_peer_urls, initial_cluster, auto_join, ..common.clone() },
+                Config {
+                    name,
+                    advertise_peer_urls,
+                    bootstrap: BootstrapConfig {
+                        initial_cluster,
+                        auto_join,
+                        ..common.clone().bootstrap
+                    },
+                    ..common.clone()
+                },
                 rng.below(5),
             )
         };
@@ -176,10 +189,10 @@ impl World {
         let mut world = Self::of_size(size, has_grown, rng, traced);
         let (auto_join, max_wals) = (world.rng.per_mille(200), world.rng.pick(&[1, 5]));
         for (n, host) in world.hosts[..size].iter_mut().enumerate() {
-            (host.config.auto_join, host.config.max_wals) =
+            (host.config.bootstrap.auto_join, host.config.raft.max_wals) =
                 (auto_join || (has_grown && n > 0), max_wals);
         }
-        world.hosts[0].config.force_new_cluster = has_grown && world.rng.coin();
+        world.hosts[0].config.bootstrap.force_new_cluster = has_grown && world.rng.coin();
         Self { has_damage: true, ..world }
     }
 

@@ -29,7 +29,7 @@ impl World {
             return;
         }
         // A member that has run before has the list of members on its disk.
-        let joins = self.hosts[&n].incarnation == 0 && !self.hosts[&n].config.new_cluster;
+        let joins = self.hosts[&n].incarnation == 0 && !self.hosts[&n].config.bootstrap.new_cluster;
         let join_info = if joins { self.join_info(n) } else { None };
         let Some(host) = self.hosts.get_mut(&n) else { return };
         if is_interrupted {
@@ -43,7 +43,9 @@ impl World {
                 self.schedule(30, Event::Start(n));
             }
             // The flags may not match the members that the contacted member knows.
-            Err(error @ Fatal::Config { .. }) if joins && !is_interrupted => {
+            Err(error @ (Fatal::Setting { .. } | Fatal::Refused { .. }))
+                if joins && !is_interrupted =>
+            {
                 self.trace.note(self.now, format_args!("{n} cannot join: {error}"));
                 self.coverage.hit(Point::JoinsRejected);
                 if self.has_faults() {

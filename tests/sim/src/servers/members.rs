@@ -10,6 +10,7 @@ use super::world::{Event, World};
 use api::Error as Api;
 use prost::Message as _;
 use raftpb::{ConfChange, ConfChangeType, EntryType};
+use server::config::BootstrapConfig;
 use server::simulated::Change;
 use std::collections::btree_map::Entry;
 
@@ -74,7 +75,11 @@ impl World {
         if let Entry::Vacant(number) = self.numbers.entry(member.id) {
             number.insert(n);
             let config = self.plan.config(n);
-            let config = server::Config { new_cluster: false, advertise_peer_urls, ..config };
+            let config = server::Config {
+                advertise_peer_urls,
+                bootstrap: BootstrapConfig { new_cluster: false, ..config.bootstrap },
+                ..config
+            };
             self.hosts.insert(n, Host::new(config));
         }
         member::Member { is_learner, ..member }
@@ -174,7 +179,7 @@ impl World {
         });
         let initial_cluster = member::InitialCluster { urls: urls.collect() };
         let id = self.id_of(n);
-        self.hosts.get_mut(&n)?.config.initial_cluster = initial_cluster;
+        self.hosts.get_mut(&n)?.config.bootstrap.initial_cluster = initial_cluster;
         let response = self.process(other)?.join_response();
         // A member that lags may still know another member with this URL.
         response.1.iter().any(|member| member.id == id).then_some(response)

@@ -5,6 +5,7 @@ use crate::network::NetworkFaults;
 use crate::plan::Millis;
 use crate::rng::Rng;
 use server::Config;
+use server::config::{BootstrapConfig, RaftConfig, StoreConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -121,7 +122,10 @@ impl Plan {
             pre_vote: rng.coin(),
             snapshot_count: rng.pick(&[5, 12, 30, 60]),
             backup: None,
-            settings: Config { quota_bytes: None, ..Config::default() },
+            settings: Config {
+                store: StoreConfig { quota_bytes: None, ..<_>::default() },
+                ..Config::default()
+            },
             older_etcd: Vec::new(),
             transfer: 0,
             catch_up: rng.pick(&[0, 3, 10]),
@@ -149,20 +153,29 @@ impl Plan {
         Config {
             name: name(nth),
             data_dir: "/data".into(),
-            initial_cluster: member::InitialCluster { urls },
             advertise_peer_urls: url(nth),
-            heartbeat_interval: Duration::from_millis(self.tick),
-            election_ticks: ELECTION_TICKS,
-            pre_vote: self.pre_vote,
-            snapshot_count: self.snapshot_count,
-            snapshot_catch_up_entries: self.catch_up,
-            max_snapshots: 2,
-            max_wals: 1,
             backup: self.backup.clone(),
-            max_learners: self.learners_max,
-            strict_reconfig_check: self.strict,
-            compaction_batch: self.compaction_batch,
-            compaction_pause: Duration::from_millis(self.compaction_pause),
+            bootstrap: BootstrapConfig {
+                initial_cluster: member::InitialCluster { urls },
+                ..self.settings.clone().bootstrap
+            },
+            raft: RaftConfig {
+                heartbeat_interval: Duration::from_millis(self.tick),
+                election_ticks: ELECTION_TICKS,
+                pre_vote: self.pre_vote,
+                snapshot_count: self.snapshot_count,
+                snapshot_catch_up_entries: self.catch_up,
+                max_snapshots: 2,
+                max_wals: 1,
+                max_learners: self.learners_max,
+                strict_reconfig_check: self.strict,
+                ..self.settings.clone().raft
+            },
+            store: StoreConfig {
+                compaction_batch: self.compaction_batch,
+                compaction_pause: Duration::from_millis(self.compaction_pause),
+                ..self.settings.clone().store
+            },
             ..self.settings.clone()
         }
     }

@@ -93,7 +93,7 @@ impl World {
             (Err(Error::Api(error)), Some((index, Err(expected)))) if error == *expected => *index,
             // Compat: the write that crosses the quota is applied, although it fails.
             (Err(Error::Api(Api::NoSpace)), Some((index, Ok(_))))
-                if self.plan.settings.quota_bytes.is_some() =>
+                if self.plan.settings.store.quota_bytes.is_some() =>
             {
                 *index
             }

@@ -12,6 +12,7 @@ use crate::seeds::Simulated;
 use crate::world::Outcome;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+use server::config::{AuthConfig, RequestConfig, StoreConfig};
 use server::{Config, Fatal};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,13 +43,19 @@ impl Simulated for OnOtherStorage {
         let mut rng = Rng::new(seed);
         let usual = Config::default();
         let settings = Config {
-            quota_bytes: rng.pick(&[None, Some(500), Some(5000)]),
             wal_dir: rng.coin().then(|| "/log".into()),
-            memory_budget: rng.pick(&[usual.memory_budget, 4000]),
-            store_sync_records: rng.pick(&[usual.store_sync_records, 1]),
-            lease_checkpoints: rng.coin(),
-            audit_leases: rng.coin(),
-            recheck_watches: rng.coin(),
+            store: StoreConfig {
+                quota_bytes: rng.pick(&[None, Some(500), Some(5000)]),
+                sync_records: rng.pick(&[usual.store.sync_records, 1]),
+                ..usual.store
+            },
+            requests: RequestConfig {
+                memory_budget: rng.pick(&[usual.requests.memory_budget, 4000]),
+                lease_checkpoints: rng.coin(),
+                audit_leases: rng.coin(),
+                ..usual.requests
+            },
+            auth: AuthConfig { recheck_watches: rng.coin(), ..usual.auth },
             ..usual
         };
         let older_etcd = (1..=rng.pick(&[0, 0, 1, 2])).collect();
@@ -134,8 +141,8 @@ impl World {
 
     /// Restarts the members without a quota, so that the recovery can write.
     fn lift_quota(&mut self) {
-        if self.plan.settings.quota_bytes.take().is_some() {
-            self.hosts.values_mut().for_each(|host| host.config.quota_bytes = None);
+        if self.plan.settings.store.quota_bytes.take().is_some() {
+            self.hosts.values_mut().for_each(|host| host.config.store.quota_bytes = None);
             self.running().into_iter().for_each(|n| self.crash(n, CrashKind::Kill));
         }
     }
@@ -159,7 +166,7 @@ impl World {
         host.config.data_dir = "/restored".into();
         host.disk(&self.plan).restore(&host.config, path).expect("the backup is intact");
         let started = host.boot(&self.plan, &self.clock, None);
-        if !matches!(started, Err(Fatal::Config { field: "wal-dir", .. })) {
+        if !matches!(started, Err(Fatal::Refused { field: "wal-dir", .. })) {
             self.violated("an old log beside restored data is refused", format!("{started:?}"));
         }
     }

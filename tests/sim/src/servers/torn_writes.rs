@@ -10,6 +10,7 @@ use crate::plan::Millis;
 use crate::rng::Rng;
 use crate::seeds::Simulated;
 use crate::world::Outcome;
+use server::config::BootstrapConfig;
 use server::simulated::Member;
 use server::{Config, Fatal};
 use vfs::MemFs;
@@ -144,7 +145,13 @@ impl World {
 
     /// Starts the member `n` on another disk, and returns the number of forced changes that it considers committed.
     fn forced_changes(&self, n: u64, fs: &MemFs, force_new_cluster: bool) -> Result<usize, Fatal> {
-        let config = Config { force_new_cluster, ..self.hosts[&n].config.clone() };
+        let config = Config {
+            bootstrap: BootstrapConfig {
+                force_new_cluster,
+                ..self.hosts[&n].config.clone().bootstrap
+            },
+            ..self.hosts[&n].config.clone()
+        };
         let host = Host { fs: fs.clone(), ..Host::new(config) };
         let entries =
             host.boot(&self.plan, &self.clock, None)?.committed_entries(self.plan.members);

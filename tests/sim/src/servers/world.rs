@@ -170,10 +170,11 @@ impl World {
         let hosts: BTreeMap<u64, Host> =
             (1..=plan.members).map(|n| (n, Host::new(plan.config(n)))).collect();
         let config = &hosts[&1].config;
-        let founders = config.initial_cluster.members(&config.initial_cluster_token);
+        let founders =
+            config.bootstrap.initial_cluster.members(&config.bootstrap.initial_cluster_token);
         let founders = founders.expect("the members have different names and URLs");
         let number = |name: &str| name[1..].parse().expect("the name contains the number");
-        let mut history = History::new(config.min_lease_ttl(), config.max_learners);
+        let mut history = History::new(config.min_lease_ttl(), config.raft.max_learners);
         if let Some((index, revision)) = plan.age {
             history.start_at(index, revision, &founders);
             for host in hosts.values() {
@@ -558,7 +559,7 @@ impl World {
         if !host.has_joined && member.cluster().member(member.id()).is_some() {
             host.has_joined = true;
             let point = if host.installed { Point::JoinedBySnapshot } else { Point::JoinedByLog };
-            self.coverage.add(point, u64::from(!host.config.new_cluster));
+            self.coverage.add(point, u64::from(!host.config.bootstrap.new_cluster));
         }
         self.coverage.add(Point::AppliedBeforeDurable, u64::from(is_before_durable));
         self.check(

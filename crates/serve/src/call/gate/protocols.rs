@@ -20,6 +20,7 @@ use http::{HeaderMap, Request};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use server::Config;
+use server::config::{AuthConfig, RequestConfig};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{DuplexStream, duplex};
@@ -127,7 +128,11 @@ struct Subject {
 
 impl Subject {
     async fn start(tracer: Tracer) -> Self {
-        let config = Config { bcrypt_cost: 4, warning_request: TIMEOUT, ..Config::default() };
+        let config = Config {
+            auth: AuthConfig { bcrypt_cost: 4, ..<_>::default() },
+            requests: RequestConfig { warning_request: TIMEOUT, ..<_>::default() },
+            ..Config::default()
+        };
         let (member, log) = (Member::start_with(config).await, TestLog::open("log"));
         let metrics = Arc::new(Metrics::new(false));
         metrics.requests.trace(tracer);

@@ -10,6 +10,7 @@ use futures_util::stream::{self, StreamExt as _};
 use http::HeaderMap;
 use prost::Message as _;
 use server::Config;
+use server::config::RequestConfig;
 use std::time::Duration;
 use testkit::Logs;
 use tracing::Level;
@@ -56,7 +57,10 @@ async fn calls_are_counted_with_their_messages() {
 /// it again. Only the gate logs the member list.
 #[tokio::test]
 async fn a_slow_request_is_logged_once() {
-    let config = Config { warning_request: Duration::ZERO, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig { warning_request: Duration::ZERO, ..<_>::default() },
+        ..Config::default()
+    };
     let (member, logs) = (Member::start_with(config).await, Logs::record("quorate_serve"));
     let connection = Arc::new(Connection::from(None));
     let client = Caller { connection, ..Caller::default() };

@@ -15,6 +15,7 @@ use api::etcdserverpb::{
     AuthRoleAddRequest, LeaseGrantRequest, LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest,
 };
 use server::Config;
+use server::config::AuthConfig;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -38,7 +39,10 @@ async fn wait_for_tasks<M: StreamMethod>(session: Session<M, ResponseQueue>) {
 /// Starts a member with the lease 1. Returns a request that renews it.
 async fn member_with_lease() -> (Member, Bytes) {
     // `Member::enable_auth` requires `client_cert_auth`.
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let (member, caller) = (Member::start_with(config).await, Caller::default());
     let call = member.call(&caller, Method::LeaseGrant).await;
     lease::grant(call, LeaseGrantRequest { ttl: 600, id: 1 }).await.expect("a new lease");
@@ -95,7 +99,10 @@ async fn a_disconnected_client_renews_no_leases() {
 #[tokio::test]
 async fn requests_are_queued_while_the_token_is_unknown() {
     let _limit = WAITING_REQUESTS_MAX.set(1);
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     let root = member.enable_auth().await;
     // A token ends with the index of the log entry that created it. The member waits until it has applied this one.
@@ -139,7 +146,10 @@ async fn requests_are_queued_while_the_token_is_unknown() {
 /// the member stops.
 #[tokio::test]
 async fn a_closed_stream_leaves_no_task() {
-    let config = Config { recheck_watches: true, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { recheck_watches: true, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     let caller = Caller { needs_leader: true, ..Caller::default() };
     let keep_alive = open::<KeepAlive>(&member, caller.clone()).await;

@@ -7,6 +7,7 @@ use api::etcdserverpb::{StatusRequest, StatusResponse};
 use client::Tls;
 use http_body_util::BodyExt as _;
 use net::Address;
+use server::config::AuthConfig;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 use testkit::Logs;
@@ -92,7 +93,10 @@ async fn the_port_accepts_api_calls_only_from_the_console_page() {
 #[tokio::test]
 async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
     // `client_cert_auth` only matters for the caller that `enable_auth` returns, which this test does not use.
-    let config = server::Config { client_cert_auth: true, ..server::Config::default() };
+    let config = server::Config {
+        auth: AuthConfig { client_cert_auth: true, ..<_>::default() },
+        ..server::Config::default()
+    };
     let member = Member::start_with(config).await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
     member.enable_auth().await;
@@ -111,7 +115,10 @@ async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
 #[tokio::test]
 async fn a_non_loopback_port_rejects_requests_until_authentication_is_enabled() {
     // `client_cert_auth` only matters for the caller that `enable_auth` returns, which this test does not use.
-    let config = server::Config { client_cert_auth: true, ..server::Config::default() };
+    let config = server::Config {
+        auth: AuthConfig { client_cert_auth: true, ..<_>::default() },
+        ..server::Config::default()
+    };
     let member = Member::start_with(config).await;
     let allowed = ConsoleSettings { allows_without_auth: true, ..ConsoleSettings::default() };
     let get_page = async |url: &str, settings: &ConsoleSettings| {
@@ -138,7 +145,10 @@ async fn a_non_loopback_port_rejects_requests_until_authentication_is_enabled() 
 
 #[tokio::test]
 async fn a_port_without_tls_is_closed_if_only_certificates_protect_the_keys() {
-    let config = server::Config { client_cert_auth: true, ..server::Config::default() };
+    let config = server::Config {
+        auth: AuthConfig { client_cert_auth: true, ..<_>::default() },
+        ..server::Config::default()
+    };
     let member = Member::start_with(config).await;
     let logs = Logs::record("quorate_serve");
     let check = async |text: &str, settings: &ConsoleSettings, expected: u16| {

@@ -122,7 +122,7 @@ async fn call_method(
         Ok(deadline) => deadline,
         Err(status) => return error_response(&status),
     };
-    let max = grpc.resources.server().config().max_request_bytes;
+    let max = grpc.resources.server().config().requests.max_request_bytes;
     // A unary method returns an error as a JSON status. A streaming method wraps the status: `{"error":{...}}`.
     let response_for_error =
         if grpc_method.is_unary() { error_response } else { response::failed_stream };
@@ -180,6 +180,7 @@ mod tests {
     use crate::testing::Member;
     use http::HeaderValue;
     use http_body_util::BodyExt as _;
+    use server::config::AuthConfig;
     use server::{Config, Server};
     use std::sync::Arc;
 
@@ -212,7 +213,11 @@ mod tests {
         for client_cert_auth in [false, true] {
             let folder = tempfile::tempdir().expect("a temporary folder");
             let data_dir = folder.path().join("data");
-            let config = Config { data_dir, client_cert_auth, bcrypt_cost: 4, ..Config::default() };
+            let config = Config {
+                data_dir,
+                auth: AuthConfig { client_cert_auth, bcrypt_cost: 4, ..<_>::default() },
+                ..Config::default()
+            };
             let server = Server::start(config).await.expect("the server starts");
             assert!(server.ready().await);
             let grpc = GrpcService::new(&server, Arc::clone(&Metrics::new(false).requests));

@@ -21,10 +21,10 @@ pub(super) fn caller_of<B>(
     has_token: bool,
 ) -> Result<Caller, (StatusCode, &'static str)> {
     let has_name = caller.credentials.common_name.as_ref().is_some_and(|name| !name.is_empty());
-    if !has_name || !server.config().client_cert_auth {
+    if !has_name || !server.config().auth.client_cert_auth {
         return Ok(caller.without_certificate());
     }
-    if server.options().cluster_key.is_none() {
+    if server.config().auth.cluster_key.is_none() {
         // Compat: etcd's gateway cannot pass the name on, and rejects the request instead of ignoring it.
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected";
         return if server.is_auth_enabled() {

@@ -66,7 +66,7 @@ pub(super) fn accept_upgrade(
         match upgraded.await {
             Ok(stream) => {
                 let payload_max =
-                    Some(json_max(grpc.resources.server().config().max_request_bytes));
+                    Some(json_max(grpc.resources.server().config().requests.max_request_bytes));
                 // Compat: each line of the response is sent as one frame of any length.
                 let socket = ServerBuilder::new()
                     .config(Config::default().frame_size(usize::MAX))

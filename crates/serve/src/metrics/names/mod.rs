@@ -26,13 +26,13 @@ fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
     [
         ("AllAlpha", "ALPHA", false),
         ("AllBeta", "BETA", false),
-        ("CompactHashCheck", "ALPHA", config.check_compactions),
+        ("CompactHashCheck", "ALPHA", config.corruption.check_compactions),
         ("FastLeaseKeepAlive", "BETA", true),
-        ("InitialCorruptCheck", "ALPHA", config.check_at_start),
-        ("LeaseCheckpoint", "ALPHA", config.lease_checkpoints),
+        ("InitialCorruptCheck", "ALPHA", config.corruption.check_at_start),
+        ("LeaseCheckpoint", "ALPHA", config.requests.lease_checkpoints),
         ("LeaseCheckpointPersist", "ALPHA", false),
         ("PriorityRequest", "ALPHA", false),
-        ("SetMemberLocalAddr", "ALPHA", config.local_address.is_some()),
+        ("SetMemberLocalAddr", "ALPHA", config.peers.local_address.is_some()),
         ("StopGRPCServiceOnDefrag", "ALPHA", false),
         ("TxnModeWriteWithSharedBuffer", "BETA", true),
     ]
@@ -302,6 +302,7 @@ mod tests {
     use crate::services::auth;
     use crate::testing;
     use api::etcdserverpb::AuthRoleAddRequest;
+    use server::config::{BootstrapConfig, PeerConfig, RequestConfig};
 
     #[tokio::test]
     async fn the_auth_revision_increases_with_each_role() {
@@ -344,7 +345,11 @@ mod tests {
         let initial_cluster = member::InitialCluster::parse(&members).expect("two members");
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data_dir = folder.path().join("data");
-        let config = Config { data_dir, initial_cluster, ..Config::default() };
+        let config = Config {
+            data_dir,
+            bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+            ..Config::default()
+        };
         let server = Server::start(config).await.expect("the member starts");
         let mut page = Page::default();
         render(&mut page, &server);
@@ -357,7 +362,11 @@ mod tests {
     #[test]
     fn features_that_are_in_effect_are_reported_as_enabled() {
         let local_address = Some([127, 0, 0, 1].into());
-        let config = Config { lease_checkpoints: true, local_address, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { lease_checkpoints: true, ..<_>::default() },
+            peers: PeerConfig { local_address, ..<_>::default() },
+            ..Config::default()
+        };
         for name in ["LeaseCheckpoint", "SetMemberLocalAddr"] {
             assert!(features(&config).contains(&(name, "ALPHA", true)), "{name}");
             assert!(features(&Config::default()).contains(&(name, "ALPHA", false)), "{name}");

@@ -145,7 +145,7 @@ pub(super) fn operations(page: &mut Page, metrics: &Metrics) {
 pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
     let (view, status) = (server.view(), server.status());
     // The gauge is -1 if there is no quota.
-    let quota = server.config().quota_bytes.map_or(-1.0, float);
+    let quota = server.config().store.quota_bytes.map_or(-1.0, float);
     // `float` converts a `u64` to an `f64`, and `signed` converts an `i64` to an `f64`.
     let gauges = [
         (

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use grpc::Code;
 use server::Config;
+use server::config::{AuthConfig, RaftConfig, RequestConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use testkit::Rng;
 
@@ -91,7 +92,11 @@ fn values(kvs: Vec<KeyValue>) -> BTreeMap<Bytes, Bytes> {
 
 #[tokio::test]
 async fn an_undo_restores_all_keys_in_several_transactions() {
-    let test = Test::start_with(Config { max_txn_ops: 3, ..Config::default() }).await;
+    let test = Test::start_with(Config {
+        requests: RequestConfig { max_txn_ops: 3, ..<_>::default() },
+        ..Config::default()
+    })
+    .await;
     let (mut random, mut states) = (Rng::new(1), BTreeMap::new());
     for _ in 0..60 {
         let key = random.pick(&["a", "a/b", "a/c", "b", "b//", "c", "d", "e", "f"]);
@@ -218,7 +223,11 @@ async fn an_undo_counts_all_changes_but_lists_only_one_page() {
 /// larger than the put, and exceeds the limit.
 #[tokio::test]
 async fn the_error_of_a_value_that_is_too_large_names_its_key() {
-    let test = Test::start_with(Config { max_request_bytes: 2000, ..Config::default() }).await;
+    let test = Test::start_with(Config {
+        requests: RequestConfig { max_request_bytes: 2000, ..<_>::default() },
+        ..Config::default()
+    })
+    .await;
     let revision = test.put("large", &"v".repeat(1960), 0).await;
     test.put("large", "", 0).await;
     let rejected = test.undo(undo_all(revision)).await.expect_err("the value is too large");
@@ -404,7 +413,11 @@ async fn the_size_limit_of_a_history_page_counts_keys_and_values() {
 
 #[tokio::test]
 async fn a_serializable_history_request_needs_no_quorum() {
-    let test = Test::start_with(Config { strict_reconfig_check: false, ..Config::default() }).await;
+    let test = Test::start_with(Config {
+        raft: RaftConfig { strict_reconfig_check: false, ..<_>::default() },
+        ..Config::default()
+    })
+    .await;
     test.put("a", "1", 0).await;
     let _port = test.member.add_silent_voter().await;
     let request = HistoryRequest { key: "a".into(), serializable: true, ..<_>::default() };
@@ -438,7 +451,10 @@ fn denied<T>() -> Result<T, Status> {
 
 #[tokio::test]
 async fn users_see_and_restore_only_their_keys() {
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let mut test = Test::start_with(config).await;
     for key in ["/a/1", "/a/2", "/b/1"] {
         test.put(key, "", 0).await;
@@ -497,8 +513,11 @@ async fn users_see_and_restore_only_their_keys() {
 /// first transaction, and be denied in the second.
 #[tokio::test]
 async fn an_undo_without_permission_for_a_lease_is_denied_before_any_write() {
-    let config =
-        Config { client_cert_auth: true, bcrypt_cost: 4, max_txn_ops: 1, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        requests: RequestConfig { max_txn_ops: 1, ..<_>::default() },
+        ..Config::default()
+    };
     let mut test = Test::start_with(config).await;
     let grant = LeaseGrantRequest { id: 7, ttl: 1000 };
     lease::grant(test.call().await, grant).await.expect("the lease is new");

@@ -165,8 +165,8 @@ struct Undo<'a> {
 impl Undo<'_> {
     async fn run(&mut self, view: View, request: FullUndoRequest) -> Result<(), Status> {
         let config = self.call.server().config();
-        let keys_max = config.max_txn_ops.max(1);
-        let bytes_max = config.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
+        let keys_max = config.requests.max_txn_ops.max(1);
+        let bytes_max = config.requests.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
         let Policy { busy_keys, busy_after, .. } = self.policy;
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
@@ -202,7 +202,7 @@ impl Undo<'_> {
 
     async fn run_with(&mut self, changes: Vec<Change>) -> Result<(), Status> {
         let (mut changes, keys_max) =
-            (changes.into_iter(), self.call.server().config().max_txn_ops.max(1));
+            (changes.into_iter(), self.call.server().config().requests.max_txn_ops.max(1));
         while changes.len() > 0 {
             self.process(changes.by_ref().take(keys_max).collect()).await?;
         }

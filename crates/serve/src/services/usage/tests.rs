@@ -15,6 +15,7 @@ use api::etcdserverpb::{
 use api::quoratepb::Activity;
 use futures_util::FutureExt as _;
 use server::Config;
+use server::config::{AuthConfig, RequestConfig};
 use std::pin::pin;
 
 /// Returns a client at `10.0.0.1:port`, which has its own row in the statistics.
@@ -78,7 +79,10 @@ async fn requests_count_for_their_clients_and_prefixes() {
 #[tokio::test]
 async fn slow_requests_are_counted() {
     // With this threshold, every request is slow.
-    let config = Config { warning_request: Duration::ZERO, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig { warning_request: Duration::ZERO, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     let callers = [client(&member, 1), Caller::default()];
     for caller in &callers {
@@ -94,7 +98,10 @@ async fn slow_requests_are_counted() {
 
 #[tokio::test]
 async fn root_sees_the_statistics_of_users_and_anonymous_callers_are_rejected() {
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     let root = member.enable_auth().await;
     let call = member.call(&root, Method::Put).await;
@@ -111,7 +118,10 @@ async fn root_sees_the_statistics_of_users_and_anonymous_callers_are_rejected() 
 
 #[tokio::test]
 async fn grants_and_renewals_record_their_clients() {
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     let root = member.enable_auth().await;
     let [granting, renewing] = [1, 2]

@@ -8,6 +8,7 @@ use crate::testing::Member;
 use api::etcdserverpb::{RangeRequest, WatchProgressRequest};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use server::Config;
+use server::config::RaftConfig;
 use std::net::TcpListener;
 use tokio::sync::mpsc;
 
@@ -94,7 +95,10 @@ async fn a_read_notifies_only_streams_of_its_connection_that_have_requested_prog
 
 #[tokio::test]
 async fn frequent_requests_start_repetitions_if_there_are_other_members() {
-    let config = Config { strict_reconfig_check: false, ..Config::default() };
+    let config = Config {
+        raft: RaftConfig { strict_reconfig_check: false, ..<_>::default() },
+        ..Config::default()
+    };
     let (member, caller) = (Member::start_with(config).await, Caller::default());
     let mut watch = PodWatch::open(&member, &caller).await;
     watch.request_progress().await;

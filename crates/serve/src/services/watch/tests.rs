@@ -10,6 +10,7 @@ use api::etcdserverpb::PutRequest;
 use api::mvccpb::KeyValue;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
+use server::config::{AuthConfig, RequestConfig};
 use server::{Config, WatchEvents};
 
 pub(super) async fn open(
@@ -30,7 +31,10 @@ async fn outbox(member: &Member) -> Outbox<ResponseQueue> {
 
 #[tokio::test]
 async fn new_watchers_need_a_user_after_authentication_is_enabled() {
-    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let config = Config {
+        auth: AuthConfig { client_cert_auth: true, bcrypt_cost: 4, ..<_>::default() },
+        ..Config::default()
+    };
     let (member, log) = (Member::start_with(config).await, TestLog::open(""));
     let caller = log.caller();
     let (requests, received) = tokio::sync::mpsc::channel(4);
@@ -65,7 +69,10 @@ async fn new_watchers_need_a_user_after_authentication_is_enabled() {
 #[tokio::test]
 async fn only_watchers_with_progress_notify_receive_periodic_notifications() {
     let interval = Duration::from_millis(10);
-    let config = Config { watch_progress_interval: interval, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig { watch_progress_interval: interval, ..<_>::default() },
+        ..Config::default()
+    };
     let (member, caller) = (Member::start_with(config).await, Caller::default());
     let create = |watch_id, progress_notify| {
         let create = WatchCreateRequest { watch_id, progress_notify, ..<_>::default() };
@@ -85,7 +92,10 @@ async fn only_watchers_with_progress_notify_receive_periodic_notifications() {
 #[tokio::test]
 async fn progress_notification_periods_have_up_to_ten_percent_jitter() {
     let interval = Duration::from_secs(1000);
-    let config = Config { watch_progress_interval: interval, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig { watch_progress_interval: interval, ..<_>::default() },
+        ..Config::default()
+    };
     let member = Member::start_with(config).await;
     // There are only 100 different periods, so some of these streams share one.
     let streams = [(); 150].map(|()| member.server.watch_stream());
@@ -99,7 +109,7 @@ async fn progress_notification_periods_have_up_to_ten_percent_jitter() {
 async fn a_response_is_fragmented_if_it_exceeds_the_request_size_limit() {
     let member = Member::start().await;
     let outbox = outbox(&member).await;
-    let limit = member.server.config().max_request_bytes + OVERHEAD_BYTES;
+    let limit = member.server.config().requests.max_request_bytes + OVERHEAD_BYTES;
     for (value_bytes, fragment_count) in [(limit / 2 - 200, 1), (limit / 2, 2)] {
         let kv = KeyValue { value: vec![0; value_bytes].into(), ..KeyValue::default() };
         let record = kv.encode_to_vec().into();

@@ -109,7 +109,7 @@ async fn request_at(
         client_urls: config.advertise_client_urls.clone(),
         ..Member::default()
     };
-    let query = applicant.ticket.map(|ticket| format!("?ticket={ticket:x}")).unwrap_or_default();
+    let query = format!("?ticket={:x}", applicant.ticket);
     // The body is JSON, so replace the content type that `post_protobuf` sets.
     let request = PeerRequest {
         content_type: Some("application/json"),

@@ -9,6 +9,6 @@ pub(crate) struct Applicant<'a> {
     pub dialer: &'a Dialer,
     /// For the client ports of members of etcd.
     pub client_dialer: &'a Dialer,
-    /// The ticket that this process confirms at its peer port; `None` if it does not serve that port.
-    pub ticket: Option<u64>,
+    /// The ticket that this process confirms at its peer port.
+    pub ticket: u64,
 }

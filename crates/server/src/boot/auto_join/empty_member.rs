@@ -32,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member that has no data yet, and has not decided whether to create a cluster or to join one.
 #[derive(Debug, Clone)]
-pub struct EmptyMember {
+pub(crate) struct EmptyMember {
     /// The id of the cluster that the member would create, if `--initial-cluster` lists the member.
     new_cluster_id: Option<u64>,
     has_set_aside_data: bool,
@@ -45,11 +45,11 @@ impl EmptyMember {
     /// Reads the data directory on a blocking thread, and returns an `EmptyMember` if the member has no data.
     ///
     /// Returns `None` if the member has data, or if the configuration leaves no choice between a new and an existing
-    /// cluster: [`Config::auto_join`] or [`Config::new_cluster`] is off.
+    /// cluster: `auto_join` or `new_cluster` is off.
     ///
     /// # Errors
-    /// [`Fatal::Config`] if the flags do not describe a cluster; errors of the data directory.
-    pub async fn of(config: &Config) -> Result<Option<Self>, Fatal> {
+    /// [`Fatal::Setting`] if the flags do not describe a cluster; errors of the data directory.
+    pub(crate) async fn of(config: &Config) -> Result<Option<Self>, Fatal> {
         if FirstStart::of(config) != FirstStart::Search {
             return Ok(None);
         }
@@ -75,7 +75,7 @@ impl EmptyMember {
 
     /// Responds to the request on a connection to the peer port, and closes the connection. Requests for other paths
     /// receive no response, as from a member that does not run. The caller limits the number of connections.
-    pub fn respond(self, incoming: net::Incoming) -> Boxed<'static, ()> {
+    pub(crate) fn respond(self, incoming: net::Incoming) -> Boxed<'static, ()> {
         boxed(async move {
             serve_one_request(incoming, |request| self.response(request)).await;
         })

@@ -58,5 +58,5 @@ pub(crate) fn refusal(dirs: &Dirs, cluster: &Caller) -> Fatal {
         cluster.urls.join(", "),
         dirs.joining().display()
     );
-    Fatal::Config { field: "initial-cluster-state", reason }
+    Fatal::Refused { field: "initial-cluster-state", reason }
 }

@@ -27,7 +27,7 @@ pub(crate) mod replies;
 pub(crate) mod search;
 pub(crate) mod waiting;
 
-pub use empty_member::EmptyMember;
+pub(crate) use empty_member::EmptyMember;
 #[cfg(any(test, feature = "stages"))]
 pub(crate) use empty_member::findings_on_disk;
 pub(crate) use empty_member::serve_one_request;

@@ -45,7 +45,7 @@ pub(crate) fn own_findings(config: &Config, dirs: &Dirs) -> Result<Findings, Fat
     let has_set_aside_data =
         removed_data::exists(&*dirs.fs, config).map_err(Fatal::disk(&config.data_dir))?;
     let mut findings = Findings { has_set_aside_data, ..Findings::default() };
-    if config.initial_cluster.urls.contains_key(&config.name) {
+    if config.bootstrap.initial_cluster.urls.contains_key(&config.name) {
         findings.new_cluster_id = InitialMembers::of_config(config)?.log_metadata().cluster_id;
     }
     Ok(findings)

@@ -10,7 +10,8 @@ use super::EmptyMember;
 use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, request_state};
 use super::search::{Obstacle, round};
 use super::waiting::WaitingLog;
-use crate::boot::network::{self, Network, Ports};
+use crate::boot::network::{self, Network};
+use crate::config::BootstrapConfig;
 use crate::data_dir::Dirs;
 use crate::membership::decisions::{Findings, Start};
 use crate::membership::join::JoinedCluster;
@@ -35,9 +36,12 @@ fn config(others: &str) -> Config {
     let initial_cluster = InitialCluster::parse(&format!("a={OWN_URL},{others}"));
     Config {
         name: "a".to_owned(),
-        initial_cluster: initial_cluster.expect("the URLs are valid"),
         advertise_peer_urls: vec![OWN_URL.to_owned()],
-        auto_join: true,
+        bootstrap: BootstrapConfig {
+            initial_cluster: initial_cluster.expect("the URLs are valid"),
+            auto_join: true,
+            ..<_>::default()
+        },
         ..Config::default()
     }
 }
@@ -65,7 +69,7 @@ async fn search_as(
 ) -> Result<Option<JoinedCluster>, Obstacle> {
     let (config, mut findings) =
         (config(others), Findings { new_cluster_id, ..Findings::default() });
-    let (_start, mut network) = Network::new(&config, &Dialer::plain(), None, Arc::default());
+    let (_start, mut network) = Network::new(&config, &Dialer::plain(), 7, Arc::default());
     tokio::task::spawn_blocking(move || {
         round(
             Start { config: &config },
@@ -191,9 +195,13 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
 /// never been active in that cluster, so it starts as one of the initial members.
 #[tokio::test]
 async fn an_initial_member_starts_together_with_members_of_etcd() {
-    let id =
-        Member::new("a", vec![OWN_URL.to_owned()], &Config::default().initial_cluster_token, None)
-            .id;
+    let id = Member::new(
+        "a",
+        vec![OWN_URL.to_owned()],
+        &Config::default().bootstrap.initial_cluster_token,
+        None,
+    )
+    .id;
     let members =
         format!(r#"[{{"id":{id},"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://h:3"]}}]"#);
     let urls = format!("b={}", mock_with_bodies(&[("/members", members)]).url);
@@ -269,18 +277,11 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
     let empty =
         EmptyMember::of(&config).await.expect("the flags are valid").expect("there is no data");
-    let dirs = (Dirs::new(&config, &Arc::default()), Arc::default());
-    let options = crate::Options::default();
-    let opened = network::open(
-        &config,
-        &options,
-        None,
-        dirs,
-        (&Dialer::plain(), Dialer::plain()),
-        Some(&empty),
-        Ports::Served,
-    )
-    .await;
+    let dirs = Dirs::new(&config, &Arc::default());
+    let dialer = Dialer::plain();
+    let opened =
+        network::open(&config, None, dirs, Arc::default(), &dialer, dialer.clone(), Some(&empty))
+            .await;
     let joined = opened.expect("the cluster exists").booted;
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
@@ -352,7 +353,11 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
 #[tokio::test]
 async fn a_member_with_data_does_not_look_for_its_cluster() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let alone = Config { data_dir: dir.path().to_owned(), auto_join: true, ..Config::default() };
+    let alone = Config {
+        data_dir: dir.path().to_owned(),
+        bootstrap: BootstrapConfig { auto_join: true, ..<_>::default() },
+        ..Config::default()
+    };
     assert!(EmptyMember::of(&alone).await.expect("the flags are valid").is_some());
     let server = Server::start(alone.clone()).await.expect("a single member starts alone");
     assert!(server.ready().await);

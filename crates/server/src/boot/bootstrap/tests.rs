@@ -6,6 +6,7 @@
 //! snapshot yet, so its log still has all entries.
 
 use crate::boot::etcd_directory::{database_with_data, find_newer};
+use crate::config::{BootstrapConfig, RaftConfig};
 use crate::data_dir::Dirs;
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, JoinResponse, Member, Stage};
@@ -83,7 +84,10 @@ impl Directory {
     fn join(&self) -> Result<Member, Fatal> {
         let urls = vec!["http://localhost:2380".to_owned()];
         let own = member::Member { id: 7, ..member::Member::new("", urls, "", None) };
-        let config = Config { new_cluster: false, ..self.config.clone() };
+        let config = Config {
+            bootstrap: BootstrapConfig { new_cluster: false, ..self.config.clone().bootstrap },
+            ..self.config.clone()
+        };
         self.start_with(&config, Some((0xc1, vec![own])))
     }
 
@@ -185,7 +189,15 @@ fn has(member: &Member, key: &str) -> bool {
 
 /// Settings with which a member takes a snapshot after a few entries and removes earlier ones from the log.
 fn with_snapshots() -> Config {
-    Config { snapshot_count: 5, snapshot_catch_up_entries: 1, max_wals: 1, ..Config::default() }
+    Config {
+        raft: RaftConfig {
+            snapshot_count: 5,
+            snapshot_catch_up_entries: 1,
+            max_wals: 1,
+            ..<_>::default()
+        },
+        ..Config::default()
+    }
 }
 
 /// The log records a new commit index only together with the next entry, so its commit index is below the last put.
@@ -346,7 +358,10 @@ fn a_database_ahead_of_the_store_is_neither_imported_nor_renamed() {
 fn a_database_with_several_members_needs_its_log_or_force_new_cluster() {
     let urls = "default=http://localhost:2380,b=http://localhost:1";
     let initial_cluster = member::InitialCluster::parse(urls).expect("the URLs are valid");
-    let of_two = Config { initial_cluster, ..Config::default() };
+    let of_two = Config {
+        bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+        ..Config::default()
+    };
     let mut directory = Directory::new(of_two.clone());
     let single = Directory::of_etcd(Config::default());
     directory.write(DATABASE, &with_another_member(&single));
@@ -359,9 +374,9 @@ fn a_database_with_several_members_needs_its_log_or_force_new_cluster() {
         assert_eq!(directory.fs.read(Path::new(DATABASE)).unwrap(), before);
         assert!(directory.names("wal").is_empty());
     }
-    directory.config.force_new_cluster = true;
+    directory.config.bootstrap.force_new_cluster = true;
     assert_eq!(directory.start_twice("alone"), Ok(true));
-    directory.config.force_new_cluster = false;
+    directory.config.bootstrap.force_new_cluster = false;
     let member = directory.start().expect("the other member was removed");
     assert!(member.raft().leads);
 }

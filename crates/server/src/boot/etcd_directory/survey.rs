@@ -61,7 +61,7 @@ impl EtcdDatabase {
             needed.div_ceil(1_000_000),
             free / 1_000_000
         );
-        Err(Fatal::Config { field: "data-dir", reason })
+        Err(Fatal::Refused { field: "data-dir", reason })
     }
 
     fn revision_bytes(&self) -> bolt::Result<u64> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::config::RaftConfig;
 use crate::damage::finding::{Cause, Finding};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use api::etcdserverpb::{
@@ -100,7 +101,11 @@ fn flags_checkpoints_obsolete_records_and_restarts_do_not_change_the_digest() {
     };
     let expected = digest_after(&requests("1"));
     let (disk, heartbeat_interval) = (MemFs::new(), Duration::from_secs(5));
-    let config = Config { data_dir: "/data".into(), heartbeat_interval, ..Config::default() };
+    let config = Config {
+        data_dir: "/data".into(),
+        raft: RaftConfig { heartbeat_interval, ..<_>::default() },
+        ..Config::default()
+    };
     let mut single = SingleMember::start_on(Arc::new(disk.clone()), config.clone());
     assert_eq!(apply(&mut single, &requests("2")).1, expected);
     let checkpoints = vec![LeaseCheckpoint { id: 1, remaining_ttl: 2 }];

@@ -1,6 +1,7 @@
 //! Tests of `states.rs`.
 
 use super::*;
+use crate::config::BootstrapConfig;
 use crate::peer_api::mock::MockMember;
 use crate::peer_messages::HashKvResponse;
 use crate::peers::network::serve_peers;
@@ -101,8 +102,11 @@ async fn start_cluster(dir: &std::path::Path, size: usize) -> Vec<TestMember> {
         let config = Config {
             data_dir: dir.join(&name),
             name,
-            initial_cluster: member::InitialCluster::parse(&urls).expect("the URLs are valid"),
             advertise_peer_urls: vec![format!("http://{address}")],
+            bootstrap: BootstrapConfig {
+                initial_cluster: member::InitialCluster::parse(&urls).expect("the URLs are valid"),
+                ..<_>::default()
+            },
             ..Config::default()
         };
         let server = Server::start(config).await.expect("the directory is new");

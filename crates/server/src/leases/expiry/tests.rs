@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::config::RequestConfig;
 use crate::queues::driver::Input;
 use crate::queues::inputs::Priority;
 use crate::simulated::Stage;
@@ -49,14 +50,24 @@ fn record_remaining_times(single: &mut SingleMember) -> [usize; 3] {
 #[test]
 fn remaining_times_of_leases_are_recorded_in_batches() {
     let _limit = LEASE_CHECKPOINT_BATCH.set(2);
-    let config = Config { lease_checkpoints: true, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig { lease_checkpoints: true, ..<_>::default() },
+        ..Config::default()
+    };
     let mut single = with_leases([1000, 2000, 60, 3000], config);
     assert_eq!(record_remaining_times(&mut single), [2, 1, 0]);
 }
 
 #[test]
 fn remaining_times_of_leases_fit_into_a_request() {
-    let config = Config { lease_checkpoints: true, max_request_bytes: 120, ..Config::default() };
+    let config = Config {
+        requests: RequestConfig {
+            lease_checkpoints: true,
+            max_request_bytes: 120,
+            ..<_>::default()
+        },
+        ..Config::default()
+    };
     let mut single = with_leases([1000, 2000, 3000], config);
     // 120 bytes have space for the header (64) and two checkpoints (24 each).
     assert_eq!(record_remaining_times(&mut single), [2, 1, 0]);
@@ -64,7 +75,13 @@ fn remaining_times_of_leases_fit_into_a_request() {
 
 #[tokio::test]
 async fn remaining_times_that_cannot_be_recorded_are_logged() {
-    let single = with_leases([1000], Config { lease_checkpoints: true, ..Config::default() });
+    let single = with_leases(
+        [1000],
+        Config {
+            requests: RequestConfig { lease_checkpoints: true, ..<_>::default() },
+            ..Config::default()
+        },
+    );
     single.advance_clock(Duration::from_secs(301));
     while single.member.shared().queues.driver.try_request(Input::Tick, Priority::Upkeep).is_ok() {}
     let logs = Logs::record("quorate_server");
@@ -76,9 +93,13 @@ async fn remaining_times_that_cannot_be_recorded_are_logged() {
 
 #[test]
 fn remaining_times_that_did_not_enter_the_log_are_recorded_later() {
+    use crate::config::RequestConfig;
     use api::Error::{NotLeader, RequestTooLarge, Timeout, TooManyRequests};
     let repeated = [NotLeader, RequestTooLarge, TooManyRequests, Timeout].map(|error| {
-        let config = Config { lease_checkpoints: true, ..Config::default() };
+        let config = Config {
+            requests: RequestConfig { lease_checkpoints: true, ..<_>::default() },
+            ..Config::default()
+        };
         let single = with_leases([1000], config);
         single.advance_clock(Duration::from_secs(301));
         let leases = submit_checkpoints(single.member.shared(), Box::new(drop));

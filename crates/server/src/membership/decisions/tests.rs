@@ -1,6 +1,7 @@
 //! Tests the proofs that the decisions of a start need. `auto_join/tests.rs` tests them together with the requests.
 
 use super::*;
+use crate::config::BootstrapConfig;
 use member::InitialCluster;
 
 /// Returns the configuration of the member `a` at `http://a:1`.
@@ -8,8 +9,11 @@ fn config(initial_cluster: &str, token: &str) -> Config {
     Config {
         name: "a".to_owned(),
         advertise_peer_urls: vec!["http://a:1".to_owned()],
-        initial_cluster: InitialCluster::parse(initial_cluster).unwrap(),
-        initial_cluster_token: token.to_owned(),
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(initial_cluster).unwrap(),
+            initial_cluster_token: token.to_owned(),
+            ..<_>::default()
+        },
         ..Config::default()
     }
 }
@@ -21,7 +25,7 @@ fn report(members: &str, token: &str) -> KnownCluster {
         token: Start { config: &config }.token(),
         history: History::default(),
     });
-    let members = config.initial_cluster.members(token).unwrap();
+    let members = config.bootstrap.initial_cluster.members(token).unwrap();
     KnownCluster { url: "http://b:1".to_owned(), id: 9, members, version: None, identity }
 }
 

@@ -7,6 +7,7 @@
 //! limit.
 
 use super::*;
+use crate::config::BootstrapConfig;
 use crate::peer_api::mock::{MockMember, padded_json};
 use crate::test_clock::assert_takes;
 use std::sync::{Arc, Mutex};
@@ -48,8 +49,8 @@ async fn join(entries_of_a: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     let initial_cluster = InitialCluster::parse(&members).expect("the URLs are valid");
     let config = Config {
         name: "a".to_owned(),
-        initial_cluster,
         advertise_client_urls: Vec::new(),
+        bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
         ..Config::default()
     };
     JoinedCluster::request(&config, &Dialer::plain()).await
@@ -117,7 +118,11 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
     *urls.lock().expect("the lock is not poisoned") = vec![b.clone(), c.clone()];
     let initial_cluster = InitialCluster::parse(&format!("a=http://h:1,b={b},c={c}"));
     let initial_cluster = initial_cluster.expect("the URLs are valid");
-    let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
+    let config = Config {
+        name: "a".to_owned(),
+        bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+        ..Config::default()
+    };
     let joined = JoinedCluster::request(&config, &Dialer::plain()).await;
     assert_eq!(joined.expect("the second replies match").id, 7);
 }
@@ -142,12 +147,15 @@ async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data
     let urls = format!("a=http://h:1,b={}", other.url);
     let config = Config {
         name: "a".to_owned(),
-        initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
         advertise_peer_urls: vec!["http://h:1".to_owned()],
         advertise_client_urls: Vec::new(),
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
+            ..<_>::default()
+        },
         ..Config::default()
     };
-    let members = config.initial_cluster.members(&config.initial_cluster_token);
+    let members = config.bootstrap.initial_cluster.members(&config.bootstrap.initial_cluster_token);
     let members = member::members_json(&members.expect("the members are valid"));
     members_and_version.lock().expect("the lock is not poisoned").0 = members;
     // The version 3.0.0 means that the cluster has not decided on a version yet.
@@ -178,7 +186,11 @@ async fn errors_name_the_members_without_a_usable_reply() {
     let urls = format!("b={},c={},d={}", joining.url, invalid.url, down.url);
     let urls = format!("a=http://h:1,{urls},e=http://user@h:2");
     let initial_cluster = InitialCluster::parse(&urls).expect("the URLs are valid");
-    let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
+    let config = Config {
+        name: "a".to_owned(),
+        bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+        ..Config::default()
+    };
     let error = JoinedCluster::request(&config, &Dialer::plain()).await;
     let error = error.expect_err("no reply has members").to_string();
     let etcd_prefix = "cannot fetch cluster info from peer urls: could not retrieve cluster \
@@ -207,7 +219,11 @@ async fn failed_requests_are_retried_if_no_reply_matches() {
         lagging.url, other.url
     );
     let initial_cluster = InitialCluster::parse(&urls).expect("the URLs are valid");
-    let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
+    let config = Config {
+        name: "a".to_owned(),
+        bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+        ..Config::default()
+    };
     let joined = JoinedCluster::request(&config, &Dialer::plain()).await;
     assert_eq!(joined.expect("the second reply matches").id, 5);
 }
@@ -230,7 +246,11 @@ fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
     let try_join = |name: &str, version: Version| {
         let initial_cluster =
             InitialCluster::parse("a=http://h:1,b=http://h:2").expect("the URLs are valid");
-        let config = Config { name: name.to_owned(), initial_cluster, ..Config::default() };
+        let config = Config {
+            name: name.to_owned(),
+            bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+            ..Config::default()
+        };
         let members = vec![member(5, "http://h:1"), member(7, "http://h:2")];
         let joined = JoinedCluster::from_members(&config, 0xc1, members, Some(version));
         joined.map(|joined| joined.id).map_err(|error| error.to_string())
@@ -309,8 +329,11 @@ async fn a_start_waits_for_unresponsive_members_until_the_reply_timeout() {
     let urls = format!("a=http://127.0.0.1:1,b={}", silent.url);
     let config = Config {
         name: "a".to_owned(),
-        initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
         advertise_peer_urls: vec!["http://127.0.0.1:1".to_owned()],
+        bootstrap: BootstrapConfig {
+            initial_cluster: InitialCluster::parse(&urls).expect("the URLs are valid"),
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let dialer = Dialer::plain();
@@ -324,8 +347,12 @@ async fn a_member_with_tls_waits_for_replies_while_its_own_name_is_unknown() {
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let initial_cluster = InitialCluster::parse(&format!("a={own},b=http://{closed}")).unwrap();
         let advertise_peer_urls = vec![own.to_owned()];
-        let config =
-            Config { name: "a".into(), initial_cluster, advertise_peer_urls, ..Config::default() };
+        let config = Config {
+            name: "a".into(),
+            advertise_peer_urls,
+            bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+            ..Config::default()
+        };
         let limit = if waits { 2 * OWN_NAME_PAUSE } else { OWN_NAME_TIME * 2 / 3 };
         let joined = timeout(limit, JoinedCluster::request(&config, &Dialer::plain())).await;
         assert_eq!(joined.is_err(), waits, "{own}");

@@ -94,7 +94,7 @@ pub fn salvage(
             "the new directory must be outside of {}, and better on another disk",
             old.display()
         );
-        return Err(Fatal::Config { field: "data-dir", reason });
+        return Err(Fatal::Refused { field: "data-dir", reason });
     }
     salvage_on(Arc::new(OsFs), wal::Options::default(), options, report_progress)
 }
@@ -126,7 +126,7 @@ fn salvage_on(
     if state.keys.is_empty() && state.buckets.is_empty() {
         let reason =
             format!("{} has no readable data: restore a backup", options.data_dir.display());
-        return Err(Fatal::Config { field: "data-dir", reason });
+        return Err(Fatal::Refused { field: "data-dir", reason });
     }
     let output =
         output::Output { options, state, log: &sources.log, snapshot: snapshots.last(), warnings };
@@ -216,7 +216,7 @@ fn lock_source(fs: &dyn Fs, layout: &Layout) -> Result<Vec<Box<dyn File>>, Fatal
         ),
     ] {
         if !fs.exists(dir).map_err(Fatal::disk(dir))? {
-            return Err(Fatal::Config {
+            return Err(Fatal::Setting {
                 field,
                 reason: format!("{} does not exist: {remedy}", dir.display()),
             });

@@ -52,7 +52,7 @@ impl Output<'_> {
         let revision = machine.mvcc().revision().saturating_add_unsigned(bump.max(1));
         if revision > REVISION_MAX {
             let reason = "--bump-revision is too large: no revisions would be left".to_owned();
-            return Err(Fatal::Config { field: "bump-revision", reason });
+            return Err(Fatal::Setting { field: "bump-revision", reason });
         }
         let last = RevisionKey::new(Revision { main: revision, sub: 0 }, false);
         let metadata = Metadata { node_id: Some(member.id), cluster_id: Some(cluster_id) };
@@ -113,7 +113,7 @@ impl Output<'_> {
             if was_used && !self.options.allow_no_auth {
                 let reason = "authentication may have been on, but this setting or the user root is lost: repeat with \
                               --allow-no-auth, and keep clients away until you have enabled it again";
-                return Err(Fatal::Config { field: "allow-no-auth", reason: reason.to_owned() });
+                return Err(Fatal::Setting { field: "allow-no-auth", reason: reason.to_owned() });
             }
             self.state.buckets.remove(&(Bucket::Auth, "authEnabled".into()));
         }
@@ -159,7 +159,7 @@ impl Output<'_> {
             Member::new(
                 &config.name,
                 config.advertise_peer_urls,
-                &config.initial_cluster_token,
+                &config.bootstrap.initial_cluster_token,
                 None,
             )
         });

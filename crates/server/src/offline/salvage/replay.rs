@@ -3,6 +3,7 @@
 
 use super::log::{Access, Keys, request_of};
 use super::state::{SmallBuckets, State, in_revision_order};
+use crate::config::{RaftConfig, StoreConfig};
 use crate::data_dir::store::restore;
 use crate::offline::ProgressCallback;
 use crate::offline::directory::Meter;
@@ -160,7 +161,11 @@ pub(super) fn load<'a>(
     opened.flusher.sync()?;
     drop(opened);
     Ok(restore(
-        &Config { quota_bytes: None, max_learners: usize::MAX, ..Config::default() },
+        &Config {
+            store: StoreConfig { quota_bytes: None, ..<_>::default() },
+            raft: RaftConfig { max_learners: usize::MAX, ..<_>::default() },
+            ..Config::default()
+        },
         open()?,
     )?
     .machine)

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::config::{BootstrapConfig, RaftConfig};
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use crate::simulated::{Disk, Stage};
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -16,9 +17,12 @@ const LOG: wal::Options = wal::Options { segment_bytes: 1500, sync: true };
 fn start(fs: &MemFs, dir: &str, max_wals: usize) -> SingleMember {
     let config = Config {
         data_dir: dir.into(),
-        snapshot_count: 20,
-        snapshot_catch_up_entries: 1,
-        max_wals,
+        raft: RaftConfig {
+            snapshot_count: 20,
+            snapshot_catch_up_entries: 1,
+            max_wals,
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let store = backend::Options { segment_bytes: 2000, ..<_>::default() };
@@ -283,7 +287,11 @@ fn a_member_of_a_larger_cluster_starts_a_separate_one() {
         member::InitialCluster::parse("default=http://localhost:2380,b=http://b:2380").unwrap();
     let mut old = SingleMember::start_on(
         Arc::new(fs.clone()),
-        Config { data_dir: "/old".into(), initial_cluster, ..Config::default() },
+        Config {
+            data_dir: "/old".into(),
+            bootstrap: BootstrapConfig { initial_cluster, ..<_>::default() },
+            ..Config::default()
+        },
     );
     old.run(Stage::Store);
     let fs = fs.duplicate();

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::config::RaftConfig;
 use crate::leases::batches::ForwardedBatch;
 use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
 use crate::peer_api::mock::MockMember;
@@ -315,9 +316,11 @@ async fn a_batch_with_the_term_of_a_voter_needs_no_response_to_a_heartbeat() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config {
         data_dir: dir.path().to_owned(),
-        strict_reconfig_check: false,
-        // The leader does not notice in this test that it has no quorum.
-        heartbeat_interval: Duration::from_secs(10),
+        raft: RaftConfig {
+            strict_reconfig_check: false, // The leader does not notice in this test that it has no quorum.
+            heartbeat_interval: Duration::from_secs(10),
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let server = Server::start(config).await.expect("the directory is new");

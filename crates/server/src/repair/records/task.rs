@@ -97,7 +97,7 @@ pub(crate) async fn respond(server: &Server, request: Request<Incoming>) -> Resp
     if request.method() != Method::POST {
         return method_not_allowed("POST");
     }
-    let bytes_max = server.config().max_request_bytes.saturating_add(BATCH_BYTES);
+    let bytes_max = server.config().requests.max_request_bytes.saturating_add(BATCH_BYTES);
     let too_large = (StatusCode::PAYLOAD_TOO_LARGE, "too many records: request fewer at once");
     let body = match request_body::read(request.into_body(), bytes_max, too_large).await {
         Ok(body) => body,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Config;
+use crate::config::RaftConfig;
 use crate::damage::finding::{Cause, Finding};
 use crate::simulated::testing::SingleMember;
 use crate::simulated::{Disk, Stage};
@@ -12,10 +13,13 @@ use vfs::{File, Fs, MemFs};
 fn member(fs: impl Fs + 'static) -> SingleMember {
     let config = Config {
         data_dir: "/data".into(),
-        snapshot_count: 5,
-        snapshot_catch_up_entries: 1,
-        max_wals: 3,
-        max_snapshots: 2,
+        raft: RaftConfig {
+            snapshot_count: 5,
+            snapshot_catch_up_entries: 1,
+            max_wals: 3,
+            max_snapshots: 2,
+            ..<_>::default()
+        },
         ..Config::default()
     };
     let wal = wal::Options { segment_bytes: 400, sync: true };

@@ -44,7 +44,7 @@ impl Pace {
         let measured_from = Instant::now();
         let applied_bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed);
         Self {
-            next_step: measured_from + shared.config.compaction_pause,
+            next_step: measured_from + shared.config.store.compaction_pause,
             measured_from,
             applied_bytes,
         }
@@ -57,7 +57,7 @@ impl Pace {
         let seconds = (now - self.measured_from).as_secs_f64().max(0.1);
         let bytes = shared.snapshots.applied_bytes.load(Ordering::Relaxed) - self.applied_bytes;
         let speedup = bytes as f64 / seconds / UNHURRIED_BYTES_PER_SECOND;
-        let interval = shared.config.compaction_pause.div_f64(speedup.max(1.0));
+        let interval = shared.config.store.compaction_pause.div_f64(speedup.max(1.0));
         let missed = (now - self.next_step).as_micros().checked_div(interval.as_micros());
         if seconds > 1.0 {
             *self = Self::new(shared);
@@ -136,7 +136,7 @@ impl<O: EventHandler> ApplyStage<O> {
 
     /// Runs a step of the current compaction. Returns true if it was the last one.
     fn compaction_step(&mut self) -> Result<bool, Fatal> {
-        let revisions = self.shared.config.compaction_batch;
+        let revisions = self.shared.config.store.compaction_batch;
         let budget = mvcc::Budget { revisions, ..mvcc::Budget::default() };
         let (mvcc, store) = self.machine.mvcc_and_store();
         match mvcc.compaction_step(store, budget)? {

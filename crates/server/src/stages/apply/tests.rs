@@ -6,6 +6,7 @@
 use super::compaction::{COMPACTION_STEPS_MAX, UNUSED_BYTES_MIN};
 use super::*;
 use crate::Config;
+use crate::config::StoreConfig;
 use crate::simulated::testing::{SingleMember, enable_auth, put};
 use crate::simulated::{Change, Stage};
 use crate::stages::channels::APPLY_REQUESTS_MAX;
@@ -73,7 +74,10 @@ fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
 #[test]
 fn a_compaction_pauses_after_a_few_steps() {
     let _limit = COMPACTION_STEPS_MAX.set(3);
-    let mut single = SingleMember::start(Config { compaction_batch: 2, ..Config::default() });
+    let mut single = SingleMember::start(Config {
+        store: StoreConfig { compaction_batch: 2, ..<_>::default() },
+        ..Config::default()
+    });
     for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
         single.put(key, "old");
         single.put(key, "new");
@@ -98,7 +102,10 @@ fn a_compaction_pauses_after_a_few_steps() {
 #[test]
 fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
     let _limit = COMPACTION_STEPS_MAX.set(1);
-    let mut single = SingleMember::start(Config { compaction_batch: 1, ..Config::default() });
+    let mut single = SingleMember::start(Config {
+        store: StoreConfig { compaction_batch: 1, ..<_>::default() },
+        ..Config::default()
+    });
     // Raft only accepts a snapshot that is ahead of the member.
     let mut leader = SingleMember::start(Config::default());
     for value in ["a", "b", "c", "d", "e"] {
@@ -262,7 +269,10 @@ fn a_restarted_member_loads_its_shared_state_from_the_store() {
 
 #[test]
 fn a_defragmentation_waits_for_the_end_of_a_compaction() {
-    let mut single = SingleMember::start(Config { compaction_batch: 1, ..Config::default() });
+    let mut single = SingleMember::start(Config {
+        store: StoreConfig { compaction_batch: 1, ..<_>::default() },
+        ..Config::default()
+    });
     for value in ["a", "b", "c", "d", "e", "f"] {
         single.put("key", value);
     }
@@ -311,7 +321,10 @@ fn applying_an_invalid_entry_fails_with_its_index() {
 
 #[test]
 fn only_requests_rejected_by_the_quota_wait_for_the_nospace_alarm() {
-    let mut single = SingleMember::start(Config { quota_bytes: Some(1), ..Config::default() });
+    let mut single = SingleMember::start(Config {
+        store: StoreConfig { quota_bytes: Some(1), ..<_>::default() },
+        ..Config::default()
+    });
     let delete_range = Some(DeleteRangeRequest { key: "key".into(), ..<_>::default() });
     let delete = InternalRaftRequest { delete_range, ..InternalRaftRequest::default() };
     // The requests are applied as one batch.
@@ -378,7 +391,10 @@ fn a_downgrade_creates_a_snapshot_and_drops_earlier_entries() {
 #[test]
 fn a_compaction_that_is_requested_during_another_one_is_completed() {
     let _limit = COMPACTION_STEPS_MAX.set(1);
-    let mut single = SingleMember::start(Config { compaction_batch: 1, ..Config::default() });
+    let mut single = SingleMember::start(Config {
+        store: StoreConfig { compaction_batch: 1, ..<_>::default() },
+        ..Config::default()
+    });
     for value in ["a", "b", "c", "d", "e"] {
         single.put("key", value);
     }
@@ -412,7 +428,11 @@ fn a_compaction_omits_its_hash_only_while_space_is_short() {
     ] {
         let disk = vfs::MemFs::new();
         disk.set_free_bytes(free_bytes);
-        let config = Config { data_dir: "/data".into(), quota_bytes, ..Config::default() };
+        let config = Config {
+            data_dir: "/data".into(),
+            store: StoreConfig { quota_bytes, ..<_>::default() },
+            ..Config::default()
+        };
         let mut single = SingleMember::start_on(Arc::new(disk), config);
         for _ in 0..20 {
             single.put("key", &"v".repeat(200_000));

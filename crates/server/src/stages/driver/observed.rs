@@ -53,7 +53,7 @@ impl Driver {
     }
 
     pub(crate) fn keep_leadership(&mut self) {
-        self.leadership.set_options(&crate::Options { keeps_leadership: true, ..<_>::default() });
+        self.leadership.disable();
     }
 
     pub(crate) fn is_log_stored(&self) -> bool {

@@ -6,6 +6,7 @@
 use super::{FailureReporter, run_driver, start};
 use crate::assemble::Parts;
 use crate::background::thread;
+use crate::config::{BootstrapConfig, StoreConfig};
 use crate::data_dir::install;
 use crate::queues::inputs::{ApplyRequest, StoreRequest, WalSnapshot};
 use crate::shared::Shared;
@@ -45,8 +46,11 @@ fn check(run: impl Fn() + Send + Sync + 'static) {
 fn config() -> Config {
     Config {
         data_dir: "/data".into(),
-        compaction_batch: 1,
-        compaction_pause: Duration::ZERO,
+        store: StoreConfig {
+            compaction_batch: 1,
+            compaction_pause: Duration::ZERO,
+            ..<_>::default()
+        },
         ..Config::default()
     }
 }
@@ -76,7 +80,7 @@ impl RunningMember {
             driver_loop,
             driver_channels,
             Stages { log, apply },
-            shared.config.heartbeat_interval,
+            shared.config.raft.heartbeat_interval,
         );
         let mut threads = vec![watches::spawn(hub), reporter.thread("raft", || block_on(driver))];
         let store = parts.store.expect("the store stage has not been taken");
@@ -319,8 +323,12 @@ impl Follower {
     fn start(initial_cluster: &str, first: u64) -> Self {
         let disk = MemFs::new();
         let initial_cluster = InitialCluster::parse(initial_cluster).expect("the URLs are valid");
-        let config = Config { initial_cluster, ..config() };
-        let members = config.initial_cluster.members(&config.initial_cluster_token);
+        let config = Config {
+            bootstrap: BootstrapConfig { initial_cluster, ..config().bootstrap },
+            ..config()
+        };
+        let members =
+            config.bootstrap.initial_cluster.members(&config.bootstrap.initial_cluster_token);
         let (acks, acknowledged) = watch::channel(0);
         let peers = LeaderConnection { disk: disk.clone(), first, acknowledged: Arc::new(acks) };
         let member = RunningMember::start(parts(config.clone(), &disk, peers));

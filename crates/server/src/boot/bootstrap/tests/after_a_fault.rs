@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::boot::bootstrap::Files;
+use crate::config::RaftConfig;
 use crate::simulated::testing;
 use raftpb::{Entry, HardState};
 
@@ -68,8 +69,10 @@ fn writes_after_a_failed_first_start_survive_a_power_failure() {
 /// Without its store, a member with snapshots opens its log twice.
 #[test]
 fn a_failed_write_of_a_start_is_no_damage() {
-    let directory =
-        Directory::filled(Config { max_wals: 100, max_snapshots: 100, ..with_snapshots() });
+    let directory = Directory::filled(Config {
+        raft: RaftConfig { max_wals: 100, max_snapshots: 100, ..with_snapshots().raft },
+        ..with_snapshots()
+    });
     directory.remove("store");
     let whole = directory.copy();
     whole.open(&whole.config, None).unwrap();

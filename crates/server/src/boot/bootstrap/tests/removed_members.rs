@@ -4,6 +4,7 @@
 //! the removed one. So the name or the peer URLs in the flags must match the listed member.
 
 use super::*;
+use crate::config::BootstrapConfig;
 use crate::requests::members::{addition, removal};
 use prost::Message as _;
 use raftpb::{Entry, EntryType};
@@ -26,7 +27,13 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
         .expect("the import succeeds");
     for directory in [directory, etcd_directory] {
         for force_new_cluster in [false, true] {
-            let config = Config { force_new_cluster, ..directory.config.clone() };
+            let config = Config {
+                bootstrap: BootstrapConfig {
+                    force_new_cluster,
+                    ..directory.config.clone().bootstrap
+                },
+                ..directory.config.clone()
+            };
             let error =
                 error_text(&directory.open(&config, None).expect_err("the last member still runs"));
             for text in ["--wal-dir", "--name", "\"b\""] {
@@ -57,12 +64,18 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
         let config = Config {
             name: name.to_owned(),
             advertise_peer_urls: vec![url.to_owned()],
-            initial_cluster: initial_cluster.expect("the URL is valid"),
-            force_new_cluster,
+            bootstrap: BootstrapConfig {
+                initial_cluster: initial_cluster.expect("the URL is valid"),
+                force_new_cluster,
+                ..directory.config.clone().bootstrap
+            },
             ..directory.config.clone()
         };
         if force_new_cluster {
-            let config = Config { force_new_cluster: false, ..config.clone() };
+            let config = Config {
+                bootstrap: BootstrapConfig { force_new_cluster: false, ..config.clone().bootstrap },
+                ..config.clone()
+            };
             let error = directory
                 .copy()
                 .open(&config, None)

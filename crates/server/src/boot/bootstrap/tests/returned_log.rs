@@ -1,6 +1,7 @@
 //! Tests the start of a member whose log returns after a start without it.
 
 use super::*;
+use crate::config::{BootstrapConfig, RaftConfig};
 
 /// A member starts once without its log, which is on a missing disk for example, and accepts a write. When the old log
 /// is configured again, the store and the log have different histories, and the start must fail.
@@ -59,7 +60,13 @@ fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
         let wal_dir = directory.config.wal_dir.take();
         let error = directory.start_twice("without the flag").expect_err("the log is elsewhere");
         assert!(error.contains("the last start had --wal-dir=/log"), "{error}");
-        let forced = Config { force_new_cluster: true, ..directory.config.clone() };
+        let forced = Config {
+            bootstrap: BootstrapConfig {
+                force_new_cluster: true,
+                ..directory.config.clone().bootstrap
+            },
+            ..directory.config.clone()
+        };
         let mut member = directory.start_with(&forced, None).expect("the flag permits it");
         (0..10).for_each(|number| put(&mut member, &format!("new-{number}")));
         stop(member);
@@ -71,7 +78,7 @@ fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
         } else {
             let error = error_text(&directory.start().expect_err("the later log is elsewhere"));
             assert!(error.contains("/log has an outdated log"), "{error}");
-            directory.config.force_new_cluster = true;
+            directory.config.bootstrap.force_new_cluster = true;
         }
         let member = directory.start().unwrap();
         assert_eq!(
@@ -84,7 +91,10 @@ fn a_short_log_is_only_replaced_if_the_store_has_all_its_entries() {
 /// `snap` keeps the raft snapshots that the member took after it had imported the database.
 #[test]
 fn an_old_log_is_also_rejected_if_snapshots_are_newer_than_the_database() {
-    let config = Config { snapshot_count: 5, max_wals: 100, ..Config::default() };
+    let config = Config {
+        raft: RaftConfig { snapshot_count: 5, max_wals: 100, ..<_>::default() },
+        ..Config::default()
+    };
     let mut directory = Directory::of_etcd(config);
     let database = directory.fs.read(Path::new(DATABASE)).unwrap();
     let mut member = directory.start().expect("etcd's directory is imported");
@@ -116,7 +126,7 @@ fn data_that_has_run_needs_its_separate_log() {
         let error = directory.start_twice("a separate log").expect_err("it may not be mounted");
         assert!(error.contains("/log has no log"), "{error}");
         assert_eq!(directory.names("store").iter().any(|name| name.ends_with(".seg")), had_store);
-        directory.config.force_new_cluster = true;
+        directory.config.bootstrap.force_new_cluster = true;
         assert_eq!(directory.start_twice("forced"), Ok(true));
     }
 }

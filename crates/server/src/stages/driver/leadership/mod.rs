@@ -14,8 +14,8 @@ use self::ranking::{Advantage, Candidate};
 use self::table::{Obstacle, Reason, TABLE};
 use super::hints::{LeaderHint, PauseHint, Standing};
 use super::peer_activity::PeerActivity;
+use crate::Config;
 use crate::queues::driver::{Node, RaftState};
-use crate::{Config, Options};
 use raft::tracker::ProgressState;
 use raftpb::{Message, MessageType};
 use std::collections::BTreeMap;
@@ -115,11 +115,11 @@ impl Leadership {
     pub(super) fn new(id: u64, config: &Config) -> Self {
         Self {
             id,
-            is_enabled: true,
+            is_enabled: config.raft.places_leader,
             election_timeout: config.election_timeout(),
-            heartbeat_interval: config.heartbeat_interval,
-            links: Links::new(config.raft_read_timeout.saturating_sub(Duration::from_secs(1))),
-            own: Standing::default(),
+            heartbeat_interval: config.raft.heartbeat_interval,
+            links: Links::new(config.peers.read_timeout.saturating_sub(Duration::from_secs(1))),
+            own: Standing { priority: config.raft.leader_priority, ..Standing::default() },
             unfit_until: Duration::ZERO,
             pause: Pause::default(),
             unproven_handover: None,
@@ -129,8 +129,9 @@ impl Leadership {
         }
     }
 
-    pub(super) fn set_options(&mut self, options: &Options) {
-        (self.is_enabled, self.own.priority) = (!options.keeps_leadership, options.leader_priority);
+    #[cfg(any(test, feature = "stages"))]
+    pub(super) fn disable(&mut self) {
+        self.is_enabled = false;
     }
 
     /// Keeps the leadership where an operator moves it.

@@ -1,5 +1,20 @@
 //! The reasons for which a leader gives way by itself, in the order in which it checks them. A stop, a removal and an operator's
 //! request have no row: they hand over at once, and nothing prevents them.
+//!
+//! # When a leader transfers its leadership
+//!
+//! `driver/leadership` receives facts at each tick, and decides. This
+//! table has the automatic reasons, with delays for the default timeouts:
+//!
+//! | reason | evidence | delay | prevented by `--leader-placement=false`, or by a handover without progress | waits for the pause |
+//! |---|---|---|---|---|
+//! | stalled log | the others have committed what this log still writes | 1 s | no | no |
+//! | undelivered entries | a majority responds, but receives neither entries nor a snapshot | 3 s | yes | no |
+//! | slow store | a backlog (`stages/driver/backlog.rs`) here, and none reported by a successor | 3 s | yes | no |
+//! | better member | the ranking (`docs/when-things-go-wrong.md`) | 10 s | yes | yes |
+//!
+//! A stop, a removal and an operator hand over at once. A member with a slow store gives way even after a handover without progress, if
+//! the store was slow before its election, or if its predecessor was fit. The ranking ignores round trips under the leader's own load.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {

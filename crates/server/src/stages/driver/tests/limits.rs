@@ -1,6 +1,7 @@
 //! Tests of the limits of the driver. Most of them fill a queue to its limit, and then add more requests or entries.
 
 use super::*;
+use crate::config::RaftConfig;
 use crate::simulated::Stage;
 use crate::simulated::testing::{SingleMember, put};
 use crate::stages::driver::log_compaction::{CAUGHT_UP_LOG_BYTES_MAX, COMPACTED_LOG_BYTES_MAX};
@@ -304,7 +305,10 @@ fn the_read_index_retry_interval_is_rounded_down_to_whole_ticks_but_not_to_zero(
     // The heartbeat interval in milliseconds is the length of a tick. `ticks` is the time until the retry.
     for (heartbeat, ticks) in [(1, 30), (10, 3), (20, 1), (2000, 1)] {
         let heartbeat_interval = Duration::from_millis(heartbeat);
-        let settings = Config { heartbeat_interval, ..Config::default() };
+        let settings = Config {
+            raft: RaftConfig { heartbeat_interval, ..<_>::default() },
+            ..Config::default()
+        };
         let raw = RawNode::new(config(), LogStorage::new()).unwrap();
         let mut driver = Driver::new(1, raw, 0, &settings);
         step(&mut driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat))));

@@ -1,6 +1,7 @@
 //! Three drivers on links with faults. Their disks and their messages take no time; only probes report a delay.
 
 use super::*;
+use crate::config::RaftConfig;
 use std::collections::BTreeSet;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -43,8 +44,15 @@ impl Three {
                 ..config()
             };
             let leader_priority = priorities[usize::try_from(id).unwrap() - 1];
-            Driver::new(id, RawNode::new(raft, storage).unwrap(), 1, &Config::default())
-                .with_options(&crate::Options { leader_priority, ..<_>::default() })
+            Driver::new(
+                id,
+                RawNode::new(raft, storage).unwrap(),
+                1,
+                &Config {
+                    raft: RaftConfig { leader_priority, ..<_>::default() },
+                    ..Config::default()
+                },
+            )
         });
         let mut three = Self { drivers, now: Duration::ZERO, transfers: BTreeSet::new() };
         three.drivers[0].raw.campaign().unwrap();
@@ -315,10 +323,9 @@ fn only_the_obstacles_in_the_table_prevent_a_handover() {
         {
             let mut three = Three::start([0, 0, u16::from(reason == Reason::BetterMember)]);
             let first = &mut three.drivers[0];
-            first.leadership.set_options(&crate::Options {
-                keeps_leadership: obstacle == Some(Obstacle::Flag),
-                ..<_>::default()
-            });
+            if obstacle == Some(Obstacle::Flag) {
+                first.leadership.disable();
+            }
             if obstacle == Some(Obstacle::Pause) {
                 first.leadership.hold(three.now);
             }

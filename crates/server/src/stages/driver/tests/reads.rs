@@ -5,6 +5,7 @@
 //! the index before the new entries, the number of entries, and the commit index.
 
 use super::*;
+use crate::config::RaftConfig;
 use crate::stages::driver::read_index::read_context;
 
 /// Returns the id of the read with which the context of each `MsgReadIndex` in `out` starts.
@@ -159,7 +160,10 @@ fn a_duplicate_response_does_not_complete_the_next_read() {
 #[test]
 fn a_request_for_the_read_index_is_repeated_until_there_is_a_response() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
-    let settings = Config { heartbeat_interval: Duration::from_millis(10), ..Config::default() };
+    let settings = Config {
+        raft: RaftConfig { heartbeat_interval: Duration::from_millis(10), ..<_>::default() },
+        ..Config::default()
+    };
     let raw = RawNode::new(config(), LogStorage::new()).unwrap();
     let mut driver = Driver::new(1, raw, 0, &settings);
     step(&mut driver, heartbeat());
