@@ -1,10 +1,10 @@
 //! The settings of a member that is embedded in another program. Each setting is a flag of the standalone server, and
 //! has the same name.
 
-use serve::config::{
-    Action, ConfigError, Flag, FlagError, ServerSettings, check, parse, redact_args,
-};
-use serve::member::{Member, Opened, StartError};
+use crate::error::Error;
+use crate::member::Member;
+use serve::config::{Action, Flag, FlagError, ServerSettings, check, parse, redact_args};
+use serve::member::Opened;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -30,20 +30,6 @@ pub struct Config {
     /// The data directory, exactly as the caller passed it. It replaces the value parsed from the flags, because a path
     /// need not be valid UTF-8.
     data_dir: PathBuf,
-}
-
-/// An error that prevents the start of a member inside a program.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A parse error: a setting does not exist, or its value has the wrong format.
-    #[error(transparent)]
-    Setting(#[from] FlagError),
-    /// A validation error: all settings were parsed, but a value is not allowed, or conflicts with another setting.
-    #[error(transparent)]
-    Settings(#[from] ConfigError),
-    /// The start failed.
-    #[error(transparent)]
-    Start(#[from] StartError),
 }
 
 impl fmt::Debug for Config {
@@ -104,12 +90,12 @@ impl Config {
 
     fn check(self) -> Result<ServerSettings, Error> {
         // `[]`: an embedded member ignores environment variables.
-        let action = parse(self.flags, [])?;
+        let action = parse(self.flags, []).map_err(Error::setting)?;
         let Action::Run(raw) = action else {
             // The caller has set `help` or `version`, which are flags but not settings. Both are reported as `help`.
-            return Err(FlagError::Unknown("help".to_owned()).into());
+            return Err(Error::setting(FlagError::Unknown("help".to_owned())));
         };
-        let mut checked = check(&raw)?;
+        let mut checked = check(&raw).map_err(Error::setting)?;
         // With a configuration file, the server ignores all other flags, so the file sets the
         // directory.
         if raw.file().is_none() {
@@ -134,10 +120,10 @@ impl Config {
     /// [`Error`] if a setting is invalid, or the start fails, for example because a port is in use.
     pub async fn start(self) -> Result<Member, Error> {
         // `Opened` is a member whose ports are open, but which has not started yet.
-        let settings = self.check()?;
-        let mut member = Opened::open(settings).await?.start().await?;
+        let opened = Opened::open(self.check()?).await.map_err(Error::start)?;
+        let mut member = opened.start().await.map_err(Error::start)?;
         member.serve();
-        Ok(member)
+        Ok(Member(member))
     }
 }
 

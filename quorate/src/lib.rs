@@ -30,8 +30,10 @@
 //! ```
 
 mod config;
+mod error;
+mod member;
 
 pub use client;
-pub use config::{Config, Error};
-pub use serve::member::{Member, StartError};
-pub use server::Fatal;
+pub use config::Config;
+pub use error::{Error, ErrorKind};
+pub use member::Member;

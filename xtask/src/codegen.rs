@@ -16,10 +16,6 @@ const CRATES: [(&str, bool); 2] = [("raftpb", false), ("api", true)];
 /// gRPC implementation.
 const SERVICES: &str = "#[cfg(feature = \"tonic\")]";
 
-/// Messages that have gained fields since their release, with their number of fields at that time. A new field would
-/// break the struct literals of programs, so the Rust type keeps its fields, and a type `Full<name>` has all of them.
-const RELEASED_FIELDS: [(&str, usize); 2] = [("UndoRequest", 5), ("UndoResponse", 4)];
-
 /// Writes all generated files.
 pub fn run() -> Result<()> {
     for (name, services) in CRATES {
@@ -58,28 +54,7 @@ fn generate(protos: &Path, out: &Path, services: bool) -> Result<()> {
         files.push(entry?.path());
     }
     files.sort();
-    let mut descriptors = protox::compile(&files, [protos])?;
-    for file in &mut descriptors.file {
-        for (name, fields) in RELEASED_FIELDS {
-            let messages = &mut file.message_type;
-            let Some(index) = messages.iter().position(|message| message.name() == name) else {
-                continue;
-            };
-            let mut full = messages[index].clone();
-            full.name = Some(format!("Full{name}"));
-            full.enum_type.clear();
-            messages[index].field.truncate(fields);
-            // Copy the comments. Their paths start with 4, the number of `message_type`, and the index of the message.
-            let locations = &mut file.source_code_info.get_or_insert_default().location;
-            for mut location in locations.clone() {
-                if location.path.starts_with(&[4, index.try_into()?]) {
-                    location.path[1] = messages.len().try_into()?;
-                    locations.push(location);
-                }
-            }
-            messages.push(full);
-        }
-    }
+    let descriptors = protox::compile(&files, [protos])?;
     fs::create_dir_all(out)?;
     // `Bytes` moves the data of an entry from the socket to the log and the state machine without a copy.
     let mut config = prost_build::Config::new();

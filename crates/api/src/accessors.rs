@@ -7,7 +7,40 @@ use crate::etcdserverpb::response_op::Response;
 use crate::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 use crate::mvccpb::event::EventType;
 use crate::mvccpb::{Event, KeyValue};
+use crate::{etcdserverpb, quoratepb};
 use std::str::{self, Utf8Error};
+
+macro_rules! revision_of {
+    ($($response:ty),* $(,)?) => {$(
+        impl $response {
+            /// Returns the revision of the store at the time of this response, or 0 if the response has no header.
+            #[must_use]
+            pub fn revision(&self) -> i64 {
+                self.header.as_ref().map_or(0, |header| header.revision)
+            }
+        }
+    )*};
+}
+
+revision_of! {
+    RangeResponse,
+    PutResponse,
+    DeleteRangeResponse,
+    TxnResponse,
+    etcdserverpb::CompactionResponse,
+    etcdserverpb::WatchResponse,
+    etcdserverpb::LeaseGrantResponse,
+    etcdserverpb::LeaseRevokeResponse,
+    etcdserverpb::LeaseKeepAliveResponse,
+    etcdserverpb::LeaseTimeToLiveResponse,
+    etcdserverpb::LeaseLeasesResponse,
+    etcdserverpb::StatusResponse,
+    etcdserverpb::HashKvResponse,
+    quoratepb::ListResponse,
+    quoratepb::SearchResponse,
+    quoratepb::HistoryResponse,
+    quoratepb::UndoResponse,
+}
 
 impl TxnResponse {
     /// Returns the response to the request at `index`, if that was a get (a `RangeRequest`).
@@ -98,6 +131,13 @@ impl Event {
 mod tests {
     use super::*;
     use crate::etcdserverpb::ResponseOp;
+
+    #[test]
+    fn revision_is_that_of_the_header() {
+        let header = Some(etcdserverpb::ResponseHeader { revision: 7, ..Default::default() });
+        assert_eq!(PutResponse { header, prev_kv: None }.revision(), 7);
+        assert_eq!(PutResponse::default().revision(), 0);
+    }
 
     #[test]
     fn txn_accessors_return_a_response_only_if_position_and_kind_match() {

@@ -9,6 +9,7 @@ macro_rules! errors {
         /// An error of the client API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
         #[allow(missing_docs, reason = "each text says what it is")]
+        #[non_exhaustive]
         pub enum Error {
             $(#[error($text)] $name,)*
         }
@@ -109,14 +110,14 @@ errors! {
 
 impl From<Error> for grpc::Status {
     fn from(error: Error) -> Self {
-        grpc::Status::new(i32::from(error.code()).into(), error.text())
+        grpc::Status::new(error.code(), error.text())
     }
 }
 
 #[cfg(feature = "tonic")]
 impl From<Error> for tonic::Status {
     fn from(error: Error) -> Self {
-        tonic::Status::new(error.code(), error.text())
+        tonic::Status::new(i32::from(error.code()).into(), error.text())
     }
 }
 
@@ -136,7 +137,8 @@ mod tests {
     fn conversion_to_a_tonic_status_keeps_the_code_and_message() {
         for error in Error::ALL {
             let status = tonic::Status::from(*error);
-            assert_eq!((status.code(), status.message()), (error.code(), error.text()));
+            assert_eq!(i32::from(status.code()), i32::from(error.code()));
+            assert_eq!(status.message(), error.text());
         }
     }
 }

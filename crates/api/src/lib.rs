@@ -59,10 +59,7 @@ pub use generated::{
     authpb, etcdserverpb, healthpb, leasepb, membershippb, mvccpb, quoratepb, v3electionpb,
     v3lockpb,
 };
-#[cfg(not(feature = "tonic"))]
 pub use grpc::Code;
-#[cfg(feature = "tonic")]
-pub use tonic::Code;
 
 /// The start of the reason with which a member turns clients away while it has no data, and waits beside a backup.
 pub const WAITS_FOR_RESTORE: &str = "waiting for a restore";

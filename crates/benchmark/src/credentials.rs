@@ -49,7 +49,7 @@ impl Credentials {
     }
 
     pub(crate) fn dialer(&self) -> Result<Dialer> {
-        Ok(Dialer::for_http2(&self.client_config(&[]).tls_options())?)
+        Ok(Dialer::for_http2(&client::internal::tls_options(&self.client_config(&[])))?)
     }
 
     pub(crate) fn client_config(&self, endpoints: &[String]) -> Config {

@@ -94,7 +94,7 @@ impl From<client::concurrency::Error> for Exit {
 pub fn error_text(error: &Error) -> String {
     match error {
         // The server has returned an error that etcd defines.
-        Error::Refused(error) => error.text().to_owned(),
+        Error::Refused(error) | Error::Interrupted(error) => error.text().to_owned(),
         Error::TimedOut { .. } => "context deadline exceeded".to_owned(),
         Error::Compacted(_) => client::EtcdError::Compacted.text().to_owned(),
         Error::LeaseLost(_) => client::EtcdError::LeaseNotFound.text().to_owned(),
@@ -112,7 +112,9 @@ pub fn status_text(error: &Error) -> String {
     };
     let message = match error {
         Error::Other { message, .. } => message.clone(),
-        Error::Compacted(_) | Error::LeaseLost(_) | Error::Refused(_) => error_text(error),
+        Error::Compacted(_) | Error::LeaseLost(_) | Error::Refused(_) | Error::Interrupted(_) => {
+            error_text(error)
+        }
         error => error.to_string(),
     };
     format!("rpc error: code = {code} desc = {message}")
@@ -127,9 +129,8 @@ mod tests {
     #[test]
     fn errors_have_the_text_of_gos_client() {
         let rejected = |code| Error::Other { code, message: "no".to_owned() };
-        // `patience` is the timeout of the call.
         let timed_out =
-            Error::TimedOut { patience: Duration::ZERO, cause: Some("connection refused".into()) };
+            Error::TimedOut { timeout: Duration::ZERO, cause: Some("connection refused".into()) };
         let compacted = "etcdserver: mvcc: required revision has been compacted";
         let expired = "etcdserver: requested lease not found";
         // `status` is the code that `status_text` must print. It is empty where `text` already shows the code.
@@ -153,8 +154,7 @@ mod tests {
     fn lock_errors_are_converted_to_exit_messages() {
         use client::concurrency::Error;
         let canceled = Exit::error("context canceled");
-        // `Error::Gone` means that the caller has stopped waiting for the lock.
-        assert_eq!(Exit::from(Error::Gone(CancelReason::Canceled)), canceled);
+        assert_eq!(Exit::from(Error::Canceled(CancelReason::Canceled)), canceled);
         let rejected = Error::Store(client::Error::Invalid("no".to_owned()));
         assert_eq!(Exit::from(rejected), Exit::error("no"));
     }

@@ -2,7 +2,7 @@
 
 use crate::pb::event::EventType;
 use crate::pb::{KeyValue, WatchResponse};
-use crate::{Error, EtcdError, Kv, Mirror, Result};
+use crate::{Error, EtcdError, IntoBytes, Kv, Mirror, Result};
 use bytes::Bytes;
 use net::boxed;
 use parking_lot::RwLock;
@@ -70,8 +70,8 @@ impl Cache {
     ///
     /// # Errors
     /// Any error that `store` returns while the keys are read.
-    pub async fn new<K: Kv>(store: K, prefix: impl Into<Vec<u8>>) -> Result<Cache> {
-        let prefix = prefix.into();
+    pub async fn new<K: Kv>(store: K, prefix: impl IntoBytes) -> Result<Cache> {
+        let prefix = prefix.into_bytes();
         let (keys, mirror) = copy_keys(&store, &prefix).await?;
         let state = watch::Sender::new(Ok(mirror.revision()));
         let (task_guard, dropped) = oneshot::channel();
@@ -94,13 +94,13 @@ impl Cache {
 
     /// Returns a key, or `None` if it does not exist.
     #[must_use]
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<KeyValue> {
+    pub fn get(&self, key: impl IntoBytes) -> Option<KeyValue> {
         self.0.read().get(key.as_ref()).cloned()
     }
 
     /// Returns all keys with a prefix, in order.
     #[must_use]
-    pub fn list(&self, prefix: impl AsRef<[u8]>) -> Vec<KeyValue> {
+    pub fn list(&self, prefix: impl IntoBytes) -> Vec<KeyValue> {
         let prefix = prefix.as_ref();
         let keys = self.0.read();
         let tail = keys.range(Bytes::copy_from_slice(prefix)..);

@@ -136,8 +136,8 @@ impl Caller {
                         None => Ok(response),
                     }
                 }
-                Err(Error::TimedOut { patience, cause }) => {
-                    Err(Error::TimedOut { patience, cause: last_error.or(cause) })
+                Err(Error::TimedOut { timeout: limit, cause }) => {
+                    Err(Error::TimedOut { timeout: limit, cause: last_error.or(cause) })
                 }
                 Err(error) => Err(error),
             }
@@ -150,11 +150,11 @@ impl Caller {
         let Some(limit) = self.timeout else { return work.await };
         if limit.is_zero() {
             // A timer with zero duration would first poll `work`, which could send the request.
-            return Err(Error::TimedOut { patience: limit, cause: None });
+            return Err(Error::TimedOut { timeout: limit, cause: None });
         }
         match timeout(limit, work).await {
             Ok(result) => result,
-            Err(_) => Err(Error::TimedOut { patience: limit, cause: self.pool.last_errors() }),
+            Err(_) => Err(Error::TimedOut { timeout: limit, cause: self.pool.last_errors() }),
         }
     }
 
@@ -258,8 +258,8 @@ impl Caller {
             }
         });
         match result.await {
-            Err(Error::TimedOut { patience, cause }) => {
-                Err(Error::TimedOut { patience, cause: cause.or(last_error) })
+            Err(Error::TimedOut { timeout: limit, cause }) => {
+                Err(Error::TimedOut { timeout: limit, cause: cause.or(last_error) })
             }
             result => result,
         }

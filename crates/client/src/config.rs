@@ -163,28 +163,18 @@ impl Config {
         self
     }
 
-    /// Replaces the endpoints.
-    #[doc(hidden)]
+    /// Replaces the endpoints by this one, and turns [`sync_every`](Config::sync_every) off.
     pub fn only(self, endpoint: &str) -> Config {
         Config { endpoints: vec![endpoint.to_owned()], sync_interval: None, ..self }
     }
 
-    /// Connects through the proxy at `url`, except to the hosts in `exceptions`.
-    #[doc(hidden)]
+    /// Connects through the HTTP proxy at `url`, except to the hosts in `exceptions`, which has the form of `NO_PROXY`.
     pub fn http_proxy(self, url: &str, exceptions: &str) -> Config {
         Config { proxy: Some(net::HttpProxy::new(url, exceptions)), ..self }
     }
 
-    /// Returns a dialer for HTTP/1.1 with the same settings.
-    #[doc(hidden)]
-    pub fn http1_dialer(&self) -> std::result::Result<Dialer, net::Error> {
-        Ok(Dialer::new(&self.tls_options())?.with_proxy(self.proxy.clone()))
-    }
-
     /// Returns the files for TLS.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn tls_options(&self) -> TlsOptions {
+    pub(crate) fn tls_options(&self) -> TlsOptions {
         self.tls.clone().unwrap_or_default().0
     }
 
@@ -249,28 +239,16 @@ impl Tls {
         self.0.insecure_skip_verify = true;
         self
     }
-
-    /// The earlier name of [`insecure_skip_verify`](Tls::insecure_skip_verify).
-    #[deprecated(note = "use `insecure_skip_verify`")]
-    pub fn trust_anybody(self) -> Tls {
-        self.insecure_skip_verify()
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, Duration, Tls, parse, parse_all};
+    use super::{Config, Duration, parse, parse_all};
 
     #[test]
     fn a_connect_timeout_of_zero_means_no_limit() {
         let config = Config::new(["h:1"]).connect_timeout(Duration::ZERO);
         assert_eq!(config.connect_timeout, Duration::MAX);
-    }
-
-    #[test]
-    #[expect(deprecated, reason = "released programs use this name")]
-    fn the_deprecated_trust_anybody_sets_insecure_skip_verify() {
-        assert!(Tls::default().trust_anybody().0.insecure_skip_verify);
     }
 
     #[test]

@@ -10,7 +10,10 @@ use bytes::Bytes;
 pub struct EncodedResponses(Download);
 
 impl EncodedResponses {
-    /// Returns `None` after the last response.
+    /// Returns the next response, or `None` after the last one.
+    ///
+    /// # Errors
+    /// If the connection is lost, or the server rejects the request.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         self.0.next_bytes().await
     }
@@ -18,13 +21,17 @@ impl EncodedResponses {
 
 impl Client {
     /// Calls a method with one response. It is repeated only if no member has processed it.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn call_encoded(&self, path: &'static str, request: &[u8]) -> Result<Bytes> {
         self.caller().send(Method::not_repeatable(path), grpc::frame(&[request])).await
     }
 
     /// Sends one request to a method with a stream of responses.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn download_encoded(
         &self,
         path: &'static str,

@@ -12,10 +12,14 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Any error from the cluster that etcd defines: a rejection, but also a timeout in the server. So despite the name
-    /// of this variant, a change may have been applied: see [`Error::is_uncertain`].
+    /// The cluster has rejected the request, with an error that etcd defines. A change had no effect, except after
+    /// `NoSpace`: see [`Error::is_uncertain`].
     #[error("{0}")]
-    Refused(#[from] api::Error),
+    Refused(api::Error),
+    /// The member has stopped waiting for the outcome: its own timeout expired, the leader changed, the call was
+    /// canceled, or the member is stopping. A change may have been applied.
+    #[error("{0}")]
+    Interrupted(api::Error),
     /// An error that etcd does not define. It usually comes from a server or a proxy, but the client also uses it, for
     /// example for a request above its size limit. A change may have been applied: see `is_uncertain`.
     #[error("{message}")]
@@ -35,10 +39,10 @@ pub enum Error {
         message: String,
     },
     /// No response arrived in time, or no member was reachable. A change may have been applied.
-    #[error("no answer within {patience:?}{}", format_cause(.cause.as_deref()))]
+    #[error("no answer within {timeout:?}{}", format_cause(.cause.as_deref()))]
     TimedOut {
         /// The timeout of the call, which has expired.
-        patience: Duration,
+        timeout: Duration,
         /// The last error before the timeout.
         cause: Option<Arc<str>>,
     },
@@ -73,7 +77,7 @@ impl Error {
     #[must_use]
     pub fn code(&self) -> Code {
         match self {
-            Error::Refused(error) => error.code(),
+            Error::Refused(error) | Error::Interrupted(error) => error.code(),
             Error::Other { code, .. } | Error::InvalidResponse { code, .. } => *code,
             Error::TimedOut { .. } => Code::DeadlineExceeded,
             Error::Lost { .. } => Code::Unavailable,
@@ -89,21 +93,12 @@ impl Error {
     /// it applies the change. So an uncertain error does not imply that a repeated request can succeed.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        use api::Error as E;
         match self {
-            Error::TimedOut { .. } | Error::Lost { .. } | Error::InvalidResponse { .. } => true,
-            Error::Refused(error) => matches!(
-                error,
-                E::NoSpace
-                    | E::Timeout
-                    | E::TimeoutDueToLeaderFail
-                    | E::TimeoutDueToConnectionLost
-                    | E::TimeoutWaitAppliedIndex
-                    | E::Stopped
-                    | E::LeaderChanged
-                    | E::Canceled
-                    | E::DeadlineExceeded
-            ),
+            Error::Interrupted(_)
+            | Error::TimedOut { .. }
+            | Error::Lost { .. }
+            | Error::InvalidResponse { .. } => true,
+            Error::Refused(error) => *error == api::Error::NoSpace,
             Error::Other { code, .. } => matches!(
                 code,
                 Code::Unavailable
@@ -148,19 +143,37 @@ impl Error {
         matches!(self, Error::Refused(E::InvalidAuthToken | E::AuthOldRevision | E::UserEmpty))
     }
 
-    /// Converts a gRPC status to an error. A text that etcd defines becomes [`Error::Refused`].
+    /// Converts a gRPC status to an error. A text that etcd defines becomes [`Error::Refused`] or
+    /// [`Error::Interrupted`].
     #[must_use]
     pub fn of_status(code: Code, message: String) -> Error {
         match api::Error::ALL.iter().find(|known| known.text() == message) {
-            Some(known) => Error::Refused(*known),
+            Some(known) => Error::from(*known),
             None => Error::Other { code, message },
+        }
+    }
+}
+
+impl From<api::Error> for Error {
+    fn from(error: api::Error) -> Error {
+        use api::Error as E;
+        match error {
+            E::Timeout
+            | E::TimeoutDueToLeaderFail
+            | E::TimeoutDueToConnectionLost
+            | E::TimeoutWaitAppliedIndex
+            | E::Stopped
+            | E::LeaderChanged
+            | E::Canceled
+            | E::DeadlineExceeded => Error::Interrupted(error),
+            _ => Error::Refused(error),
         }
     }
 }
 
 impl From<Error> for grpc::Status {
     fn from(error: Error) -> grpc::Status {
-        grpc::Status::new(i32::from(error.code()).into(), error.to_string())
+        grpc::Status::new(error.code(), error.to_string())
     }
 }
 
@@ -176,7 +189,7 @@ mod tests {
         for (error, is_temporary) in
             [(E::TooManyRequests, true), (E::Timeout, true), (E::PermissionDenied, false)]
         {
-            assert_eq!(Error::Refused(error).is_temporary(), is_temporary, "{error}");
+            assert_eq!(Error::from(error).is_temporary(), is_temporary, "{error}");
         }
         // A watch and a read report a compaction differently.
         for (error, is_compacted) in [
@@ -188,12 +201,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_timeout_in_the_server_is_not_a_rejection() {
+        let error = Error::of_status(Code::Unavailable, E::Timeout.text().to_owned());
+        assert!(matches!(error, Error::Interrupted(E::Timeout)), "{error:?}");
+        assert_eq!(error.code(), Code::Unavailable);
+        assert_eq!(error.to_string(), "etcdserver: request timed out");
+    }
+
     /// The list of uncertain errors must be complete, because programs assume that a change had no effect after any
     /// other error, and may repeat it.
     #[test]
     fn errors_that_can_follow_an_applied_change_are_uncertain() {
         let all = E::ALL.iter().copied();
-        let uncertain = all.filter(|error| Error::Refused(*error).is_uncertain());
+        let uncertain = all.filter(|error| Error::from(*error).is_uncertain());
         let expected = [
             E::NoSpace,
             E::LeaderChanged,

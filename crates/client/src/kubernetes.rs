@@ -2,7 +2,7 @@
 
 use crate::pb::KeyValue;
 use crate::pb::response_op::Response;
-use crate::{Compare, Delete, Get, Kv, Put, Result, prefix_end};
+use crate::{Compare, Delete, Get, IntoBytes, Kv, Put, Result, prefix_end};
 
 /// A store of Kubernetes objects, each of which is one key. Changes use optimistic concurrency: they succeed only if
 /// the object still has the `mod_revision` that the caller expects.
@@ -80,7 +80,7 @@ impl<K: Kv> Kubernetes<K> {
     pub async fn put(
         &self,
         key: &str,
-        value: impl Into<Vec<u8>>,
+        value: impl IntoBytes,
         expected: i64,
         lease: i64,
     ) -> Result<ChangeResult> {

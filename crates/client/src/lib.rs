@@ -26,7 +26,7 @@
 //! queues and barriers. [`naming`] registers and finds the addresses of services. [`Cache`] and [`Mirror`] copy keys
 //! and follow their changes. [`Client::range_stream`] reads a range that does not fit into memory, and
 //! [`Client::search`] finds keys by parts of their names. [`Kubernetes`] has the operations that the API server of
-//! Kubernetes needs.
+//! Kubernetes needs. [`Client::admin`] has the calls for operators.
 //!
 //! Three wrappers have the same methods for keys as a [`Client`]: [`Namespace`] adds a prefix to all keys, [`Ordered`]
 //! never returns older data than an earlier response, and [`Leasing`] caches the keys that it reads.
@@ -41,6 +41,7 @@
 //! For contributors: this crate does not depend on the server (layer F3 in ARCHITECTURE.md). Start reading at
 //! `Caller::unary` in `call.rs`.
 
+mod admin;
 mod cache;
 mod call;
 mod client;
@@ -54,6 +55,7 @@ mod download;
 mod encoded;
 mod error;
 mod explore;
+pub mod internal;
 mod keep_alive;
 mod kubernetes;
 mod kv;
@@ -70,14 +72,13 @@ pub mod recipes;
 #[cfg(test)]
 mod testing;
 mod transport;
-mod usage;
 mod users;
 mod watch;
 
+pub use admin::Admin;
 pub use cache::Cache;
 pub use client::Client;
 pub use config::{Config, Tls};
-#[doc(hidden)]
 pub use encoded::EncodedResponses;
 pub use error::{Error, Result};
 pub use explore::Search;
@@ -89,9 +90,6 @@ pub use maintenance::{RangeStream, Snapshot};
 pub use mirror::Mirror;
 pub use namespace::Namespace;
 pub use ordered::Ordered;
-// The gRPC proxy opens its connections to members with this module.
-#[doc(hidden)]
-pub use transport::http2;
 pub use watch::Watcher;
 
 /// The status code of a gRPC call.
@@ -99,20 +97,9 @@ pub use api::Code;
 /// The errors for which etcd defines a code and a text.
 pub use api::Error as EtcdError;
 
-/// The earlier name of [`EtcdError`].
-#[deprecated(note = "use `EtcdError`")]
-pub type Refusal = EtcdError;
-
-/// The earlier name of [`ChangeResult`].
-#[deprecated(note = "use `ChangeResult`")]
-pub type Changed = ChangeResult;
-
-/// The earlier name of [`KeyProperty`].
-#[deprecated(note = "use `KeyProperty`")]
-pub type Of = KeyProperty;
-
 /// The protocol's messages.
 pub mod pb {
+    pub use api::DefragmentProgress;
     pub use api::authpb::*;
     pub use api::etcdserverpb::*;
     pub use api::mvccpb::*;

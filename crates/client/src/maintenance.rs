@@ -41,7 +41,9 @@ impl Client {
     }
 
     /// Like [`Client::defragment`], but reports whether the work continues.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// Those of [`Client::defragment`].
     pub async fn defragment_with_progress(&self) -> Result<api::DefragmentProgress> {
         self.caller().unary(DEFRAGMENT, &pb::DefragmentRequest {}).await
     }

@@ -1,7 +1,7 @@
 //! [`Mirror`], which reads all keys with a prefix, and then watches their changes.
 
 use crate::pb::KeyValue;
-use crate::{Kv, Result, Watcher};
+use crate::{IntoBytes, Kv, Result, Watcher};
 
 /// Reads all keys with a prefix as of one revision, in pages, and then the changes after that revision. Together, they
 /// are a complete copy.
@@ -39,8 +39,8 @@ impl<K: Kv> Mirror<K> {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn new(store: K, prefix: impl Into<Vec<u8>>) -> Result<Mirror<K>> {
-        let prefix = prefix.into();
+    pub async fn new(store: K, prefix: impl IntoBytes) -> Result<Mirror<K>> {
+        let prefix = prefix.into_bytes();
         // The response to any read has the latest revision. Read the prefix itself, because the user may have no
         // permission for keys outside of it. An empty key is invalid, so read `\0` if the prefix is empty.
         let key = if prefix.is_empty() { &[0][..] } else { &prefix };
@@ -50,8 +50,8 @@ impl<K: Kv> Mirror<K> {
 
     /// Returns a mirror of the keys with a prefix, as of the given revision. The revision must be positive: with 0,
     /// each page would be read at the latest revision.
-    pub fn at(store: K, prefix: impl Into<Vec<u8>>, revision: i64) -> Mirror<K> {
-        let prefix = prefix.into();
+    pub fn at(store: K, prefix: impl IntoBytes, revision: i64) -> Mirror<K> {
+        let prefix = prefix.into_bytes();
         let next = Some(if prefix.is_empty() { vec![0] } else { prefix.clone() });
         Mirror { store, prefix, revision, next }
     }

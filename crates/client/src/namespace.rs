@@ -1,7 +1,7 @@
 //! A view of a store that is restricted to the keys with a prefix.
 
 use crate::kv::{Kv, prefix_end};
-use crate::{Error, EtcdError, Result, Watcher};
+use crate::{Error, EtcdError, IntoBytes, Result, Watcher};
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use bytes::{Buf as _, Bytes};
@@ -29,8 +29,8 @@ pub struct Namespace<K> {
 
 impl<K: Kv> Namespace<K> {
     /// Returns a view of the keys with a prefix.
-    pub fn new(store: K, prefix: impl Into<Vec<u8>>) -> Namespace<K> {
-        Namespace { store, prefix: prefix.into().into() }
+    pub fn new(store: K, prefix: impl IntoBytes) -> Namespace<K> {
+        Namespace { store, prefix: prefix.into_bytes().into() }
     }
 
     fn add_prefix(&self, key: &mut Bytes) -> Result<()> {

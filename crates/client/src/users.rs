@@ -1,7 +1,7 @@
 //! Calls that manage users, roles and permissions.
 
 use crate::method::Method;
-use crate::{Client, Result};
+use crate::{Client, IntoBytes, Result};
 use api::authpb::{Permission, UserAddOptions, permission};
 use api::etcdserverpb as pb;
 
@@ -91,23 +91,23 @@ calls! {
     role_grant_permission(
         role: &str,
         kind: permission::Type,
-        key: impl Into<Vec<u8>>,
-        range_end: impl Into<Vec<u8>>
+        key: impl IntoBytes,
+        range_end: impl IntoBytes
     ) not_repeatable "RoleGrantPermission"
         pb::AuthRoleGrantPermissionRequest {
             name: role.to_owned(),
             perm: Some(Permission {
                 perm_type: kind.into(),
-                key: key.into().into(),
-                range_end: range_end.into().into(),
+                key: key.into_bytes().into(),
+                range_end: range_end.into_bytes().into(),
             }),
         } => AuthRoleGrantPermissionResponse;
     /// Revokes the permission for a key or a range from a role.
-    role_revoke_permission(role: &str, key: impl Into<Vec<u8>>, range_end: impl Into<Vec<u8>>)
+    role_revoke_permission(role: &str, key: impl IntoBytes, range_end: impl IntoBytes)
         not_repeatable "RoleRevokePermission"
         pb::AuthRoleRevokePermissionRequest {
             role: role.to_owned(),
-            key: key.into().into(),
-            range_end: range_end.into().into(),
+            key: key.into_bytes().into(),
+            range_end: range_end.into_bytes().into(),
         } => AuthRoleRevokePermissionResponse;
 }

@@ -132,7 +132,8 @@ impl Observation {
 impl Access {
     /// Uses the endpoints, the TLS settings and the user of a client.
     pub fn new(config: client::Config) -> client::Result<Self> {
-        let dialer = config.http1_dialer().map_err(|error| Error::Invalid(error.to_string()))?;
+        let dialer = client::internal::http1_dialer(&config)
+            .map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(Self {
             endpoints: config
                 .clone()

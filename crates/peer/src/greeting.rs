@@ -29,7 +29,6 @@ impl Local {
 
     /// Returns true if a response proves that this member was removed. The status alone does not: a proxy responds with
     /// 403 too.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_removal(&self, status: StatusCode, headers: &HeaderMap, body: &str) -> bool {
         // etcd's text for a posted message is "cannot process message from removed member".

@@ -126,7 +126,6 @@ impl Transport {
     ///
     /// # Errors
     /// [`RequestError`].
-    #[doc(hidden)]
     pub async fn request_on_own_runtime(
         &self,
         to: u64,

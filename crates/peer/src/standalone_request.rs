@@ -115,7 +115,6 @@ async fn send_unboxed(
 ///
 /// # Errors
 /// [`GetError`], except `Status`.
-#[doc(hidden)]
 pub async fn download(
     dialer: &Dialer,
     url: &PeerUrl,

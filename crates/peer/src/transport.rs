@@ -150,7 +150,6 @@ impl Transport {
 
     /// Cancels all present and future transfers of snapshots whose messages have an earlier term. Raft receives no
     /// report, because it would apply the report to a transfer of the new term.
-    #[doc(hidden)]
     pub fn cancel_snapshots_before(&self, term: u64) {
         self.shared.snapshot_term.send_replace(term);
     }
@@ -173,7 +172,6 @@ impl Transport {
     }
 
     /// Replaces the URLs of a peer. Unlike [`Transport::add_peer`], it does nothing if the peer was removed.
-    #[doc(hidden)]
     pub fn update_peer(&self, id: u64, urls: Vec<PeerUrl>) {
         if let Some(peer) = self.shared.peer_state(id) {
             peer.update_urls(urls);
@@ -181,7 +179,6 @@ impl Transport {
     }
 
     /// Returns the dialer for connections to other members.
-    #[doc(hidden)]
     pub fn dialer(&self) -> &net::Dialer {
         &self.shared.settings.dialer
     }
@@ -249,7 +246,6 @@ impl Transport {
     }
 
     /// Describes the members of other clusters that keep connecting to this one.
-    #[doc(hidden)]
     pub fn foreign_peers(&self) -> Vec<String> {
         self.shared.foreign_peers.describe()
     }
@@ -275,7 +271,6 @@ impl Transport {
 
     /// Closes all streams, and rejects raft's requests from now on, so that the peers count this member as down. Other
     /// requests continue in both directions.
-    #[doc(hidden)]
     pub fn withdraw(&self) {
         let mut connections = self.shared.connections.lock();
         let states =
@@ -394,8 +389,8 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer_request::{PeerRequest, RequestError};
     use crate::testing::{message, server, transport, unresponsive_server};
-    use crate::{PeerRequest, RequestError};
     use prost::Message as _;
     use testkit::Logs;
     use tracing::Level;

@@ -60,6 +60,9 @@ pub struct Config {
     pub pre_vote: bool,
     /// How reads are made linearizable.
     pub read_only_option: ReadOnlyOption,
+    /// A leader responds to a follower's read without a round of heartbeats, if the two are a quorum. Independent of
+    /// clocks. etcd-io/raft always sends the heartbeats.
+    pub senders_confirm_reads: bool,
     /// Drop proposals made on a follower instead of forwarding them to the leader.
     pub disable_proposal_forwarding: bool,
     /// Append membership changes to the log without checking them against the current configuration, and even if
@@ -90,6 +93,7 @@ impl Default for Config {
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
+            senders_confirm_reads: false,
             disable_proposal_forwarding: false,
             disable_conf_change_validation: false,
             step_down_on_removal: false,
@@ -100,6 +104,7 @@ impl Default for Config {
 
 /// An invalid setting, or an error while reading the stored state.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConfigError {
     /// A field has an invalid value.
     #[error("raft config {field}: {fix}")]

@@ -38,7 +38,7 @@
 
 pub mod confchange;
 mod config;
-mod describe;
+mod hex;
 mod log;
 mod memory_storage;
 pub mod quorum;
@@ -49,14 +49,12 @@ mod read_only;
 mod ready;
 mod status;
 mod storage;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod tracker;
 
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, ReadOnlyOption};
-pub use describe::{
-    describe_conf_state, describe_entries, describe_entry, describe_hard_state, describe_message,
-    describe_ready, describe_snapshot, describe_soft_state, describe_target,
-};
 pub use memory_storage::MemoryStorage;
 pub use raw_node::RawNode;
 pub use ready::{Peer, ReadState, Ready, SnapshotStatus, SoftState, StateType};
@@ -89,6 +87,7 @@ pub fn is_local_target(id: u64) -> bool {
 
 /// The reason why a call or message was rejected. The node's state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// The proposal cannot be accepted now: there is no leader, the leader was removed or is transferring its
     /// leadership, `max_uncommitted_entries_size` would be exceeded, or forwarding is disabled. The caller can retry.

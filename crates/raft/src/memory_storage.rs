@@ -138,12 +138,6 @@ impl MemoryStorage {
         self.compacted_index + (end - count) as u64
     }
 
-    /// See [`Self::compact_index_for_bytes`].
-    #[deprecated(note = "use `compact_index_for_bytes`")]
-    pub fn newest_within(&self, last: u64, bytes: u64) -> u64 {
-        self.compact_index_for_bytes(last, bytes)
-    }
-
     /// Returns the memory, in bytes, of the entries with an index in `after + 1..=last`. Indexes that are not in the
     /// log count as 0 bytes.
     pub fn entries_bytes(&self, after: u64, last: u64) -> u64 {
@@ -248,13 +242,6 @@ mod tests {
             ],
             [5, 4, 4, 4]
         );
-    }
-
-    #[test]
-    #[expect(deprecated, reason = "other programs can use the old name")]
-    fn the_old_name_of_a_method_still_works() {
-        let storage = storage((4, 1), &[(5, 1), (6, 1), (7, 2)]);
-        assert_eq!(storage.newest_within(7, 2 * size_of::<Entry>() as u64), 5);
     }
 
     /// Returns a log. The pairs are index and term: of the last compacted entry, and of each remaining entry.

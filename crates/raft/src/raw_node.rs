@@ -375,7 +375,6 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Returns true if this node leads, and its last membership change is committed but not yet applied.
-    #[doc(hidden)]
     pub fn is_applying_change(&self) -> bool {
         self.raft.is_applying_change()
     }
@@ -389,24 +388,6 @@ impl<S: Storage> RawNode<S> {
     pub fn is_only_member(&self) -> bool {
         let members = &self.raft.tracker.progress;
         members.len() == 1 && members.contains_key(&self.raft.id)
-    }
-
-    /// See [`Self::is_single_voter_leader`].
-    #[deprecated(note = "use `is_single_voter_leader`")]
-    pub fn decides_alone(&self) -> bool {
-        self.is_single_voter_leader()
-    }
-
-    /// See [`Self::has_unstable_snapshot`].
-    #[deprecated(note = "use `has_unstable_snapshot`")]
-    pub fn restores(&self) -> bool {
-        self.has_unstable_snapshot()
-    }
-
-    /// See [`Self::is_only_member`].
-    #[deprecated(note = "use `is_only_member`")]
-    pub fn is_alone(&self) -> bool {
-        self.is_only_member()
     }
 
     /// Calls `visitor` with the progress of each member, in order of id. Copies nothing.
@@ -461,8 +442,8 @@ impl<S: Storage> RawNode<S> {
         &mut self.raft.log.storage
     }
 
-    /// Overrides the randomized election timeout, until the node next chooses a random one. For scripted tests.
-    #[doc(hidden)]
+    /// Overrides the randomized election timeout, until the node next chooses a random one. This lets a test
+    /// decide which node campaigns first.
     pub fn set_randomized_election_timeout(&mut self, ticks: u32) {
         self.raft.set_randomized_election_timeout(ticks);
     }
@@ -489,8 +470,8 @@ impl<S: Storage> RawNode<S> {
         self.raft.log.term(index)
     }
 
-    /// Returns all entries, stable or not. For scripted tests.
-    #[doc(hidden)]
+    /// Returns the entries from the first one on, stable or not. If the storage returns its entries in parts,
+    /// [`Self::entries_from`] returns the following ones.
     pub fn all_entries(&self) -> Vec<Entry> {
         self.raft.log.entries(self.raft.log.first_index(), u64::MAX).unwrap_or_default()
     }

@@ -4,6 +4,7 @@ use raftpb::{ConfState, Entry, HardState, Snapshot};
 
 /// The reason why a request to the storage failed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StorageError {
     /// The entry was compacted and is only available as part of a snapshot.
     #[error("requested index is unavailable due to compaction")]
@@ -47,13 +48,11 @@ pub trait Storage {
     }
 
     /// Returns true if a read has failed, and the owner has yet to handle that. Until then, nothing is applied.
-    #[doc(hidden)]
     fn has_read_failure(&self) -> bool {
         false
     }
 
     /// Returns the first index from `low` on that may have a membership change, so that a campaign need not read the others.
-    #[doc(hidden)]
     fn skip_normal_entries(&self, low: u64) -> u64 {
         low
     }

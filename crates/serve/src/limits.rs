@@ -49,7 +49,7 @@ impl ConnectionPermits {
     /// get at least half of the limit, and at least `CLIENT_CONNECTIONS_MIN` permits.
     #[must_use]
     pub fn for_open_files_limit(metrics_ports: usize) -> Self {
-        let connections_max = connections_max(peer::open_files_max(), metrics_ports);
+        let connections_max = connections_max(peer::internal::open_files_max(), metrics_ports);
         let connections_max = usize::try_from(connections_max).unwrap_or(usize::MAX);
         Self(Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))))
     }
@@ -125,7 +125,7 @@ impl FullPortWarning {
 /// Returns the maximum number of client connections for a process that can open `files` files.
 fn connections_max(files: u64, metrics_ports: usize) -> u64 {
     let metrics = (METRICS_CONNECTIONS_MAX.get() * metrics_ports.max(1)) as u64;
-    let others = RESERVED_FILES + metrics + peer::connections_max(files) as u64;
+    let others = RESERVED_FILES + metrics + peer::internal::connections_max(files) as u64;
     // Clients get at least half of the descriptors, even if this reduces the reserve.
     files.saturating_sub(others).max(files / 2).max(CLIENT_CONNECTIONS_MIN)
 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use grpc::{Code, Status};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use peer::{BoxFuture, FallbackHandler, ResponseBody, http_error, http_response};
+use peer::BoxFuture;
+use peer::internal::{FallbackHandler, ResponseBody, http_error, http_response};
 use prost::Message;
 
 pub(crate) const SERIES: &str = "series";

@@ -5,8 +5,8 @@ use crate::log_storage::LogStorage;
 use apply::RestoredMachine;
 use member::Member;
 use raft::RawNode;
+use wal::internal::stage::WalStage;
 use wal::snap::Snapshotter;
-use wal::stage::WalStage;
 
 /// A member that is ready to run.
 pub(crate) struct Booted {

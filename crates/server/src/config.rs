@@ -179,8 +179,8 @@ impl Default for PeerConfig {
             local_address: None,
             tls: TlsOptions::default(),
             client_tls: None,
-            read_timeout: peer::TIMEOUT_MIN,
-            write_timeout: peer::TIMEOUT_MIN,
+            read_timeout: peer::internal::TIMEOUT_MIN,
+            write_timeout: peer::internal::TIMEOUT_MIN,
         }
     }
 }

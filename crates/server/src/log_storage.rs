@@ -197,7 +197,7 @@ impl LogStorage {
         }
     }
 
-    /// The [`wal::Spill`] of a start. The storage is valid again after [`LogStorage::end_replay`].
+    /// The [`wal::internal::Spill`] of a start. The storage is valid again after [`LogStorage::end_replay`].
     pub(crate) fn spill_replayed(&mut self, entries: &[Entry]) -> bool {
         let previous = entries[0].index() - 1;
         self.truncate_spilled(previous);

@@ -27,7 +27,7 @@ use crate::sync::lock;
 use crate::users::RootPassword;
 use crate::{Config, Fatal, Repairs, Server, boot, leases, log_storage, repair, tasks, watches};
 use net::{Boxed, Dialer, Listener, boxed};
-use peer::{FallbackHandler, OnRuntime};
+use peer::internal::{FallbackHandler, OnRuntime};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;

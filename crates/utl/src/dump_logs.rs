@@ -84,11 +84,11 @@ fn read_log(call: &mut Call, data_dir: &Path) -> Result<Contents, Exit> {
     let contents = if by_index {
         let index = u64::try_from(call.number("start-index")).unwrap_or_default();
         call.io.print(format!("Start dumping log entries from index {index}.\n"))?;
-        wal::read_from(&OsFs, &wal_dir, index)
+        wal::internal::read_from(&OsFs, &wal_dir, index)
     } else {
         let (snapshot, description) = start_snapshot(call, data_dir)?;
         call.io.print(description)?;
-        wal::read_all(&OsFs, &wal_dir, &snapshot)
+        wal::internal::read_all(&OsFs, &wal_dir, &snapshot)
     };
     contents.map_err(|error| match error {
         wal::Error::NoSegment { .. } if !wal::exists(&OsFs, &wal_dir).unwrap_or(true) => {

@@ -134,8 +134,8 @@ fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit>
     let wal_error =
         |error: wal::Error| error_exit(&error).map_text(|why| format!("failed to read wal: {why}"));
     let last_snapshot = wal::valid_snapshot_entries(&OsFs, &wal_dir).map_err(wal_error)?.pop();
-    let contents =
-        wal::read_all(&OsFs, &wal_dir, &last_snapshot.unwrap_or_default()).map_err(wal_error)?;
+    let contents = wal::internal::read_all(&OsFs, &wal_dir, &last_snapshot.unwrap_or_default())
+        .map_err(wal_error)?;
     if current.major != target.major {
         let why = "changing major storage version is not supported";
         return Err(Exit::error(format!("cannot create migration plan: {why}")));

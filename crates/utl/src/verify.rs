@@ -127,7 +127,7 @@ fn check_log(layout: &Layout, index: Option<u64>) -> Result<String, FileError> {
         let at_or_before = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
         at_or_before.unwrap_or_default()
     };
-    let contents = wal::read_all(&OsFs, dir, &start).map_err(|error| match error {
+    let contents = wal::internal::read_all(&OsFs, dir, &start).map_err(|error| match error {
         wal::Error::NoSegment { .. } | wal::Error::Superseded { .. } => wal_damage(&format!(
             "{} does not contain entry {}, which follows the entries in the database",
             dir.display(),

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a bench may end with a panic")]
 
 use bytes::Bytes;
-use quorate_wal::stage::{Append, WalStage, spawn};
+use quorate_wal::internal::stage::{Append, WalStage, spawn};
 use quorate_wal::{Options, Wal};
 use raftpb::{Entry, HardState};
 use std::path::{Path, PathBuf};

@@ -8,6 +8,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// A failed operation on the log. It can be cloned because a log that has failed returns the same error from every
 /// later call.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// The disk failed. After a failed write or sync, the log is unusable and the process should exit, because the
     /// state of the data on disk is unknown.

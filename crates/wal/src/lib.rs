@@ -3,7 +3,7 @@
 //! The crate owns the directory `member/wal`, and everything in `member/snap` except etcd's database `db`. It uses
 //! raft's messages, but not the raft algorithm. etcd can open the files written here, and the reverse.
 //! `docs/formats/wal.md` and `docs/formats/snap.md` describe both formats and list the checks that are stricter than
-//! etcd's. Start reading at [`Wal`].
+//! etcd's. Start reading at [`Wal`]. `examples/raftexample` shows its use.
 //!
 //! The module `stage` implements group commit: it combines waiting appends into one write and one sync. A member
 //! appends to its log through this module, in `crates/server/src/stages/log.rs`.
@@ -14,6 +14,7 @@
 //! damage, `remains.rs` finds out which part of the log is still certain.
 
 mod error;
+pub mod internal;
 mod pieces;
 mod read;
 mod record;
@@ -23,27 +24,16 @@ mod replay;
 mod scan;
 mod segment;
 pub mod snap;
-pub mod stage;
+mod stage;
 mod tail;
 mod wal;
 mod wire;
 
 pub use error::{Error, Result};
-#[doc(hidden)]
-pub use pieces::{Gap, Piece, read_pieces};
-#[doc(hidden)]
-pub use read::read_sparingly;
-pub use read::{
-    exists, purge, read_all, read_from, valid_snapshot_entries, valid_snapshot_entries_from, verify,
-};
-#[doc(hidden)]
-pub use remains::{Remains, is_from_restore, replace, set_aside};
+/// The entries, states and snapshots that the files contain.
+pub use raftpb as pb;
+pub use read::{exists, purge, valid_snapshot_entries};
 pub use repair::{Repair, repair};
 pub use replay::Contents;
-#[doc(hidden)]
-pub use replay::Spill;
-#[doc(hidden)]
-pub use tail::Tail;
-#[doc(hidden)]
-pub use wal::scrub::{WrittenEnd, WrittenSegment};
-pub use wal::{Locked, Options, SEGMENT_BYTES, Wal};
+pub use vfs::{Fs, OsFs};
+pub use wal::{Options, SEGMENT_BYTES, Wal};

@@ -10,6 +10,7 @@
 use crate::kvstore::KvStore;
 use crate::raft::MembershipView;
 use ::raft::is_local_target;
+use ::raft::pb::{ConfChange, ConfChangeType};
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -17,7 +18,6 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use peer::PeerUrl;
-use raftpb::{ConfChange, ConfChangeType};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;

@@ -7,9 +7,9 @@
 //! so it is an array of bytes here. All other values have the same format in both programs.
 
 use crate::gob::Kv;
+use ::raft::pb::Snapshot;
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use raftpb::Snapshot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::RwLock;

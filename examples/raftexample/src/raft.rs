@@ -15,24 +15,23 @@ use crate::kvstore::{Commit, KvStore};
 use crate::listener::StoppableListener;
 use crate::replay::replay_wal;
 use crate::transport_handler::{TransportHandler, lock};
+use ::raft::pb::{
+    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, MembershipChange, Message,
+    MessageType, Snapshot,
+};
 use ::raft::{Config, MemoryStorage, Peer, RawNode, Ready, SnapshotStatus, StorageError};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use peer::{Local, PeerUrl, Settings, SnapshotOutcome, Transport};
 use prost::Message as _;
-use raftpb::{
-    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, MembershipChange, Message,
-    MessageType, Snapshot,
-};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, error, info, warn};
-use vfs::{Fs, OsFs};
-use wal::Wal;
 use wal::snap::Snapshotter;
+use wal::{Fs, OsFs, Wal};
 
 /// The configuration of a node.
 #[derive(Debug)]
@@ -365,7 +364,7 @@ impl RaftNode {
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<()> {
         self.snapshotter.save_snap(snapshot).context("writing a snapshot")?;
         let metadata = snapshot.metadata.clone().unwrap_or_default();
-        let record = raftpb::wal::Snapshot {
+        let record = wal::pb::wal::Snapshot {
             index: metadata.index,
             term: metadata.term,
             conf_state: metadata.conf_state,

@@ -1,15 +1,14 @@
 //! Reads the log and the newest snapshot when a node starts.
 
 use ::raft::MemoryStorage;
+use ::raft::pb::{Entry, EntryType, Snapshot};
 use anyhow::{Context as _, Result, ensure};
 use peer::PeerUrl;
-use raftpb::{Entry, EntryType, Snapshot};
 use std::path::Path;
 use std::sync::Arc;
 use tracing::{info, warn};
-use vfs::Fs;
-use wal::Wal;
 use wal::snap::Snapshotter;
+use wal::{Fs, Wal};
 
 /// Opens the log at its newest snapshot. Creates the log if it does not exist. `founders` is empty for a node that joins.
 pub fn replay_wal(
@@ -29,7 +28,7 @@ pub fn replay_wal(
         Err(wal::snap::Error::NoSnapshot { .. }) => None,
         Err(error) => return Err(error).context("loading a snapshot"),
     };
-    let start = raftpb::wal::Snapshot {
+    let start = wal::pb::wal::Snapshot {
         index: Some(snapshot.as_ref().map_or(0, Snapshot::index)),
         term: Some(snapshot.as_ref().map_or(0, Snapshot::term)),
         conf_state: None,

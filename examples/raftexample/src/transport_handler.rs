@@ -1,7 +1,7 @@
 //! Passes messages and reports from the transport to the event loop.
 
+use ::raft::pb::Message;
 use peer::{BoxFuture, ProcessError, SnapshotBody, SnapshotOutcome};
-use raftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, PoisonError};

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may end with a panic")]
 
 use quorate::client::Client;
-use quorate::{Config, Error, Member};
+use quorate::{Config, ErrorKind, Member};
 use std::time::Duration;
 use testkit::ports::free_address;
 use tokio::time::timeout;
@@ -56,22 +56,46 @@ async fn three_members_in_one_program_form_a_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_joins_a_running_cluster_and_receives_its_data() {
+async fn a_member_joins_a_running_cluster_receives_its_data_and_reports_its_removal() {
     let folder = tempfile::tempdir().unwrap();
     let urls = [(); 2].map(|()| format!("http://{}", free_address()));
     let cluster = [("a", urls[0].as_str()), ("b", &urls[1])];
     let config =
         |name| Config::new(folder.path().join(name)).name(name).set("unsafe-no-fsync", "true");
-    let first = config("a").peer_url(&urls[0]).cluster([cluster[0]]).start().await.unwrap();
+    // Otherwise, a removal is rejected until the members have been connected for some seconds.
+    let first = config("a").set("strict-reconfig-check", "false");
+    let first = first.peer_url(&urls[0]).cluster([cluster[0]]).start().await.unwrap();
     first.client().put("key", "value").await.unwrap();
     timeout(TIMEOUT, first.client().member_add([&urls[1]], false)).await.unwrap().unwrap();
     let second = config("b").peer_url(&urls[1]).cluster(cluster).join().start().await.unwrap();
     let read = timeout(TIMEOUT, second.client().get("key")).await.unwrap().unwrap();
     assert_eq!(read.kvs[0].value, "value");
     assert_eq!(second.client().members().await.unwrap().members.len(), 2);
+    timeout(TIMEOUT, second.ready()).await.unwrap().unwrap();
+    let members = first.client().members().await.unwrap().members;
+    assert!(members.iter().any(|member| member.id == second.id() && member.name == "b"));
+
+    timeout(TIMEOUT, first.client().member_remove(second.id())).await.unwrap().unwrap();
+    let failure = timeout(TIMEOUT, second.failure()).await.unwrap();
+    assert_eq!(failure.kind(), ErrorKind::Member);
+    assert!(failure.to_string().contains("removed"), "{failure}");
+    assert!(second.ready().await.is_err());
     for member in [second, first] {
         timeout(TIMEOUT, member.stop()).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn errors_of_settings_and_of_the_data_have_different_kinds() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = Config::new(folder.path().join("data"));
+    let error = config.clone().set("colour", "red").start().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Setting);
+    let member = config.clone().start().await.unwrap();
+    let error = config.start().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Member);
+    assert!(error.to_string().contains("Stop the other process"), "{error}");
+    member.stop().await;
 }
 
 #[tokio::test]
@@ -80,7 +104,7 @@ async fn a_port_in_use_is_reported() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", taken.local_addr().unwrap());
     let error = Config::new(folder.path()).client_url(url).start().await.unwrap_err();
-    assert!(matches!(error, Error::Start(_)) && error.to_string().contains("in use"), "{error}");
+    assert!(error.kind() == ErrorKind::Port && error.to_string().contains("in use"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

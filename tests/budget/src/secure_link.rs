@@ -35,14 +35,14 @@ impl SecureLink {
     pub fn carry(&mut self, message: &Message) -> Message {
         let (sender, receiver) = &mut self.ends;
         let (mut sent, mut received) = (BytesMut::new(), BytesMut::new());
-        peer::codec::message::encode(&mut sent, message);
+        peer::internal::codec::message::encode(&mut sent, message);
         let carried = self.runtime.block_on(async {
             sender.write_all(&sent).await?;
             sender.flush().await?;
             loop {
                 assert_ne!(receiver.read_buf(&mut received).await?, 0, "the connection has ended");
-                if let Some(message) =
-                    peer::codec::message::decode(&mut received).map_err(io::Error::other)?
+                if let Some(message) = peer::internal::codec::message::decode(&mut received)
+                    .map_err(io::Error::other)?
                 {
                     return io::Result::Ok(message);
                 }

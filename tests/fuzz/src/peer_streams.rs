@@ -4,7 +4,7 @@
 //! decoded again.
 
 use bytes::{BufMut, BytesMut};
-use peer::codec::{self, CodecError, msgappv2};
+use peer::internal::codec::{self, CodecError, msgappv2};
 use raftpb::Message;
 
 /// Reads a stream with messages of all types.

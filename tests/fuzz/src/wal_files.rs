@@ -81,9 +81,9 @@ fn push_varint(out: &mut Vec<u8>, mut value: u64) {
 fn read(fs: &Arc<MemFs>) {
     let dir = Path::new(DIR);
     let start = Snapshot::default();
-    drop(wal::read_all(&**fs, dir, &start));
+    drop(wal::internal::read_all(&**fs, dir, &start));
     for applied in [None, Some(2)] {
-        let remains = wal::Remains::read(&**fs, dir, applied).expect("the disk works");
+        let remains = wal::internal::Remains::read(&**fs, dir, applied).expect("the disk works");
         assert!(
             remains
                 .entries
@@ -94,7 +94,7 @@ fn read(fs: &Arc<MemFs>) {
     }
     let starts = wal::valid_snapshot_entries(&**fs, dir).unwrap_or_default();
     for start in starts.iter().chain([&start]) {
-        drop(wal::verify(&**fs, dir, start));
+        drop(wal::internal::verify(&**fs, dir, start));
         let copy = Arc::new(fs.duplicate());
         let open = || Wal::open(Arc::clone(&copy) as Arc<dyn Fs>, dir, start, OPTIONS);
         let opened = match open() {
@@ -123,6 +123,6 @@ fn continue_after_restart(fs: &Arc<MemFs>, mut wal: Wal, mut contents: Contents,
     drop(wal);
     contents.entries.push(entry);
     contents.hard_state = state;
-    let reopened = wal::read_all(&**fs, Path::new(DIR), start);
+    let reopened = wal::internal::read_all(&**fs, Path::new(DIR), start);
     assert_eq!(reopened.expect("the log can be read again"), contents);
 }

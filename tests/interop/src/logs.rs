@@ -28,7 +28,7 @@ pub fn read_log(data_dir: &Path) -> Log {
     let mut log = None;
     for record in &records {
         // A snapshot from a leader leaves a gap in the log, so it cannot be read from earlier snapshots.
-        if let Ok(contents) = wal::read_all(&OsFs, &dir, record) {
+        if let Ok(contents) = wal::internal::read_all(&OsFs, &dir, record) {
             log = Some((record.index(), contents));
             break;
         }

@@ -10,8 +10,8 @@ use raftpb::{HardState, Snapshot};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use vfs::{Fs, MemFs};
+use wal::internal::stage::{Append, WalStage};
 use wal::snap::Snapshotter;
-use wal::stage::{Append, WalStage};
 use wal::{Contents, Options, Wal};
 
 /// An error of the log or of the snapshot files.

@@ -447,7 +447,7 @@ impl World {
             return self.message_lost(&message);
         }
         if self.trace.is_enabled() {
-            let line = raft::describe_message(&message);
+            let line = raft::testing::describe_message(&message);
             self.trace.note(self.now, format_args!("{line}"));
         }
         if message.r#type() == MessageType::MsgSnap {

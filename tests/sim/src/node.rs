@@ -143,11 +143,10 @@ impl Process {
         }
         storage.set_hard_state(hard_state);
         storage.append(&entries);
-        let mut raw = RawNode::new(config(id, kv.applied, plan, seed), storage)?;
-        // The other nodes keep the behaviour of etcd's raft.
-        if !seed.is_multiple_of(3) {
-            raw.let_senders_confirm_reads();
-        }
+        // A third of the nodes keep the behaviour of etcd's raft.
+        let senders_confirm_reads = !seed.is_multiple_of(3);
+        let config = Config { senders_confirm_reads, ..config(id, kv.applied, plan, seed) };
+        let mut raw = RawNode::new(config, storage)?;
         if founders > 0 && hard_state.is_empty() && raw.last_index() == 0 {
             // No message was sent yet, so the bootstrap can be repeated after a crash.
             let peers: Vec<Peer> = (1..=founders).map(|id| Peer { id, context: None }).collect();

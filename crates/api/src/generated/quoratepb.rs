@@ -2506,6 +2506,11 @@ pub struct UndoRequest {
     /// header.
     #[prost(int64, tag = "5")]
     pub unchanged_since: i64,
+    #[prost(enumeration = "undo_request::BusyKeys", tag = "6")]
+    pub busy_keys: i32,
+    /// Also restore and delete the locks in a range. Two clients can then hold the same lock.
+    #[prost(bool, tag = "7")]
+    pub include_locks: bool,
 }
 /// Nested message and enum types in `UndoRequest`.
 pub mod undo_request {
@@ -2565,51 +2570,6 @@ pub struct UndoResponse {
     pub puts: i64,
     #[prost(int64, tag = "4")]
     pub deletes: i64,
-}
-/// Keys that an undo has left out for the same reason.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SkippedKeys {
-    /// The first 100 keys, or fewer if they have long names.
-    #[prost(bytes = "bytes", repeated, tag = "1")]
-    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    #[prost(int64, tag = "2")]
-    pub count: i64,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FullUndoRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub key: ::prost::bytes::Bytes,
-    /// As in a range request: empty for a single key.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub range_end: ::prost::bytes::Bytes,
-    /// The keys get the values that they had at this revision. Keys that did not exist are deleted.
-    #[prost(int64, tag = "3")]
-    pub revision: i64,
-    /// Return the changes without making them.
-    #[prost(bool, tag = "4")]
-    pub dry_run: bool,
-    /// Keys that have changed after this revision are busy; 0 means the start of the call. Use the revision of a dry run's
-    /// header.
-    #[prost(int64, tag = "5")]
-    pub unchanged_since: i64,
-    #[prost(enumeration = "undo_request::BusyKeys", tag = "6")]
-    pub busy_keys: i32,
-    /// Also restore and delete the locks in a range. Two clients can then hold the same lock.
-    #[prost(bool, tag = "7")]
-    pub include_locks: bool,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FullUndoResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// Keys that were, or would be, put or deleted: the first 1000, or fewer if they have long names. For a put,
-    /// `mod_revision` is the revision of the restored value. Keys that have the same value as at the revision are omitted.
-    #[prost(message, repeated, tag = "2")]
-    pub changes: ::prost::alloc::vec::Vec<KeyEntry>,
-    #[prost(int64, tag = "3")]
-    pub puts: i64,
-    #[prost(int64, tag = "4")]
-    pub deletes: i64,
     /// Keys that were left out because they are busy.
     #[prost(message, optional, tag = "5")]
     pub busy: ::core::option::Option<SkippedKeys>,
@@ -2620,6 +2580,15 @@ pub struct FullUndoResponse {
     /// Deleted keys that were left out because their lease has ended.
     #[prost(message, optional, tag = "7")]
     pub expired: ::core::option::Option<SkippedKeys>,
+}
+/// Keys that an undo has left out for the same reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkippedKeys {
+    /// The first 100 keys, or fewer if they have long names.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(int64, tag = "2")]
+    pub count: i64,
 }
 /// Generated client implementations.
 #[cfg(feature = "tonic")]

@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use vfs::Fs;
-use wal::Tail;
+use wal::internal::Tail;
 
 /// Another member takes over if the time between two steps is longer.
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use crate::name::{Kind, Name, Run};
 use crate::{Error, POLL_PERIOD, Position, Result};
 use apply::Image;
 use std::time::Duration;
-use wal::Tail;
+use wal::internal::Tail;
 
 /// The log counts as damaged if it does not have an applied entry after this time.
 const LOG_DELAY_MAX: Duration = Duration::from_secs(10);

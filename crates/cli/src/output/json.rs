@@ -7,7 +7,7 @@ use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
-use api::quoratepb::{FullUndoResponse, KeyEntry, SkippedKeys, Storage, StorageResponse};
+use api::quoratepb::{KeyEntry, SkippedKeys, Storage, StorageResponse, UndoResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -275,7 +275,7 @@ messages! {
         key "key" folder "folder" keys "keys" create_revision "create_revision" mod_revision "mod_revision"
         version "version" bytes "bytes" deleted "deleted"
     }
-    FullUndoResponse {
+    UndoResponse {
         header "header" changes "changes" puts "puts" deletes "deletes"
         busy "busy" locks "locks" expired "expired"
     }

@@ -6,9 +6,10 @@ use super::queue::{
     self, CancelReason, QueueEntry, enter, if_exists, is_delete, leave, oldest, revision, wait,
 };
 use super::session::EntryGuard;
-use super::{Error, Events, Result, Session, Store};
-use crate::Client;
+use super::store::{Events, Store};
+use super::{Error, Result, Session};
 use crate::pb::Compare;
+use crate::{Client, IntoBytes};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, ResponseHeader, WatchResponse};
 use api::mvccpb::KeyValue;
@@ -24,7 +25,7 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
-/// - [`Error::Gone`] if the caller cancels the wait through `canceled`.
+/// - [`Error::Canceled`] if the caller cancels the wait through `canceled`.
 /// - [`Error::SessionExpired`] if the candidate's key is deleted during the wait, as at the end of its lease.
 /// - [`Error::NotLeader`] if the lease's existing key is deleted before its value is replaced.
 /// - [`Error::LostWatch`], and the errors of the store.
@@ -49,7 +50,7 @@ pub async fn campaign<S: Store>(
     {
         // Compat: only a cancellation of the wait deletes the candidate's key. After other errors of the wait, the key
         // remains until its lease expires.
-        if matches!(error, Error::Gone(_)) {
+        if matches!(error, Error::Canceled(_)) {
             leave_after_error(store, &entry).await;
         }
         return Err(error);
@@ -184,10 +185,10 @@ impl Session {
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
     pub async fn campaign(
         &self,
-        name: impl AsRef<[u8]>,
-        value: impl Into<Vec<u8>>,
+        name: impl IntoBytes,
+        value: impl IntoBytes,
     ) -> Result<Leadership> {
-        let (prefix, value) = (queue::prefix(name.as_ref()), value.into().into());
+        let (prefix, value) = (queue::prefix(name.as_ref()), value.into_bytes().into());
         // `run` starts a task, which deletes the candidate's key if this future is dropped.
         let waiting = self.run(|session, canceled| async move {
             let (store, lease) = (session.store(), session.lease());
@@ -203,13 +204,13 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::NoLeader`], and the errors of the store.
-    pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<KeyValue> {
+    pub async fn leader(&self, name: impl IntoBytes) -> Result<KeyValue> {
         Ok(leader(self, &queue::prefix(name.as_ref())).await?.1)
     }
 
     /// Observes the election with this name.
     #[must_use]
-    pub fn observe(&self, name: impl AsRef<[u8]>) -> Observer<Client> {
+    pub fn observe(&self, name: impl IntoBytes) -> Observer<Client> {
         Observer::new(self.clone(), name.as_ref())
     }
 }
@@ -240,13 +241,6 @@ impl Leadership {
         self.0.held_condition()
     }
 
-    /// The earlier name of [`held_condition`](Leadership::held_condition).
-    #[deprecated(note = "use `held_condition`")]
-    #[must_use]
-    pub fn is_held(&self) -> Compare {
-        self.held_condition()
-    }
-
     /// Waits until the lease is lost. It also counts as lost if no renewal succeeded within its time to live, because
     /// it may have expired. Another leader can then exist.
     pub async fn lost(&self) -> crate::Error {
@@ -257,9 +251,9 @@ impl Leadership {
     ///
     /// # Errors
     /// [`Error::NotLeader`] if the leadership was lost, and the errors of the store.
-    pub async fn proclaim(&self, value: impl Into<Vec<u8>>) -> Result<()> {
+    pub async fn proclaim(&self, value: impl IntoBytes) -> Result<()> {
         let store = self.0.session().client();
-        proclaim(store, self.0.entry(), value.into().into()).await.map(drop)
+        proclaim(store, self.0.entry(), value.into_bytes().into()).await.map(drop)
     }
 
     /// Resigns, so that the next candidate becomes the leader.

@@ -3,7 +3,9 @@
 
 use super::queue::{self, CancelReason, QueueEntry, enter, wait};
 use super::session::EntryGuard;
-use super::{Error, Result, Session, Store};
+use super::store::Store;
+use super::{Error, Result, Session};
+use crate::IntoBytes;
 use crate::pb::Compare;
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::Bytes;
@@ -17,7 +19,7 @@ use std::pin::pin;
 ///
 /// # Errors
 /// - [`Error::SessionExpired`] if the caller's key was deleted during the wait.
-/// - [`Error::Gone`] if the caller has stopped waiting, that is, if `canceled` completes.
+/// - [`Error::Canceled`] if the caller has stopped waiting, that is, if `canceled` completes.
 /// - [`Error::LostWatch`], and the errors of the store.
 pub async fn lock<S: Store>(
     store: &S,
@@ -60,7 +62,7 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
-    pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
+    pub async fn lock(&self, name: impl IntoBytes) -> Result<Lock> {
         let prefix = queue::prefix(name.as_ref());
         // `run` spawns a task. If the caller drops this future, `canceled` completes, and the task deletes the key.
         let waiting = self.run(|session, canceled| async move {
@@ -74,7 +76,7 @@ impl Session {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock>> {
+    pub async fn try_lock(&self, name: impl IntoBytes) -> Result<Option<Lock>> {
         let prefix = queue::prefix(name.as_ref());
         let attempt = self.run(|session, _| async move {
             let entered = enter(&session.store(), &prefix, session.lease(), Bytes::new()).await?;
@@ -123,13 +125,6 @@ impl Lock {
     #[must_use]
     pub fn held_condition(&self) -> Compare {
         self.0.held_condition()
-    }
-
-    /// The earlier name of [`held_condition`](Lock::held_condition).
-    #[deprecated(note = "use `held_condition`")]
-    #[must_use]
-    pub fn is_held(&self) -> Compare {
-        self.held_condition()
     }
 
     /// Waits until the session's lease is lost, or may be lost. The caller must then stop any work that needs the lock.

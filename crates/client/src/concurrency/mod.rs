@@ -14,47 +14,22 @@
 //! ```
 //!
 //! Locks and elections are queues of keys (`queue.rs`) in the format of etcd's own clients, which can therefore use the
-//! same locks. The lock and election services of the server use this code too: they implement the trait [`Store`], and
-//! call the functions in [`steps`].
+//! same locks. The lock and election services of the server use this code too, through the module `internal`.
 
-mod election;
-mod lock;
-mod queue;
+pub(crate) mod election;
+pub(crate) mod lock;
+pub(crate) mod queue;
 mod read_write;
 mod retrying_store;
 mod session;
 mod stm;
-mod store;
+pub(crate) mod store;
 
 pub use election::{Leadership, Observer};
 pub use lock::Lock;
-pub use queue::{CancelReason, QueueEntry};
+pub use queue::CancelReason;
 pub use session::Session;
 pub use stm::Stm;
-pub use store::{Events, Store};
-
-/// The earlier name of [`CancelReason`].
-#[deprecated(note = "use `CancelReason`")]
-pub type Gone = CancelReason;
-
-/// The earlier name of [`QueueEntry`].
-#[deprecated(note = "use `QueueEntry`")]
-pub type Place = QueueEntry;
-
-/// The operations of locks and elections as functions, for programs that implement [`Store`]. A function such as `lock`
-/// or `campaign` runs the complete operation.
-pub mod steps {
-    pub use super::election::{campaign, leader, proclaim, resign};
-    pub use super::lock::lock;
-    pub use super::queue::{entry_key, prefix};
-
-    /// The earlier name of [`entry_key`].
-    #[deprecated(note = "use `entry_key`")]
-    #[must_use]
-    pub fn place_key(prefix: &[u8], lease: i64) -> bytes::Bytes {
-        entry_key(prefix, lease)
-    }
-}
 
 /// The reason why a lock, an election or a session failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -79,7 +54,7 @@ pub enum Error {
         CancelReason::Canceled => "context canceled",
         CancelReason::DeadlineExceeded => "context deadline exceeded",
     })]
-    Gone(CancelReason),
+    Canceled(CancelReason),
     /// The store rejected a request, or was not reachable.
     #[error(transparent)]
     Store(#[from] crate::Error),

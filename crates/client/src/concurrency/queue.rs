@@ -7,7 +7,8 @@
 //! it returns. That function's future must therefore run to completion instead of being dropped. To cancel the wait,
 //! complete the future in the argument `canceled`.
 
-use super::{Error, Events, Result, Store};
+use super::store::{Events, Store};
+use super::{Error, Result};
 use crate::prefix_end;
 use api::Code;
 use api::etcdserverpb::request_op::Request;
@@ -99,7 +100,7 @@ pub(super) async fn enter<S: Store>(
 /// Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
 /// a key does not wake all waiting clients.
 ///
-/// Fails with `Error::Gone`, which means that the caller has stopped waiting, if `canceled` completes first. Fails with
+/// Fails with `Error::Canceled`, which means that the caller has stopped waiting, if `canceled` completes first. Fails with
 /// `Error::SessionExpired` if `entry` does not exist in that state.
 pub(super) async fn wait<S: Store>(
     store: &S,
@@ -129,7 +130,7 @@ pub(super) async fn wait<S: Store>(
                 Err(Error::Store(crate::Error::Compacted(_))) => {}
                 result => result?,
             },
-            reason = &mut *canceled => return Err(Error::Gone(reason)),
+            reason = &mut *canceled => return Err(Error::Canceled(reason)),
         }
     }
 }

@@ -7,7 +7,9 @@
 use super::lock::wait_or_leave;
 use super::queue::{CancelReason, QueueEntry, enter, prefix};
 use super::session::EntryGuard;
-use super::{Lock, Result, Session, Store};
+use super::store::Store;
+use super::{Lock, Result, Session};
+use crate::IntoBytes;
 use bytes::Bytes;
 use std::future::Future;
 
@@ -41,7 +43,7 @@ impl Session {
     ///
     /// # Errors
     /// The errors of [`lock`](Session::lock).
-    pub async fn read_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
+    pub async fn read_lock(&self, name: impl IntoBytes) -> Result<Lock> {
         self.acquire_read_write_lock(name.as_ref(), false).await
     }
 
@@ -50,7 +52,7 @@ impl Session {
     ///
     /// # Errors
     /// The errors of [`lock`](Session::lock).
-    pub async fn write_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
+    pub async fn write_lock(&self, name: impl IntoBytes) -> Result<Lock> {
         self.acquire_read_write_lock(name.as_ref(), true).await
     }
 

@@ -1,6 +1,6 @@
 //! A store that repeats requests with an unknown result, for clients that wait for a lock or an election.
 
-use super::Store;
+use super::store::Store;
 use crate::call::jittered;
 use crate::{Client, Kv, Result, Watcher};
 use api::etcdserverpb::{

@@ -125,7 +125,7 @@ impl Session {
             result = result => {
                 pending.cleanup = None;
                 // Without a result, the task has panicked, or the runtime is shutting down.
-                result.unwrap_or(Err(Error::Gone(CancelReason::Canceled)))
+                result.unwrap_or(Err(Error::Canceled(CancelReason::Canceled)))
             }
             _ = self.lost() => Err(Error::SessionExpired),
         }

@@ -118,8 +118,8 @@ impl<K: Kv> Stm<K> {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn get<M>(&self, key: impl IntoBytes<M>) -> Result<Option<Bytes>> {
-        let key = Bytes::from(key.into_owned_bytes());
+    pub async fn get(&self, key: impl IntoBytes) -> Result<Option<Bytes>> {
+        let key = Bytes::from(key.into_bytes());
         let known_revision = {
             let mut state = self.state();
             match state.writes.get(&key) {
@@ -157,8 +157,8 @@ impl<K: Kv> Stm<K> {
     }
 
     /// Sets a key.
-    pub fn put<M, N>(&self, key: impl IntoBytes<M>, value: impl IntoBytes<N>) {
-        self.put_with(Put::new(key.into_owned_bytes(), value.into_owned_bytes()));
+    pub fn put(&self, key: impl IntoBytes, value: impl IntoBytes) {
+        self.put_with(Put::new(key, value));
     }
 
     /// Sets a key with further options, such as a lease. With `ignore_value` or `ignore_lease`, the key keeps the value
@@ -185,8 +185,8 @@ impl<K: Kv> Stm<K> {
     }
 
     /// Deletes a key.
-    pub fn delete<M>(&self, key: impl IntoBytes<M>) {
-        self.state().writes.insert(key.into_owned_bytes().into(), None);
+    pub fn delete(&self, key: impl IntoBytes) {
+        self.state().writes.insert(key.into_bytes().into(), None);
     }
 
     /// Applies the changes. Returns the conflict that prevented this, or `None` if there was no conflict.

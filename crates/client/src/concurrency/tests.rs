@@ -1,8 +1,9 @@
 //! Tests of locks and transactions with a fake server, which a test can make fail or respond late.
 
 use super::retrying_store::REPEAT_PAUSE;
-use super::{CancelReason, Error, Events, Lock, Result, Session, Store, steps};
+use super::{CancelReason, Error, Lock, Result, Session};
 use crate::call::RETRY_JITTER_PERCENT;
+use crate::internal::{Events, Store, steps};
 use crate::pb::{
     DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
     WatchResponse,
@@ -286,9 +287,6 @@ async fn a_call_whose_key_has_moved_to_the_end_of_the_queue_does_not_get_the_loc
 fn keys_of_negative_leases_have_the_same_format_as_in_go() {
     for (lease, key) in [(0x1f, "a/1f"), (-0x1f, "a/-1f"), (i64::MIN, "a/-8000000000000000")] {
         assert_eq!(steps::entry_key(b"a/", lease), key);
-        #[expect(deprecated, reason = "released programs use this name")]
-        let old_name = steps::place_key(b"a/", lease);
-        assert_eq!(old_name, key);
     }
 }
 
@@ -304,9 +302,6 @@ async fn the_conditions_of_locks_and_leaders_are_true_until_their_lease_ends() {
     let found = client.get(leader.key().clone()).await.expect("the server responds");
     assert_eq!(found.kvs[0].value, "1");
     let conditions = [lock.held_condition(), leader.held_condition()];
-    #[expect(deprecated, reason = "released programs use these names")]
-    let old_names = [lock.is_held(), leader.is_held()];
-    assert_eq!(old_names, conditions);
     let are_true = async || {
         let mut results = Vec::new();
         for condition in conditions.clone() {

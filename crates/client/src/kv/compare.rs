@@ -39,35 +39,35 @@ pub struct Compare<O = KeyProperty> {
 #[derive(Debug, Clone, Copy)]
 pub struct Value;
 
-fn condition<O>(key: impl Into<Vec<u8>>, target: CompareTarget, property: O) -> Compare<O> {
-    let (key, target) = (Bytes::from(key.into()), target.into());
+fn condition<O>(key: impl IntoBytes, target: CompareTarget, property: O) -> Compare<O> {
+    let (key, target) = (Bytes::from(key.into_bytes()), target.into());
     Compare { request: Message { key, target, ..Message::default() }, property }
 }
 
 impl Compare {
     /// Compares the number of puts since the key was created; 0 if the key does not exist.
-    pub fn version<M>(key: impl IntoBytes<M>) -> Compare {
-        condition(key.into_owned_bytes(), CompareTarget::Version, KeyProperty::Version)
+    pub fn version(key: impl IntoBytes) -> Compare {
+        condition(key, CompareTarget::Version, KeyProperty::Version)
     }
 
     /// Compares the revision that created the key; 0 if the key does not exist.
-    pub fn create_revision<M>(key: impl IntoBytes<M>) -> Compare {
-        condition(key.into_owned_bytes(), CompareTarget::Create, KeyProperty::CreateRevision)
+    pub fn create_revision(key: impl IntoBytes) -> Compare {
+        condition(key, CompareTarget::Create, KeyProperty::CreateRevision)
     }
 
     /// Compares the revision that last changed the key; 0 if the key does not exist.
-    pub fn mod_revision<M>(key: impl IntoBytes<M>) -> Compare {
-        condition(key.into_owned_bytes(), CompareTarget::Mod, KeyProperty::ModRevision)
+    pub fn mod_revision(key: impl IntoBytes) -> Compare {
+        condition(key, CompareTarget::Mod, KeyProperty::ModRevision)
     }
 
     /// Compares the lease to which the key is attached; 0 if there is none.
-    pub fn lease<M>(key: impl IntoBytes<M>) -> Compare {
-        condition(key.into_owned_bytes(), CompareTarget::Lease, KeyProperty::Lease)
+    pub fn lease(key: impl IntoBytes) -> Compare {
+        condition(key, CompareTarget::Lease, KeyProperty::Lease)
     }
 
     /// Compares the value of a key. The condition is false if the key does not exist.
-    pub fn value<M>(key: impl IntoBytes<M>) -> Compare<Value> {
-        condition(key.into_owned_bytes(), CompareTarget::Value, Value)
+    pub fn value(key: impl IntoBytes) -> Compare<Value> {
+        condition(key, CompareTarget::Value, Value)
     }
 
     fn with_number(mut self, result: CompareResult, number: i64) -> Message {
@@ -103,53 +103,29 @@ impl Compare {
 }
 
 impl Compare<Value> {
-    fn with_value(mut self, result: CompareResult, value: impl Into<Vec<u8>>) -> Message {
+    fn with_value(mut self, result: CompareResult, value: impl IntoBytes) -> Message {
         self.request.result = result.into();
-        self.request.target_union = Some(TargetUnion::Value(value.into().into()));
+        self.request.target_union = Some(TargetUnion::Value(value.into_bytes().into()));
         self.request
     }
 
     /// True if the value is equal to `value`.
-    pub fn equal<M>(self, value: impl IntoBytes<M>) -> Message {
-        self.with_value(CompareResult::Equal, value.into_owned_bytes())
-    }
-
-    /// True if the value is not equal to `value`.
-    pub fn not_equal<M>(self, value: impl IntoBytes<M>) -> Message {
-        self.with_value(CompareResult::NotEqual, value.into_owned_bytes())
-    }
-
-    /// True if the value is greater than `value`, compared byte by byte.
-    pub fn greater<M>(self, value: impl IntoBytes<M>) -> Message {
-        self.with_value(CompareResult::Greater, value.into_owned_bytes())
-    }
-
-    /// True if the value is less than `value`, compared byte by byte.
-    pub fn less<M>(self, value: impl IntoBytes<M>) -> Message {
-        self.with_value(CompareResult::Less, value.into_owned_bytes())
-    }
-
-    /// The earlier name of [`equal`](Compare::equal).
-    #[deprecated(note = "use `equal`")]
-    pub fn equals(self, value: impl Into<Vec<u8>>) -> Message {
+    pub fn equal(self, value: impl IntoBytes) -> Message {
         self.with_value(CompareResult::Equal, value)
     }
 
-    /// The earlier name of [`not_equal`](Compare::not_equal).
-    #[deprecated(note = "use `not_equal`")]
-    pub fn differs_from(self, value: impl Into<Vec<u8>>) -> Message {
+    /// True if the value is not equal to `value`.
+    pub fn not_equal(self, value: impl IntoBytes) -> Message {
         self.with_value(CompareResult::NotEqual, value)
     }
 
-    /// The earlier name of [`greater`](Compare::greater).
-    #[deprecated(note = "use `greater`")]
-    pub fn is_behind(self, value: impl Into<Vec<u8>>) -> Message {
+    /// True if the value is greater than `value`, compared byte by byte.
+    pub fn greater(self, value: impl IntoBytes) -> Message {
         self.with_value(CompareResult::Greater, value)
     }
 
-    /// The earlier name of [`less`](Compare::less).
-    #[deprecated(note = "use `less`")]
-    pub fn is_before(self, value: impl Into<Vec<u8>>) -> Message {
+    /// True if the value is less than `value`, compared byte by byte.
+    pub fn less(self, value: impl IntoBytes) -> Message {
         self.with_value(CompareResult::Less, value)
     }
 }

@@ -20,15 +20,15 @@ pub struct Delete<K = ()> {
 
 impl Delete {
     /// Returns a deletion for a transaction.
-    pub fn new<M>(key: impl IntoBytes<M>) -> Delete {
-        Delete::of((), key.into_owned_bytes())
+    pub fn new(key: impl IntoBytes) -> Delete {
+        Delete::of((), key)
     }
 }
 
 impl<K> Delete<K> {
-    pub(super) fn of(store: K, key: impl Into<Vec<u8>>) -> Delete<K> {
+    pub(super) fn of(store: K, key: impl IntoBytes) -> Delete<K> {
         let request =
-            DeleteRangeRequest { key: key.into().into(), ..DeleteRangeRequest::default() };
+            DeleteRangeRequest { key: key.into_bytes().into(), ..DeleteRangeRequest::default() };
         Delete { store, request }
     }
 

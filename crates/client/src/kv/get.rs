@@ -23,14 +23,14 @@ pub struct Get<K = ()> {
 
 impl Get {
     /// Returns a read to add to a transaction. It has no client, so it cannot be awaited.
-    pub fn new<M>(key: impl IntoBytes<M>) -> Get {
-        Get::of((), key.into_owned_bytes())
+    pub fn new(key: impl IntoBytes) -> Get {
+        Get::of((), key)
     }
 }
 
 impl<K> Get<K> {
-    pub(super) fn of(store: K, key: impl Into<Vec<u8>>) -> Get<K> {
-        let request = RangeRequest { key: key.into().into(), ..RangeRequest::default() };
+    pub(super) fn of(store: K, key: impl IntoBytes) -> Get<K> {
+        let request = RangeRequest { key: key.into_bytes().into(), ..RangeRequest::default() };
         Get { store, request }
     }
 

@@ -1,33 +1,34 @@
 //! The arguments for keys and values.
 
-/// A key or a value: any `Into<Vec<u8>>`, or a reference to a `String`, a `Vec<u8>` or `Bytes`.
-///
-/// The compiler infers `M`. It lets the two groups have separate implementations.
-pub trait IntoBytes<M> {
-    /// Returns the bytes. An owned argument is not copied.
-    fn into_owned_bytes(self) -> Vec<u8>;
+use bytes::Bytes;
+use std::borrow::Cow;
+
+/// A key, a value or a name: a string or bytes, owned or borrowed.
+pub trait IntoBytes: AsRef<[u8]> {
+    /// Returns the bytes. A `String` or a `Vec` is not copied.
+    fn into_bytes(self) -> Vec<u8>;
 }
 
-impl<T: Into<Vec<u8>>> IntoBytes<()> for T {
-    fn into_owned_bytes(self) -> Vec<u8> {
+impl<T: AsRef<[u8]> + ?Sized> IntoBytes for &T {
+    fn into_bytes(self) -> Vec<u8> {
+        self.as_ref().to_vec()
+    }
+}
+
+impl<const N: usize> IntoBytes for [u8; N] {
+    fn into_bytes(self) -> Vec<u8> {
         self.into()
     }
 }
 
-impl IntoBytes<String> for &String {
-    fn into_owned_bytes(self) -> Vec<u8> {
-        self.clone().into()
-    }
+macro_rules! owned_types {
+    ($($type:ty),*) => {$(
+        impl IntoBytes for $type {
+            fn into_bytes(self) -> Vec<u8> {
+                self.into()
+            }
+        }
+    )*};
 }
 
-impl IntoBytes<Vec<u8>> for &Vec<u8> {
-    fn into_owned_bytes(self) -> Vec<u8> {
-        self.clone()
-    }
-}
-
-impl IntoBytes<bytes::Bytes> for &bytes::Bytes {
-    fn into_owned_bytes(self) -> Vec<u8> {
-        self.clone().into()
-    }
-}
+owned_types!(String, Vec<u8>, Bytes, Box<[u8]>, Cow<'_, [u8]>);

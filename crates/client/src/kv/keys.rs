@@ -60,8 +60,8 @@ macro_rules! range_options {
 
         /// Selects the keys from the request's key up to `end`, exclusive. As in etcd, an empty `end` selects only the
         /// request's key, and `\0` selects that key and all keys after it.
-        pub fn until(mut self, end: impl Into<Vec<u8>>) -> Self {
-            self.request.range_end = end.into().into();
+        pub fn until(mut self, end: impl $crate::IntoBytes) -> Self {
+            self.request.range_end = $crate::IntoBytes::into_bytes(end).into();
             self
         }
     };

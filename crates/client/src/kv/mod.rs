@@ -34,17 +34,17 @@ use std::future::Future;
 /// [`watch`](Kv::watch), which return builders. The other methods send a request message of etcd's API.
 pub trait Kv: Clone + Send + Sync + 'static {
     /// Reads a key, or a range of keys.
-    fn get(&self, key: impl Into<Vec<u8>>) -> Get<Self> {
+    fn get(&self, key: impl IntoBytes) -> Get<Self> {
         Get::of(self.clone(), key)
     }
 
     /// Sets a key.
-    fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Put<Self> {
+    fn put(&self, key: impl IntoBytes, value: impl IntoBytes) -> Put<Self> {
         Put::of(self.clone(), key, value)
     }
 
     /// Deletes a key, or a range of keys.
-    fn delete(&self, key: impl Into<Vec<u8>>) -> Delete<Self> {
+    fn delete(&self, key: impl IntoBytes) -> Delete<Self> {
         Delete::of(self.clone(), key)
     }
 
@@ -54,7 +54,7 @@ pub trait Kv: Clone + Send + Sync + 'static {
     }
 
     /// Watches a key, or a range of keys.
-    fn watch(&self, key: impl Into<Vec<u8>>) -> Watch<Self> {
+    fn watch(&self, key: impl IntoBytes) -> Watch<Self> {
         Watch::of(self.clone(), key)
     }
 
@@ -127,18 +127,18 @@ impl Kv for Client {
 /// The builder methods of [`Kv`] as inherent methods, so that a program need not import the trait.
 impl Client {
     /// Reads a key, or a range of keys.
-    pub fn get<M>(&self, key: impl IntoBytes<M>) -> Get<Client> {
-        Kv::get(self, key.into_owned_bytes())
+    pub fn get(&self, key: impl IntoBytes) -> Get<Client> {
+        Kv::get(self, key)
     }
 
     /// Sets a key.
-    pub fn put<M, N>(&self, key: impl IntoBytes<M>, value: impl IntoBytes<N>) -> Put<Client> {
-        Kv::put(self, key.into_owned_bytes(), value.into_owned_bytes())
+    pub fn put(&self, key: impl IntoBytes, value: impl IntoBytes) -> Put<Client> {
+        Kv::put(self, key, value)
     }
 
     /// Deletes a key, or a range of keys.
-    pub fn delete<M>(&self, key: impl IntoBytes<M>) -> Delete<Client> {
-        Kv::delete(self, key.into_owned_bytes())
+    pub fn delete(&self, key: impl IntoBytes) -> Delete<Client> {
+        Kv::delete(self, key)
     }
 
     /// Executes several requests in one transaction, depending on conditions.
@@ -147,8 +147,8 @@ impl Client {
     }
 
     /// Watches a key, or a range of keys.
-    pub fn watch<M>(&self, key: impl IntoBytes<M>) -> Watch<Client> {
-        Kv::watch(self, key.into_owned_bytes())
+    pub fn watch(&self, key: impl IntoBytes) -> Watch<Client> {
+        Kv::watch(self, key)
     }
 }
 

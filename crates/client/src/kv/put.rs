@@ -19,15 +19,15 @@ pub struct Put<K = ()> {
 
 impl Put {
     /// Returns a put for a transaction.
-    pub fn new<M, N>(key: impl IntoBytes<M>, value: impl IntoBytes<N>) -> Put {
-        Put::of((), key.into_owned_bytes(), value.into_owned_bytes())
+    pub fn new(key: impl IntoBytes, value: impl IntoBytes) -> Put {
+        Put::of((), key, value)
     }
 }
 
 impl<K> Put<K> {
     /// Returns a put that `store` executes when the put is awaited.
-    pub(super) fn of(store: K, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Put<K> {
-        let (key, value) = (key.into().into(), value.into().into());
+    pub(super) fn of(store: K, key: impl IntoBytes, value: impl IntoBytes) -> Put<K> {
+        let (key, value) = (key.into_bytes().into(), value.into_bytes().into());
         Put { store, request: PutRequest { key, value, ..PutRequest::default() } }
     }
 

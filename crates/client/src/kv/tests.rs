@@ -116,16 +116,29 @@ fn compare_builders_set_the_target_and_the_operator() {
 }
 
 #[test]
-#[expect(deprecated, reason = "released programs use these names")]
-fn deprecated_compare_methods_equal_their_replacements_and_txn_default_equals_new() {
-    let value = || Compare::value("a");
-    for (old, new) in [
-        (value().equals("5"), value().equal("5")),
-        (value().differs_from("5"), value().not_equal("5")),
-        (value().is_behind("5"), value().greater("5")),
-        (value().is_before("5"), value().less("5")),
-    ] {
-        assert_eq!(old, new);
-    }
+fn the_default_transaction_is_empty() {
     assert_eq!(Txn::default().into_request(), Txn::new().into_request());
+}
+
+#[test]
+fn strings_and_bytes_are_keys_whether_owned_or_borrowed() {
+    let text = String::from("key");
+    let vector = b"key".to_vec();
+    let shared = bytes::Bytes::from("key");
+    let borrowed = [
+        Compare::version("key"),
+        Compare::version(b"key"),
+        Compare::version(&text),
+        Compare::version(&vector),
+        Compare::version(&shared),
+    ];
+    let owned = [
+        Compare::version(*b"key"),
+        Compare::version(text),
+        Compare::version(vector),
+        Compare::version(shared),
+    ];
+    for condition in borrowed.into_iter().chain(owned) {
+        assert_eq!(condition.equal(1).key, "key");
+    }
 }

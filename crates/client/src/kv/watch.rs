@@ -1,7 +1,7 @@
 //! Requests for watches.
 
 use super::{Kv, range_options};
-use crate::{Result, Watcher};
+use crate::{IntoBytes, Result, Watcher};
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
 use std::future::{Future, IntoFuture};
@@ -27,9 +27,9 @@ pub struct Watch<K> {
 }
 
 impl<K> Watch<K> {
-    pub(super) fn of(store: K, key: impl Into<Vec<u8>>) -> Watch<K> {
+    pub(super) fn of(store: K, key: impl IntoBytes) -> Watch<K> {
         let request =
-            WatchCreateRequest { key: key.into().into(), ..WatchCreateRequest::default() };
+            WatchCreateRequest { key: key.into_bytes().into(), ..WatchCreateRequest::default() };
         Watch { store, request }
     }
 

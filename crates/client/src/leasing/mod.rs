@@ -22,7 +22,9 @@ use crate::kv::prefix_end;
 use crate::pb::request_op::Request;
 use crate::pb::response_op::Response;
 use crate::pb::{self, KeyValue, RequestOp, TxnResponse, event::EventType};
-use crate::{Client, Code, Compare, Delete, Error, Get, KeepAlive, Kv, Put, Result, Watcher};
+use crate::{
+    Client, Code, Compare, Delete, Error, Get, IntoBytes, KeepAlive, Kv, Put, Result, Watcher,
+};
 use bytes::Bytes;
 use net::boxed;
 use owned_keys::{ActiveChange, KeyRange, OwnedKeys, Value};
@@ -96,8 +98,8 @@ impl Leasing {
     ///
     /// # Errors
     /// [`Error::Invalid`] if the prefix is empty, and the errors of the store.
-    pub async fn new(client: &Client, prefix: impl Into<Vec<u8>>, seconds: i64) -> Result<Leasing> {
-        let prefix = prefix.into();
+    pub async fn new(client: &Client, prefix: impl IntoBytes, seconds: i64) -> Result<Leasing> {
+        let prefix = prefix.into_bytes();
         if prefix.is_empty() {
             let reason = "owner keys need a prefix of their own, such as `owners/`";
             return Err(Error::Invalid(reason.to_owned()));

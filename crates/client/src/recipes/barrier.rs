@@ -2,7 +2,7 @@
 
 use super::{create, revision_of, wait_for_event};
 use crate::pb::event::EventType;
-use crate::{Kv, Result};
+use crate::{IntoBytes, Kv, Result};
 use bytes::Bytes;
 
 /// A barrier, which is closed while its key exists. The key has no lease, so the barrier stays closed until a client
@@ -15,8 +15,8 @@ pub struct Barrier<K> {
 
 impl<K: Kv> Barrier<K> {
     /// Returns a handle of the barrier whose key is `name`. Sends no request.
-    pub fn new(store: K, name: impl Into<Vec<u8>>) -> Barrier<K> {
-        Barrier { store, key: name.into() }
+    pub fn new(store: K, name: impl IntoBytes) -> Barrier<K> {
+        Barrier { store, key: name.into_bytes() }
     }
 
     /// Closes the barrier. Returns false if it was closed already.

@@ -7,7 +7,7 @@ use crate::concurrency::Session;
 use crate::pb::event::EventType;
 use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::pb::{KeyValue, RangeResponse};
-use crate::{Client, Compare, Delete, Error, Get, Put, Result};
+use crate::{Client, Compare, Delete, Error, Get, IntoBytes, Put, Result};
 use bytes::Bytes;
 
 /// A barrier that a fixed number of programs enter together and leave together. A program that crashes no longer counts
@@ -30,8 +30,8 @@ pub struct DoubleBarrier {
 impl DoubleBarrier {
     /// Returns the barrier with this name, for `count` programs.
     #[must_use]
-    pub fn new(session: &Session, name: impl Into<Vec<u8>>, count: usize) -> DoubleBarrier {
-        let (session, name) = (session.clone(), name.into());
+    pub fn new(session: &Session, name: impl IntoBytes, count: usize) -> DoubleBarrier {
+        let (session, name) = (session.clone(), name.into_bytes());
         DoubleBarrier { session, name, count, own_key: None, has_entered: false, left_at: None }
     }
 

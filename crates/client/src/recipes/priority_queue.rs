@@ -3,7 +3,7 @@
 
 use super::{revision_of, take_first, wait_for_first};
 use crate::pb::range_request::{SortOrder, SortTarget};
-use crate::{Compare, Kv, Put, Result};
+use crate::{Compare, IntoBytes, Kv, Put, Result};
 use bytes::Bytes;
 
 /// A queue that returns the item with the lowest priority number first. Items of equal priority are returned in the
@@ -17,7 +17,7 @@ pub struct PriorityQueue<K> {
 impl<K: Kv> PriorityQueue<K> {
     /// Returns the queue with this name. The queue treats all keys that start with `<name>/` as its items, so the queue
     /// `a` also removes the items of a queue `a/b`.
-    pub fn new(store: K, name: impl AsRef<[u8]>) -> PriorityQueue<K> {
+    pub fn new(store: K, name: impl IntoBytes) -> PriorityQueue<K> {
         PriorityQueue { store, prefix: [name.as_ref(), b"/"].concat() }
     }
 
@@ -25,7 +25,7 @@ impl<K: Kv> PriorityQueue<K> {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn push(&self, value: impl AsRef<[u8]>, priority: u16) -> Result<()> {
+    pub async fn push(&self, value: impl IntoBytes, priority: u16) -> Result<()> {
         let priority_prefix = [&self.prefix, format!("{priority:05}").as_bytes()].concat();
         let items_prefix = [&priority_prefix[..], b"/"].concat();
         loop {

@@ -2,7 +2,7 @@
 
 use super::{create_unique, take_first, wait_for_first};
 use crate::pb::range_request::SortTarget;
-use crate::{Kv, Result};
+use crate::{IntoBytes, Kv, Result};
 use bytes::Bytes;
 
 /// A first-in, first-out queue. At most one consumer receives each item.
@@ -27,7 +27,7 @@ pub struct Queue<K> {
 
 impl<K: Kv> Queue<K> {
     /// Returns the queue with this name.
-    pub fn new(store: K, name: impl AsRef<[u8]>) -> Queue<K> {
+    pub fn new(store: K, name: impl IntoBytes) -> Queue<K> {
         Queue { store, prefix: [name.as_ref(), b"/"].concat() }
     }
 
@@ -35,7 +35,7 @@ impl<K: Kv> Queue<K> {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn push(&self, value: impl AsRef<[u8]>) -> Result<()> {
+    pub async fn push(&self, value: impl IntoBytes) -> Result<()> {
         let no_lease = 0;
         create_unique(&self.store, &self.prefix, value.as_ref(), no_lease).await.map(drop)
     }

@@ -4,7 +4,6 @@
 //! processed ([`Failure::unprocessed`]). The client can retry such a request even if it must not be executed twice.
 
 mod connection;
-#[doc(hidden)]
 pub mod http2;
 mod message;
 mod pool;

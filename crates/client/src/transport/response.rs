@@ -83,7 +83,7 @@ impl ResponseReader {
 /// Returns the status in headers or trailers, or `None` if they have none.
 fn status(headers: &HeaderMap) -> Option<Result<(), Error>> {
     let status = grpc::Status::read(headers)?;
-    Some(match i32::from(status.code).into() {
+    Some(match status.code {
         Code::Ok => Ok(()),
         code => Err(Error::of_status(code, status.message.into_owned())),
     })

@@ -456,13 +456,13 @@ fn or_default_millis(duration: Duration, millis: u64) -> Duration {
 }
 
 /// Returns the read or write timeout for connections between members. Compat: a value below the default
-/// (`peer::TIMEOUT_MIN`) is increased to the default, with a line in the log.
+/// (`peer::internal::TIMEOUT_MIN`) is increased to the default, with a line in the log.
 fn peer_timeout(raw: &RawSettings, flag: Flag) -> Duration {
     let timeout = Duration::from_nanos(u64::try_from(nanos(raw, flag)).unwrap_or(0));
-    if timeout < peer::TIMEOUT_MIN {
-        tracing::info!("{flag} increased to minimum value: {:?}", peer::TIMEOUT_MIN);
+    if timeout < peer::internal::TIMEOUT_MIN {
+        tracing::info!("{flag} increased to minimum value: {:?}", peer::internal::TIMEOUT_MIN);
     }
-    timeout.max(peer::TIMEOUT_MIN)
+    timeout.max(peer::internal::TIMEOUT_MIN)
 }
 
 /// Returns `--bootstrap-defrag-threshold-megabytes` in bytes, or `None` if it is 0. Quorate never defragments at the

@@ -14,7 +14,7 @@ use crate::old_state::Source;
 use crate::output::{EntryList, Format, UndoneChanges};
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
-    FullUndoRequest, FullUndoResponse, ListRequest, ListResponse, SearchRequest, SearchResponse,
+    ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
 };
 use bytes::Bytes;
 use client::{Client, Error, prefix_end};
@@ -101,7 +101,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         (false, false) => BusyKeys::Fail,
     };
     let (busy_keys, include_locks) = (busy_keys.into(), call.switch("include-locks"));
-    let mut request = FullUndoRequest {
+    let mut request = UndoRequest {
         key,
         range_end,
         revision,
@@ -152,7 +152,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         if only_deleted || diff {
             undo_from(call, &client, None, &request).await?
         } else {
-            let send = async |client: &Client| client.undo_with(&request).await;
+            let send = async |client: &Client| client.admin().undo(&request).await;
             let response =
                 at_any_member(&client, time_limit, "`revert` restores a single key", send).await?;
             let mut restored = RestoredObjects::default();
@@ -206,8 +206,8 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
 async fn find_restored(
     client: &Client,
     time_limit: Duration,
-    request: &FullUndoRequest,
-    response: &FullUndoResponse,
+    request: &UndoRequest,
+    response: &UndoResponse,
     restored: &mut RestoredObjects,
 ) -> Option<()> {
     let read = async |key: &[u8], revision| {
@@ -242,8 +242,8 @@ async fn find_restored(
 /// Returns a note if the undo of a single key makes it permanent, or if the user has probably meant a prefix.
 async fn single_key_note(
     client: &Client,
-    request: &FullUndoRequest,
-    response: &FullUndoResponse,
+    request: &UndoRequest,
+    response: &UndoResponse,
 ) -> Result<Option<&'static str>, Error> {
     let get = |revision| client.get(&request.key[..]).revision(revision);
     match (get(request.revision).await?.kvs.pop(), get(0).await?.kvs.pop()) {

@@ -15,7 +15,7 @@ use crate::command::Call;
 use crate::exit::Exit;
 use crate::progress::Progress;
 use api::etcdserverpb::LeaseGrantRequest;
-use client::concurrency::steps::entry_key;
+use client::internal::steps::entry_key;
 use client::{Client, Error, EtcdError, Put};
 use format::{Entry, Pair, Parser};
 use serde_json::{Deserializer, Value};

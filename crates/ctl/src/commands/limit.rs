@@ -84,7 +84,9 @@ fn if_supported<T>(result: client::Result<T>) -> client::Result<Option<T>> {
 }
 
 async fn reason_for_no_effect(client: &Client, target: &Target) -> Option<&'static str> {
-    if let Err(Error::Other { code: Code::Unimplemented, .. }) = client.limit_effects().await {
+    if let Err(Error::Other { code: Code::Unimplemented, .. }) =
+        client.admin().limit_effects().await
+    {
         return Some(
             "this member ignores limits, as it does not run a current version of Quorate (or it is a proxy)",
         );

@@ -45,7 +45,7 @@ impl RestoredObjects {
 #[cfg(test)]
 mod tests {
     use crate::testing::TestServer;
-    use api::quoratepb::{FullUndoResponse, KeyEntry};
+    use api::quoratepb::{KeyEntry, UndoResponse};
     use fake_server::Outcome;
 
     const RETIRED: &str = "k8s:enc:aescbc:v1:retired:...";
@@ -76,7 +76,7 @@ mod tests {
         let names = [r#""retired" of aescbc"#, r#""v7" of the KMS "vault""#];
         // The response lists only the first of three changes.
         let changes = vec![KeyEntry { key: "a".into(), ..KeyEntry::default() }];
-        let response = FullUndoResponse { changes, puts: 3, ..FullUndoResponse::default() };
+        let response = UndoResponse { changes, puts: 3, ..UndoResponse::default() };
         for flags in ["", " --dry-run"] {
             server.queue_outcome("Undo", Outcome::message(&response));
             let line = format!("undo  --prefix --revision=5{flags}");
@@ -91,7 +91,7 @@ mod tests {
     fn an_undo_reports_that_it_could_not_check_the_objects() {
         let test_server = TestServer::start();
         let changes = vec![KeyEntry { key: "a".into(), ..KeyEntry::default() }];
-        let response = FullUndoResponse { changes, puts: 1, ..FullUndoResponse::default() };
+        let response = UndoResponse { changes, puts: 1, ..UndoResponse::default() };
         test_server.server.queue_outcome("Undo", Outcome::message(&response));
         let notes = warnings(&test_server, "undo a --prefix --revision=5", "");
         assert!(notes[0].contains("could not check"), "{notes:?}");

@@ -202,7 +202,7 @@ async fn download(client: &Client, mut file: &File) -> Result<String, Exit> {
     let (mut progress, mut received) = (Progress::new(), 0_u64);
     while let Some(chunk) = snapshot.next().await.map_err(|error| match error {
         // Compat: if the server rejects the request before it sends any data, etcdctl prints the gRPC status.
-        Error::Refused(_) | Error::Other { .. } if received == 0 => {
+        Error::Refused(_) | Error::Interrupted(_) | Error::Other { .. } if received == 0 => {
             Exit::interrupted(status_text(&error))
         }
         error => Exit::from(error)

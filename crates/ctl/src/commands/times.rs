@@ -79,7 +79,7 @@ async fn look_up(
 ) -> Result<TimesResponse, Exit> {
     let time_limit = call.duration("command-timeout");
     let response = at_any_member(client, time_limit, "use revisions", async |client| {
-        client.times(request).await
+        client.admin().times(request).await
     });
     // The client of `undo` has no timeout. Each endpoint may use the whole time.
     let attempts = u32::try_from(client.endpoints().len() + 1).unwrap_or(u32::MAX);

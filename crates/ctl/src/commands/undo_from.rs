@@ -8,7 +8,7 @@ use crate::old_state::OldState;
 use crate::values::Decoder;
 use crate::{Call, Exit, Io};
 use api::mvccpb::KeyValue;
-use api::quoratepb::{FullUndoRequest, FullUndoResponse, RestoreRequest, RestoredKey};
+use api::quoratepb::{RestoreRequest, RestoredKey, UndoRequest, UndoResponse};
 use bytes::Bytes;
 use client::Client;
 use prost::Message as _;
@@ -48,9 +48,9 @@ pub(super) async fn undo_from(
     call: &mut Call,
     client: &Client,
     backup: Option<OldState>,
-    undo: &FullUndoRequest,
-) -> Result<FullUndoResponse, Exit> {
-    let FullUndoRequest { key, range_end, dry_run, busy_keys, include_locks, revision, .. } =
+    undo: &UndoRequest,
+) -> Result<UndoResponse, Exit> {
+    let UndoRequest { key, range_end, dry_run, busy_keys, include_locks, revision, .. } =
         undo.clone();
     let request = RestoreRequest {
         key,
@@ -70,7 +70,7 @@ pub(super) async fn undo_from(
         present_values: Vec::new(),
         restored: RestoredObjects::default(),
         bytes: 0,
-        total: FullUndoResponse::default(),
+        total: UndoResponse::default(),
     };
     let result = undo.run(backup, revision).await;
     if result.is_ok() || undo.total.puts > 0 {
@@ -96,7 +96,7 @@ struct Undo<'a> {
     present_values: Vec<Option<Bytes>>,
     restored: RestoredObjects,
     bytes: usize,
-    total: FullUndoResponse,
+    total: UndoResponse,
 }
 
 impl Undo<'_> {
@@ -147,7 +147,7 @@ impl Undo<'_> {
     }
 
     /// Prints the changes of the request, except those that the server leaves out.
-    fn print_differences(&mut self, response: &FullUndoResponse) -> Result<(), Exit> {
+    fn print_differences(&mut self, response: &UndoResponse) -> Result<(), Exit> {
         let Some(decoder) = &mut self.decoder else { return Ok(()) };
         let old_keys = self.request.keys.iter().filter_map(|change| change.old.as_ref());
         for (old, present) in old_keys.zip(self.present_values.drain(..)) {
@@ -160,7 +160,7 @@ impl Undo<'_> {
     }
 
     async fn send(&mut self) -> Result<(), Exit> {
-        let send = async |client: &Client| client.restore(&self.request).await;
+        let send = async |client: &Client| client.admin().restore(&self.request).await;
         let response = at_any_member(
             self.client,
             self.time_limit,

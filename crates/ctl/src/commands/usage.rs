@@ -78,12 +78,12 @@ async fn request_storage(
     client: &Client,
     request: &StorageRequest,
 ) -> Result<StorageResponse, Error> {
-    let mut response = client.storage(request).await;
+    let mut response = client.admin().storage(request).await;
     for endpoint in client.endpoints() {
         if !matches!(response, Err(Error::Other { code: Code::Unimplemented, .. })) {
             break;
         }
-        response = client.at(endpoint)?.storage(request).await;
+        response = client.at(endpoint)?.admin().storage(request).await;
     }
     response
 }

@@ -4,7 +4,7 @@
 use super::{Json, Printable, Rows, TextOutput, Value, align};
 use crate::key_text::key_text;
 use api::etcdserverpb::ResponseHeader;
-use api::quoratepb::{FullUndoResponse, KeyEntry};
+use api::quoratepb::{KeyEntry, UndoResponse};
 use cli::size;
 
 /// The response of `ls` and `search`.
@@ -65,7 +65,7 @@ impl Printable for EntryList {
 /// The response of `undo`.
 #[derive(Debug)]
 pub(crate) struct UndoneChanges {
-    pub(crate) response: FullUndoResponse,
+    pub(crate) response: UndoResponse,
     /// The revision to restore: `undo` resets the keys to their state at this revision.
     pub(crate) revision: i64,
     /// Whether the changes were only computed, and not applied.
@@ -76,7 +76,7 @@ pub(crate) struct UndoneChanges {
 
 impl Printable for UndoneChanges {
     fn simple(&self, out: &mut TextOutput) {
-        let FullUndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
+        let UndoResponse { changes, puts, deletes, busy, locks, .. } = &self.response;
         for change in changes.iter().filter(|_| self.lists_keys) {
             let action = if change.deleted { "DELETE" } else { "PUT" };
             out.line(format_args!("{action:<7} {}", key_text(&change.key)));

@@ -80,7 +80,8 @@ async fn observe(url: &str, accesses: &[Config]) -> State {
 }
 
 async fn shake_hands(url: &str, access: &Config) -> Result<(), State> {
-    let dialer = access.http1_dialer().map_err(|error| State::Unverified(error.to_string()))?;
+    let dialer = client::internal::http1_dialer(access)
+        .map_err(|error| State::Unverified(error.to_string()))?;
     let address = Address::parse(url).map_err(|error| State::Unverified(error.to_string()))?;
     match timeout(RESPONSE_TIME, dialer.connect(&address, CONNECT_TIME)).await {
         Ok(Ok(_)) => Ok(()),

@@ -1,7 +1,7 @@
 //! Tests of the connections of the peer port.
 
 use super::*;
-use crate::http_response;
+use crate::response::http_response;
 use crate::testing::transport;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt, StreamBody};

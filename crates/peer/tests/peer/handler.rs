@@ -152,7 +152,7 @@ async fn snapshots_need_their_message_first() {
     let (two, _one) = member().await;
     let framed = |message: &Message| {
         let mut body = bytes::BytesMut::new();
-        quorate_peer::codec::message::encode(&mut body, message);
+        quorate_peer::internal::codec::message::encode(&mut body, message);
         body
     };
     let post = "POST /raft/snapshot";

@@ -3,7 +3,7 @@
 use super::members::{Members, Ready};
 use super::messages;
 use bytes::Bytes;
-use client::http2::ActiveCall;
+use client::internal::http2::ActiveCall;
 use grpc::{Code, Status};
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;

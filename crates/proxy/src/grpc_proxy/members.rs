@@ -2,7 +2,7 @@
 //! HTTP/1 requests use separate connections.
 
 use bytes::Bytes;
-use client::http2::{self, ActiveCall, ActiveCalls, Windows};
+use client::internal::http2::{self, ActiveCall, ActiveCalls, Windows};
 use h2::Reason;
 use h2::client::SendRequest;
 use net::{Address, Dialer, Stream, boxed};

@@ -13,6 +13,7 @@ use raftpb::{ConfChangeSingle, ConfChangeType, ConfStateMismatch};
 
 /// The reason why the current configuration does not allow a change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChangeError {
     /// A joint configuration must be left before another one is entered.
     #[error("config is already joint")]
@@ -55,10 +56,6 @@ pub struct Changer<'a> {
 
 /// A configuration and the progress of exactly its members.
 pub type ConfigAndProgress = (Config, ProgressMap);
-
-/// The old name of [`ConfigAndProgress`].
-#[deprecated(note = "use `ConfigAndProgress`")]
-pub type Changed = ConfigAndProgress;
 
 impl Changer<'_> {
     /// Enters a joint configuration: the current voters become the outgoing set, and the current voters with `changes`

@@ -2,7 +2,7 @@
 
 use super::Raft;
 use super::election::Campaign;
-use crate::describe::Hex;
+use crate::hex::Hex;
 use crate::quorum::VoteResult;
 use crate::ready::StateType;
 use crate::storage::Storage;

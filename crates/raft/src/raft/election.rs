@@ -3,7 +3,7 @@
 
 use super::{Raft, message_to};
 use crate::NONE;
-use crate::describe::Hex;
+use crate::hex::Hex;
 use crate::log::EntryId;
 use crate::ready::StateType;
 use crate::storage::Storage;

@@ -2,7 +2,7 @@
 
 use super::election::Campaign;
 use super::{Raft, message_to};
-use crate::describe::{Hex, hex_list};
+use crate::hex::{Hex, hex_list};
 use crate::log::EntryId;
 use crate::ready::{ReadState, StateType};
 use crate::storage::Storage;

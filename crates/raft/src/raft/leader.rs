@@ -2,7 +2,7 @@
 
 use super::replication::IfEmpty;
 use super::{Raft, message_to};
-use crate::describe::Hex;
+use crate::hex::Hex;
 use crate::ready::StateType;
 use crate::storage::Storage;
 use crate::tracker::ProgressState;

@@ -6,7 +6,7 @@
 use super::Raft;
 use crate::Error;
 use crate::confchange::{ChangeError, Changer, ConfigAndProgress};
-use crate::describe::{Hex, hex_list};
+use crate::hex::{Hex, hex_list};
 use crate::ready::StateType;
 use crate::storage::Storage;
 use prost::Message as _;

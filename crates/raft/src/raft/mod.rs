@@ -23,7 +23,7 @@ mod read_index;
 mod replication;
 
 use crate::config::{Config, ConfigError, ReadOnlyOption};
-use crate::describe::Hex;
+use crate::hex::Hex;
 use crate::log::{EntryId, RaftLog, encoded_size, payload_size};
 use crate::rand::Rand;
 use crate::read_only::ReadOnly;
@@ -64,7 +64,6 @@ pub(crate) struct Raft<S> {
     read_only: ReadOnly,
     /// Read requests that arrived before this leader committed an entry in its term.
     pending_reads: Vec<Message>,
-    pub(crate) senders_confirm_reads: bool,
     /// Ticks since the election timer was reset; for a leader, since its last quorum check.
     pub(crate) election_elapsed: u32,
     heartbeat_elapsed: u32,
@@ -101,7 +100,6 @@ impl<S: Storage> Raft<S> {
             unapplied_size: 0,
             read_only: ReadOnly::default(),
             pending_reads: Vec::new(),
-            senders_confirm_reads: false,
             election_elapsed: 0,
             heartbeat_elapsed: 0,
             randomized_election_timeout: 0,

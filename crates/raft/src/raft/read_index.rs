@@ -53,7 +53,7 @@ impl<S: Storage> Raft<S> {
     /// heartbeat (`docs/decisions/0015-*.md`).
     fn is_quorum_with(&self, sender: u64) -> bool {
         let in_pair = |id| Some(id == self.id || id == sender);
-        self.senders_confirm_reads
+        self.config.senders_confirm_reads
             && self.tracker.config.voters.vote_result(in_pair) == VoteResult::Won
     }
 

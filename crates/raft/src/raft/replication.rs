@@ -1,7 +1,7 @@
 //! Replication: sends appends, snapshots and heartbeats, and commits entries that a quorum has stored.
 
 use super::{Raft, message_to};
-use crate::describe::Hex;
+use crate::hex::Hex;
 use crate::log::{EntryId, payload_size};
 use crate::storage::{Storage, StorageError};
 use crate::tracker::ProgressState;

@@ -3,8 +3,8 @@
 use super::RawNode;
 use crate::{NONE, StateType, Storage};
 
-#[doc(hidden)]
 impl<S: Storage> RawNode<S> {
+    /// Returns [`Config::pre_vote`](crate::Config::pre_vote).
     #[must_use]
     pub fn has_pre_vote(&self) -> bool {
         self.raft.config.pre_vote
@@ -16,7 +16,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.election_elapsed
     }
 
-    /// Makes a leader a follower of the same term.
+    /// Makes a leader a follower of the same term. Has no effect on other nodes.
     pub fn step_down(&mut self) {
         if self.raft.state == StateType::Leader {
             tracing::warn!(term = self.raft.term, "stepped down: a quorum is not active");

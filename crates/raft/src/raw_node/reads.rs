@@ -14,15 +14,8 @@ impl<S: Storage> RawNode<S> {
         self.step_local(request);
     }
 
-    /// Lets this node, as the leader, respond to a follower's read without heartbeats if the two are a quorum.
-    #[doc(hidden)]
-    pub fn let_senders_confirm_reads(&mut self) {
-        self.raft.senders_confirm_reads = true;
-    }
-
     /// Returns the index for a read that has started before `follower` had the term `term`, or `None` if the read needs
-    /// [`RawNode::read_index`]. Requires [`RawNode::let_senders_confirm_reads`].
-    #[doc(hidden)]
+    /// [`RawNode::read_index`]. Requires [`Config::senders_confirm_reads`](crate::Config::senders_confirm_reads).
     #[must_use]
     pub fn read_index_with(&self, follower: u64, term: u64) -> Option<u64> {
         self.raft.read_index_with(follower, term)

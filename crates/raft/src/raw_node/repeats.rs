@@ -10,7 +10,6 @@ impl<S: Storage> RawNode<S> {
     ///
     /// # Errors
     /// Same as [`Self::propose`].
-    #[doc(hidden)]
     pub fn propose_in_term(&mut self, data: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
         let entries = data.into_iter().map(|data| Entry { data: Some(data), ..Entry::default() });
         let proposal = local(MessageType::MsgProp, self.raft.id);
@@ -22,7 +21,6 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Returns the entries from an index on, up to a total size, and at least one.
-    #[doc(hidden)]
     pub fn entries_from(&self, index: u64, bytes_max: u64) -> Vec<Entry> {
         self.raft.log.entries(index, bytes_max).unwrap_or_default()
     }

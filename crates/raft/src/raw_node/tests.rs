@@ -61,8 +61,7 @@ fn snapshots_with_invalid_terms_are_rejected() {
 }
 
 #[test]
-#[expect(deprecated, reason = "other programs can use the old names")]
-fn the_old_names_of_methods_still_work() {
+fn a_single_member_decides_alone_until_a_snapshot_adds_another() {
     let snapshot = |voters: &[u64], index| {
         let conf_state = Some(ConfState { voters: voters.to_vec(), ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(index), term: Some(1) });
@@ -72,8 +71,9 @@ fn the_old_names_of_methods_still_work() {
     storage.apply_snapshot(snapshot(&[1], 1)).expect("the storage is empty");
     let config = Config { id: 1, applied: 1, ..Config::default() };
     let mut node = RawNode::new(config, storage).expect("the configuration is valid");
-    // The new names are `is_only_member`, `is_single_voter_leader` and `has_unstable_snapshot`.
-    let states = |node: &RawNode<_>| (node.is_alone(), node.decides_alone(), node.restores());
+    let states = |node: &RawNode<_>| {
+        (node.is_only_member(), node.is_single_voter_leader(), node.has_unstable_snapshot())
+    };
     assert_eq!(states(&node), (true, false, false));
     node.campaign().expect("the node is a voter");
     while node.has_ready() {

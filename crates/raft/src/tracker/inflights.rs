@@ -63,7 +63,6 @@ impl Inflights {
     }
 
     /// Returns the size of the entries in flight.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes

@@ -16,7 +16,7 @@ use api::etcdserverpb::{
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
     RangeRequest, ResponseHeader,
 };
-use api::quoratepb::{FullUndoRequest, HistoryRequest, ListRequest, SearchRequest};
+use api::quoratepb::{HistoryRequest, ListRequest, SearchRequest, UndoRequest};
 use bytes::Bytes;
 use grpc::{Code, Status};
 use prost::Message;
@@ -355,7 +355,7 @@ fn read_range(method: Method, request: &[u8]) -> Option<(Bytes, Bytes)> {
         Method::ExploreHistory => (decode::<HistoryRequest>(request).key, Bytes::new()),
         // An undo reads the earlier values of this range. The transactions that restore them have their own lines.
         Method::ExploreUndo | Method::PastRestore => {
-            let request: FullUndoRequest = decode(request);
+            let request: UndoRequest = decode(request);
             (request.key, request.range_end)
         }
         _ => return None,

@@ -9,7 +9,8 @@ use api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use client::concurrency::{CancelReason, Observer, QueueEntry, Result, steps};
+use client::concurrency::{CancelReason, Observer, Result};
+use client::internal::{QueueEntry, steps};
 use futures_util::stream::{self, Stream};
 use std::future::Future;
 

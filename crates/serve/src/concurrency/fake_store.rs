@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::{Event, KeyValue, event::EventType};
 use bytes::Bytes;
-use client::concurrency::{Events, Store};
+use client::internal::{Events, Store};
 use client::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

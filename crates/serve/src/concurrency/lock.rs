@@ -4,7 +4,8 @@ use super::LeaseStore;
 use super::store::lease_or_new;
 use api::etcdserverpb::DeleteRangeRequest;
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use client::concurrency::{CancelReason, Result, steps};
+use client::concurrency::{CancelReason, Result};
+use client::internal::steps;
 use std::future::Future;
 
 /// Waits for the lock. Returns the lock's key: the client has the lock while this key exists. A

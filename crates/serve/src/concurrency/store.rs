@@ -3,7 +3,8 @@
 
 use api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, WatchResponse};
 use client::Code;
-use client::concurrency::{CancelReason, Error, Store};
+use client::concurrency::{CancelReason, Error};
+use client::internal::Store;
 use grpc::Status;
 use std::future::Future;
 
@@ -47,17 +48,16 @@ pub(crate) fn events_or_error(response: WatchResponse) -> Option<client::Result<
     Some(Err(error))
 }
 
-/// Converts an error to the status that the client receives. `Gone` means that the call was canceled or has timed out.
-/// `Refused` means that the store returned one of the errors that etcd defines. Compat: such an error gets the code
-/// Unknown instead of its usual code, because etcd implements these services with its own client library, which
-/// converts the error to a Go type without a gRPC status.
+/// Converts an error to the status that the client receives. Compat: an error that etcd defines gets the code Unknown
+/// instead of its usual code, because etcd implements these services with its own client library, which converts the
+/// error to a Go type without a gRPC status.
 pub(crate) fn to_status(error: &Error) -> Status {
     let code = match error {
-        Error::Gone(CancelReason::Canceled) => Code::Cancelled,
-        Error::Gone(CancelReason::DeadlineExceeded) => Code::DeadlineExceeded,
-        Error::Store(client::Error::Refused(_)) => Code::Unknown,
+        Error::Canceled(CancelReason::Canceled) => Code::Cancelled,
+        Error::Canceled(CancelReason::DeadlineExceeded) => Code::DeadlineExceeded,
+        Error::Store(client::Error::Refused(_) | client::Error::Interrupted(_)) => Code::Unknown,
         Error::Store(error) => error.code(),
         _ => Code::Unknown,
     };
-    Status::new(i32::from(code).into(), go::error_text(&error))
+    Status::new(code, go::error_text(&error))
 }

@@ -280,5 +280,5 @@ pub(super) fn check_responder(id: u64, header: Option<&ResponseHeader>) -> Resul
 
 /// Converts an error of the forwarded call to a gRPC status.
 fn status(error: client::Error) -> Status {
-    Status::new(Code::from_i32(error.code() as i32), go::error_text(&error))
+    Status::new(error.code(), go::error_text(&error))
 }

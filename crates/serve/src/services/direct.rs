@@ -15,7 +15,7 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 use client::Result;
-use client::concurrency::{Events, Store};
+use client::internal::{Events, Store};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use grpc::Status;
 use http::HeaderMap;
@@ -119,7 +119,7 @@ impl Events for InProcessWatch {
 }
 
 fn client_error(status: Status) -> client::Error {
-    client::Error::of_status(i32::from(status.code).into(), status.message.into_owned())
+    client::Error::of_status(status.code, status.message.into_owned())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::server::backup_thread::BackupThread;
 use crate::shared::Shared;
 use crate::{Config, Fatal, Server};
 use backup::{Feed, POLL_PERIOD, Report, Source, Step, Target, Writer};
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -164,7 +164,7 @@ pub(crate) fn log_files_for_backup(shared: &Shared) -> usize {
     else {
         return 0;
     };
-    let count = wal::Tail::new(Arc::clone(fs), dir.clone(), feed.status().saved_index)
+    let count = wal::internal::Tail::new(Arc::clone(fs), dir.clone(), feed.status().saved_index)
         .and_then(|tail| tail.segment_count());
     // The last saved request can be in the file before.
     count.map_or(LOG_FILES_MAX, |count| LOG_FILES_MAX.min(count + 1))

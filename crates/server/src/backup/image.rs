@@ -256,7 +256,7 @@ pub(crate) async fn send(
             transport.send_snapshot(message, Box::pin(image.into_body()));
         }
         Err(error) => {
-            tracing::warn!(to = peer::identity::format_id(to), error, "cannot send a snapshot");
+            tracing::warn!(to = identity::format_id(to), error, "cannot send a snapshot");
             // `Inbox::try_send` exempts `SnapshotSent` from the limit of the queue. So the only possible error is that
             // the driver has exited.
             let status = SnapshotStatus::Failure;

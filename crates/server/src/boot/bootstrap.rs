@@ -34,8 +34,8 @@ use raftpb::{Entry, HardState};
 use std::sync::Arc;
 use tracing::{info, warn};
 use wal::Wal;
+use wal::internal::stage::WalStage;
 use wal::snap::Snapshotter;
-use wal::stage::WalStage;
 
 /// Starts a member of a new cluster.
 pub(super) fn found(config: &Config, dirs: &Dirs) -> Result<Booted, Fatal> {
@@ -434,6 +434,7 @@ fn raft_config(config: &Config, id: u64, applied: u64) -> raft::Config {
         id,
         election_tick: config.raft.election_ticks,
         heartbeat_tick: 1,
+        senders_confirm_reads: true,
         applied,
         async_storage_writes: true,
         apply_unstable: true,

@@ -127,7 +127,8 @@ impl Disk {
                 .zip(self.saved.as_ref())
                 .is_some_and(|(started, record)| started.old_id == record.id);
             let lacks_entry = plan.lost_index > 0
-                && wal::Remains::read(&*dirs.fs, &dirs.wal, Some(plan.lost_index))?.last_index()
+                && wal::internal::Remains::read(&*dirs.fs, &dirs.wal, Some(plan.lost_index))?
+                    .last_index()
                     < plan.lost_index;
             if is_replaced || lacks_entry {
                 return Ok(Some((Part::Promises, lost(reason))));

@@ -19,7 +19,8 @@ use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use hyper::StatusCode;
 use net::{Boxed, Dialer, boxed};
-use peer::{PeerRequest, PeerUrl, SnapshotBody, http_response};
+use peer::internal::{PeerRequest, http_response};
+use peer::{PeerUrl, SnapshotBody};
 use prost::Message as _;
 use std::io::{self, Read as _};
 use std::sync::Arc;
@@ -223,7 +224,7 @@ impl Neighbours for Network {
         let (dialer, url, timeout) = self.target(url);
         let (url, path) = (PeerUrl::parse(&url).ok()?, Path::LostId.to_string());
         let reply = self.runtime.run(async move {
-            peer::get(&dialer, &url, &path, timeout, TEXT_BYTES_MAX.into()).await
+            peer::internal::get(&dialer, &url, &path, timeout, TEXT_BYTES_MAX.into()).await
         });
         member::parse_id(std::str::from_utf8(&reply?.ok()?.body).ok()?)
     }
@@ -241,9 +242,9 @@ impl Neighbours for Network {
             request.encode_to_vec().into(),
             usize::MAX,
         );
-        let response = self
-            .runtime
-            .run(async move { peer::download(&dialer, &url, &request, IMAGE_IDLE_TIMEOUT).await });
+        let response = self.runtime.run(async move {
+            peer::internal::download(&dialer, &url, &request, IMAGE_IDLE_TIMEOUT).await
+        });
         let (status, body) = response
             .ok_or(ImageRefusal::Other(CANCELED.to_owned()))?
             .map_err(|error| failed(&error))?;

@@ -492,7 +492,7 @@ async fn first_reply<'a>(
 async fn request_release(dialer: &Dialer, url: &str) -> Option<Version> {
     let url = PeerUrl::parse(url).ok()?;
     let path = peer_messages::Path::Version.to_string();
-    let reply = peer::get(dialer, &url, &path, PEER_TIMEOUT, VERSIONS_BYTES_MAX).await;
+    let reply = peer::internal::get(dialer, &url, &path, PEER_TIMEOUT, VERSIONS_BYTES_MAX).await;
     Versions::read(&reply.ok()?.body)?.server()
 }
 
@@ -507,7 +507,7 @@ fn enables_authentication(entry: &raftpb::Entry) -> bool {
 /// Returns true if a certificate prevents the connection to one of these peer URLs.
 async fn is_tls_rejected(dialer: &Dialer, urls: &[String]) -> bool {
     for url in urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
-        if peer::rejects_certificate(dialer, &url, PEER_TIMEOUT).await {
+        if peer::internal::rejects_certificate(dialer, &url, PEER_TIMEOUT).await {
             return true;
         }
     }

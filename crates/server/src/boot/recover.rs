@@ -152,7 +152,10 @@ pub(crate) fn check_log_without_store(dirs: &Dirs) -> Result<(), Fatal> {
     if dirs.has_store() || !dirs.fs.exists(&dirs.history).map_err(Fatal::disk(&dirs.history))? {
         return Ok(());
     }
-    if wal::Remains::read(&*dirs.fs, &dirs.wal, None)?.gap.is_none_or(|gap| !gap.may_be_torn) {
+    if wal::internal::Remains::read(&*dirs.fs, &dirs.wal, None)?
+        .gap
+        .is_none_or(|gap| !gap.may_be_torn)
+    {
         return Ok(());
     }
     let reason = "the store is missing, and the log has a gap".to_owned();

@@ -20,7 +20,7 @@ pub(super) fn check_own_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let restore =
         Snapshot { index: Some(newest.index()), term: Some(newest.term()), conf_state: None };
     let default_log = Layout::new(&config.data_dir, None).wal;
-    if !wal::is_from_restore(&restore)
+    if !wal::internal::is_from_restore(&restore)
         || !is_other_log(dirs, &default_log, &restore)
         || restored_index(dirs, &default_log)? != Some(restore.index())
     {
@@ -44,7 +44,7 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let Ok(newest) = dirs.snapshotter().load() else { return Ok(()) };
     let start =
         Snapshot { index: Some(newest.index()), term: Some(newest.term()), conf_state: None };
-    let Ok(own) = wal::read_all(&*dirs.fs, &default_log, &start) else { return Ok(()) };
+    let Ok(own) = wal::internal::read_all(&*dirs.fs, &default_log, &start) else { return Ok(()) };
     let committed =
         Vec::from_iter(own.entries.iter().filter(|entry| entry.index() <= own.hard_state.commit()));
     let lacks_start = || {
@@ -52,11 +52,14 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
             .is_ok_and(|records| records.iter().all(|record| record.index() != start.index()))
     };
     let differs = || {
-        wal::read_all(&*dirs.fs, &dirs.wal, &start).is_ok_and(|other| {
+        wal::internal::read_all(&*dirs.fs, &dirs.wal, &start).is_ok_and(|other| {
             committed.iter().zip(&other.entries).any(|(own, other)| own.data() != other.data())
         })
     };
-    if !wal::is_from_restore(&start) || committed.is_empty() || !(lacks_start() || differs()) {
+    if !wal::internal::is_from_restore(&start)
+        || committed.is_empty()
+        || !(lacks_start() || differs())
+    {
         return Ok(());
     }
     let (own, other) = (default_log.display(), dirs.wal.display());
@@ -68,10 +71,12 @@ fn check_second_log(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
 }
 
 fn is_other_log(dirs: &Dirs, default_log: &Path, restore: &Snapshot) -> bool {
-    let is_restore =
-        |record: &Snapshot| wal::is_from_restore(record) && record.index() == restore.index();
+    let is_restore = |record: &Snapshot| {
+        wal::internal::is_from_restore(record) && record.index() == restore.index()
+    };
     let is_unused = |log: &Path| {
-        wal::read_all(&*dirs.fs, log, restore).is_ok_and(|contents| contents.entries.is_empty())
+        wal::internal::read_all(&*dirs.fs, log, restore)
+            .is_ok_and(|contents| contents.entries.is_empty())
     };
     let lacks_restore = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)
         .is_ok_and(|records| !records.iter().any(is_restore));

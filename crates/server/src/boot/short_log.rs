@@ -112,6 +112,6 @@ fn store_end_after_log(dirs: &Dirs) -> Option<u64> {
     if !dirs.has_log().ok()? {
         return Some(store_end);
     }
-    let log = wal::Remains::read(&*dirs.fs, &dirs.wal, Some(store_end)).ok()?;
+    let log = wal::internal::Remains::read(&*dirs.fs, &dirs.wal, Some(store_end)).ok()?;
     (log.gap.is_none() && log.last_index() < store_end).then_some(store_end)
 }

@@ -8,10 +8,10 @@ use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{HashKvRequest, HashKvResponse, Path};
 use crate::{Error, Server};
 use bytes::Bytes;
+use identity::format_id;
 use member::Member;
 use mvcc::KeyHash;
-use peer::identity::format_id;
-use peer::{PeerRequest, PeerResponse};
+use peer::internal::{PeerRequest, PeerResponse};
 
 limits::limit! {
     /// Maximum size in bytes of a member's reply with the hash of its keys. Such a reply contains only a few numbers or

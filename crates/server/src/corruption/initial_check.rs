@@ -8,11 +8,12 @@ use crate::booted::Booted;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::{Config, Fatal, RepairMode};
 use go::format_duration;
+use identity::format_id;
 use member::{Cluster, Member};
 use mvcc::View;
 use net::Dialer;
-use peer::identity::format_id;
-use peer::{PeerRequest, PeerResponse, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::{PeerRequest, PeerResponse};
 use std::time::Duration;
 
 /// A comparison of a restarted member's keys with those of the other members.
@@ -90,8 +91,13 @@ impl InitialCheck {
 
     async fn send_to(&self, url: &str, request: &PeerRequest) -> Result<PeerResponse, String> {
         let url = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
-        let response =
-            peer::request_once(&self.dialer, &url, self.cluster_id, request, self.timeout);
+        let response = peer::internal::request_once(
+            &self.dialer,
+            &url,
+            self.cluster_id,
+            request,
+            self.timeout,
+        );
         response.await.map_err(|error| go::error_text(&error))
     }
 }

@@ -34,8 +34,8 @@ pub(crate) use states::{DIGEST_BYTES_MAX, compare_states};
 pub(crate) use unchecked::compare_unchecked;
 
 use crate::spawner::Spawner;
+use identity::format_id;
 use mvcc::KeyHash;
-use peer::identity::format_id;
 use std::collections::BTreeMap;
 
 /// Starts the comparisons of a running member.

@@ -6,7 +6,7 @@ use super::{CompactionHashes, find_corrupt_member};
 use crate::{Error, Server};
 use api::etcdserverpb::AlarmType;
 use go::format_duration;
-use peer::identity::format_id;
+use identity::format_id;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

@@ -18,7 +18,7 @@ use crate::peer_messages::join_all_small::join_all_small;
 use crate::queues::inputs::ApplyRequest;
 use api::version::QUORATE_VERSION;
 use apply::RecentState;
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -30,7 +30,7 @@ impl CleanStop {
     }
 }
 
-/// Returns the recorded end, for [`wal::Locked::closed_at`].
+/// Returns the recorded end, for [`wal::internal::Locked::closed_at`].
 pub(super) fn read(dirs: &Dirs) -> String {
     let content = dirs.history_fs.read(&dirs.clean_stop()).unwrap_or_default();
     String::from_utf8(content).unwrap_or_default()

@@ -51,7 +51,7 @@ impl Start {
         let mut records = snapshot_records(dirs, index_max)?;
         let restored_at = records
             .iter()
-            .find(|record| wal::is_from_restore(record))
+            .find(|record| wal::internal::is_from_restore(record))
             .map_or(0, |record| record.index());
         records.retain(|record| record.index() <= index_max);
         let snapshot = match dirs.snapshotter().load_newest_available(&records) {
@@ -71,7 +71,7 @@ fn snapshot_records(dirs: &Dirs, index_max: u64) -> wal::Result<Vec<raftpb::wal:
     let (fs, dir) = (&*dirs.fs, &dirs.wal);
     if let Ok(newest) = dirs.snapshotter().load()
         && newest.index() <= index_max
-        && let Ok(records) = wal::valid_snapshot_entries_from(fs, dir, newest.index())
+        && let Ok(records) = wal::internal::valid_snapshot_entries_from(fs, dir, newest.index())
         && records
             .iter()
             .any(|record| (record.index(), record.term()) == (newest.index(), newest.term()))
@@ -115,7 +115,14 @@ pub(crate) fn restart(
     })?;
     dirs.fs.create_dir_all(&dirs.wal).map_err(Fatal::disk(&dirs.wal))?;
     let start = raftpb::wal::Snapshot { index, term, conf_state };
-    Ok(wal::replace(&*dirs.fs, &dirs.wal, &metadata.encode_to_vec(), &start, entries, &state)?)
+    Ok(wal::internal::replace(
+        &*dirs.fs,
+        &dirs.wal,
+        &metadata.encode_to_vec(),
+        &start,
+        entries,
+        &state,
+    )?)
 }
 
 /// Opens the log of a stopped member, for an export. To save memory, entries up to `applied` can lack their data.
@@ -129,13 +136,13 @@ pub(crate) fn open(
     Ok((wal, contents))
 }
 
-/// Like [`wal::Locked::read`], but repairs a torn tail. Also returns the index up to which entries can lack their data.
+/// Like [`wal::internal::Locked::read`], but repairs a torn tail. Also returns the index up to which entries can lack their data.
 pub(crate) fn read(
     dirs: &Dirs,
     start: &raftpb::wal::Snapshot,
-    locked: wal::Locked,
+    locked: wal::internal::Locked,
     applied: u64,
-    spill: &mut wal::Spill<'_>,
+    spill: &mut wal::internal::Spill<'_>,
 ) -> Result<(Wal, wal::Contents, u64), Fatal> {
     match locked.closed_at(clean_stop::read(dirs)).read_and_spill(dirs.wal_options, applied, spill)
     {

@@ -107,7 +107,8 @@ fn an_interrupted_replacement_of_the_store_can_be_repeated() {
 #[test]
 fn a_restart_of_the_log_keeps_the_vote_and_the_last_entry() {
     let (fs, _) = stopped(5);
-    let read = |fs: &MemFs| wal::Remains::read(fs, &Layout::of(&config()).wal, None).unwrap();
+    let read =
+        |fs: &MemFs| wal::internal::Remains::read(fs, &Layout::of(&config()).wal, None).unwrap();
     let restored = store::restore(&config(), store::open(&dirs(&fs.duplicate())).unwrap());
     let (store, old) = (StoreState::of(&restored.unwrap().machine), read(&fs));
     let entries =

@@ -15,7 +15,7 @@ use crate::queues::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
 use crate::requests::forward::LEADER_REPLY_TIMEOUT;
 use crate::shared::Shared;
 use crate::{Error, Server};
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

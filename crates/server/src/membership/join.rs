@@ -359,7 +359,7 @@ pub(crate) async fn request_members(
     timeout: Duration,
 ) -> Result<(u64, Vec<Member>), String> {
     let peer = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
-    let reply = peer::get(
+    let reply = peer::internal::get(
         dialer,
         &peer,
         &Path::Members.to_string(),
@@ -383,7 +383,8 @@ pub(crate) async fn request_version(
     timeout: Duration,
 ) -> Option<Version> {
     let (peer, path) = (PeerUrl::parse(url).ok()?, Path::Version.to_string());
-    let reply = peer::get(dialer, &peer, &path, timeout, MEMBERS_REPLY_BYTES_MAX.get()).await;
+    let reply =
+        peer::internal::get(dialer, &peer, &path, timeout, MEMBERS_REPLY_BYTES_MAX.get()).await;
     Versions::read(&reply.ok()?.body)?.cluster()
 }
 

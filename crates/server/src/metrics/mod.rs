@@ -198,7 +198,7 @@ pub struct Scrub {
     /// The time at which the last complete pass ended, in seconds since 1970; 0 before the first one.
     pub last_pass: Gauge,
     /// The position up to which the log can be checked.
-    pub(crate) log_end: parking_lot::Mutex<Option<wal::WrittenEnd>>,
+    pub(crate) log_end: parking_lot::Mutex<Option<wal::internal::WrittenEnd>>,
 }
 
 /// Metrics of leases.

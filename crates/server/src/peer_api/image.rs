@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
-use peer::{ResponseBody, http_error, method_not_allowed};
+use peer::internal::{ResponseBody, http_error, method_not_allowed};
 use prost::Message as _;
 
 /// Maximum size of the request in bytes. It has a few numbers.

@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use member::Member;
-use peer::{ResponseBody, http_error, http_response, method_not_allowed};
+use peer::internal::{ResponseBody, http_error, http_response, method_not_allowed};
 use prost::Message;
 
 limits::limit! {

@@ -11,7 +11,7 @@
 use crate::peer_messages::Path;
 use crate::{Credentials, Error, Server};
 use hyper::http::request::Parts;
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use tokio::time::timeout;
 
 /// Checks whether `request` may promote `learner`.

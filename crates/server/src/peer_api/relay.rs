@@ -6,7 +6,7 @@ use crate::peer_messages::request_body;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
-use peer::{PeerRequest, ResponseBody, http_error, method_not_allowed};
+use peer::internal::{PeerRequest, ResponseBody, http_error, method_not_allowed};
 use prost::Message;
 use std::time::Duration;
 

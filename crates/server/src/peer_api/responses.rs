@@ -11,8 +11,9 @@ use crate::{RENEWALS_PATH, Server};
 use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use mvcc::Read as _;
-use peer::{
-    BoxFuture, FallbackHandler, ResponseBody, http_error, http_response, method_not_allowed,
+use peer::BoxFuture;
+use peer::internal::{
+    FallbackHandler, ResponseBody, http_error, http_response, method_not_allowed,
 };
 use prost::Message as _;
 

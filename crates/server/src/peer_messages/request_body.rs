@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
-use peer::{ResponseBody, http_error};
+use peer::internal::{ResponseBody, http_error};
 use std::time::Duration;
 
 limits::limit! {

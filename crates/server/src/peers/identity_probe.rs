@@ -41,7 +41,7 @@ async fn urls_replying(
     let timeout = shared.config.election_timeout() + TIMEOUT_MARGIN;
     let probes = urls.iter().map(|url| async move {
         let (url, path) = (PeerUrl::parse(url).ok()?, path.to_string());
-        let reply = peer::get(dialer, &url, &path, timeout, ID_DIGITS).await.ok()?;
+        let reply = peer::internal::get(dialer, &url, &path, timeout, ID_DIGITS).await.ok()?;
         let is_same_cluster = reply.cluster_id == Some(shared.cluster_id);
         (is_same_cluster && reply.body == member::format_id(id)).then_some(url)
     });

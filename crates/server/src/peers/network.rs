@@ -15,7 +15,8 @@ use crate::shared::Shared;
 use crate::stages::peers::Peers;
 use crate::sync::JoinHandle;
 use net::{ACCEPT_PAUSE, Dialer, Listener, boxed};
-use peer::{FallbackHandler, Incoming, Local, PeerUrl, Settings, Transport};
+use peer::internal::FallbackHandler;
+use peer::{Incoming, Local, PeerUrl, Settings, Transport};
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
@@ -143,7 +144,7 @@ pub(crate) async fn serve_peers(
     stopping: watch::Receiver<bool>,
     fallback: impl FallbackHandler,
 ) {
-    peer::use_processors(Handle::current().metrics().num_workers());
+    peer::internal::use_processors(Handle::current().metrics().num_workers());
     let port = PeerPort { listener, stopping };
     let serving = runtime.spawn(boxed(async move { transport.serve(port, fallback).await }));
     // Ignore a `JoinError`: when the member stops, the raft thread cancels this task.

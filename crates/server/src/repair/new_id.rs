@@ -138,7 +138,7 @@ pub(super) fn join(
     replacement.is_admitted = true;
     save(&replacement)?;
     if config.wal_dir.is_some() {
-        wal::set_aside(&*dirs.fs, &dirs.wal).map_err(Fatal::from)?;
+        wal::internal::set_aside(&*dirs.fs, &dirs.wal).map_err(Fatal::from)?;
     }
     if dirs.exists(&dirs.snap)? || dirs.has_store() || dirs.has_log()? {
         let config = Config { wal_dir: None, ..config.clone() };

@@ -19,7 +19,7 @@ use raftpb::wal::Metadata;
 use raftpb::{ConfChange, ConfChangeType, EntryType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use wal::Remains;
+use wal::internal::Remains;
 
 /// The readable content of a data directory.
 pub(crate) struct OwnFiles {

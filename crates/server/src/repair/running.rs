@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use wal::Remains;
+use wal::internal::Remains;
 
 /// Time for which a leader keeps leading with damaged records. Their repair usually takes less.
 const HANDOVER_DELAY: Duration = Duration::from_secs(1);

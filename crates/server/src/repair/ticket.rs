@@ -16,7 +16,7 @@ impl Server {
         let (path, timeout) = (Path::Ticket(ticket).to_string(), self.config().request_timeout());
         for url in urls {
             let Ok(url) = PeerUrl::parse(url) else { continue };
-            let reply = peer::get(&self.dialer, &url, &path, timeout, 64).await;
+            let reply = peer::internal::get(&self.dialer, &url, &path, timeout, 64).await;
             if reply.is_ok_and(|reply| reply.body == "true") {
                 return true;
             }

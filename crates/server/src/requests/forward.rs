@@ -14,7 +14,7 @@ use crate::{Error, Server};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use member::Member;
-use peer::{PeerRequest, PeerResponse};
+use peer::internal::{PeerRequest, PeerResponse};
 use prost::Message as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -175,7 +175,7 @@ impl Server {
                     self.shared.config.election_timeout() + LEADER_REPLY_TIMEOUT.get();
                 let reply_timeout =
                     reply_timeout.min(deadline.saturating_duration_since(Instant::now()));
-                let leader_id = peer::identity::format_id(leader);
+                let leader_id = identity::format_id(leader);
                 may_commit = matches!(kind, Kind::Promotion { .. });
                 let attempt = self.transport.request_with_token(leader, request, token);
                 match timeout(reply_timeout, attempt).await {

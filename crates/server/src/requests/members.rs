@@ -267,9 +267,9 @@ impl Server {
         submit_conf_change(&self.shared, change, waiter);
         result_of(result).await?;
         tracing::info!(
-            local_member_id = peer::identity::format_id(self.shared.id),
+            local_member_id = identity::format_id(self.shared.id),
             raft_conf_change = kind.as_str_name(),
-            raft_conf_change_node_id = peer::identity::format_id(member),
+            raft_conf_change_node_id = identity::format_id(member),
             "applied a configuration change through raft"
         );
         Ok(self.cluster())
@@ -317,13 +317,13 @@ impl Server {
 
 /// Compat: etcd's log text, because users search for it.
 fn log_transfer(from: u64, to: u64) {
-    let [local_member_id, transferee_member_id] = [from, to].map(peer::identity::format_id);
+    let [local_member_id, transferee_member_id] = [from, to].map(identity::format_id);
     tracing::info!(local_member_id, transferee_member_id, "leadership transfer starting");
 }
 
 /// Compat: etcd's log text, because users search for it.
 fn log_transferred(from: u64, to: u64, began: Instant) {
-    let [local_member_id, transferee_member_id] = [from, to].map(peer::identity::format_id);
+    let [local_member_id, transferee_member_id] = [from, to].map(identity::format_id);
     let took = format!("{:?}", began.elapsed());
     tracing::info!(local_member_id, transferee_member_id, took, "leadership transfer finished");
 }

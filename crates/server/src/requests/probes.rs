@@ -8,7 +8,8 @@ use crate::peer_messages::join_all_small::join_all_small;
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use member::{Cluster, Member};
-use peer::{PeerRequest, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::PeerRequest;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -77,9 +78,9 @@ impl Server {
                 let urls = Vec::from_iter(
                     member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()),
                 );
-                let attempts = urls
-                    .iter()
-                    .map(|url| peer::get(&self.dialer, url, path, limit, PROBE_BYTES_MAX));
+                let attempts = urls.iter().map(|url| {
+                    peer::internal::get(&self.dialer, url, path, limit, PROBE_BYTES_MAX)
+                });
                 let errors: Option<Vec<_>> = join_all_small(attempts)
                     .await
                     .into_iter()

@@ -4,7 +4,7 @@
 
 use crate::queues::driver::Input;
 use crate::{Error, Server};
-use peer::identity::format_id;
+use identity::format_id;
 use raft::Status;
 use std::fmt::Write as _;
 use tokio::sync::oneshot;

@@ -5,7 +5,7 @@ use crate::peer_messages::join_all_small::join_all_small;
 use crate::times::RESPONSE_BYTES_MAX;
 use crate::{Error, Server};
 use api::quoratepb::{TimesRequest, TimesResponse};
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;

@@ -6,7 +6,7 @@ use crate::Server;
 use crate::peer_messages::join_all_small::join_all_small;
 use crate::peer_messages::{Path, Versions, is_decided};
 use member::{Member, Version};
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use std::time::Duration;
 
 limits::limit! {
@@ -27,7 +27,7 @@ async fn version(server: &Server, member: &Member) -> Option<Version> {
             if version > member::SERVER_VERSION {
                 tracing::warn!(
                     local_member_version = %member::SERVER_VERSION,
-                    remote_member_id = peer::identity::format_id(member.id),
+                    remote_member_id = identity::format_id(member.id),
                     remote_member_version = %version,
                     "leader found higher-versioned member"
                 );
@@ -35,7 +35,7 @@ async fn version(server: &Server, member: &Member) -> Option<Version> {
             Some(version)
         }
         Err(error) => {
-            let remote_member_id = peer::identity::format_id(member.id);
+            let remote_member_id = identity::format_id(member.id);
             tracing::warn!(remote_member_id, error, "failed to get version");
             None
         }

@@ -174,7 +174,6 @@ impl Driver {
             ticks: 0,
             now: Duration::ZERO,
         };
-        driver.raw.let_senders_confirm_reads();
         driver.campaign_if_single_voter();
         driver
     }

@@ -47,7 +47,7 @@ impl<P> DriverOutputHandler<P> {
         }
         self.shared.metrics.late_heartbeats.inc();
         tracing::warn!(
-            to = peer::identity::format_id(to),
+            to = identity::format_id(to),
             heartbeat_interval = format_duration(interval),
             expected_duration = format_duration(2 * interval),
             exceeded_duration = format_duration(exceeded),

@@ -16,8 +16,8 @@ use crossbeam_channel::TryRecvError;
 use raftpb::{HardState, Message, Snapshot};
 use std::sync::Arc;
 use std::time::Instant;
+use wal::internal::stage::{Append, WalStage};
 use wal::snap::Snapshotter;
-use wal::stage::{Append, WalStage};
 
 /// The log stage with its channels, and the files of snapshots.
 pub(crate) struct LogStage {

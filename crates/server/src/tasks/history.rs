@@ -5,7 +5,7 @@ use crate::peer_messages::Path;
 use crate::{Fatal, Server};
 use lineage::Work;
 use net::boxed;
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use std::sync::Arc;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};

@@ -72,7 +72,7 @@ async fn warn_of_ignored_members(server: Server) {
 pub(crate) async fn advance_ticks(server: Server) {
     let config = &server.shared.config;
     let election_ticks = config.raft.election_ticks;
-    let id = peer::identity::format_id(server.shared.id);
+    let id = identity::format_id(server.shared.id);
     let log = |ticks: u32, peers: Option<usize>, message: &str| {
         tracing::info!(
             local_member_id = id,

@@ -16,7 +16,7 @@ use crate::peer_messages::join_all_small::join_all_small;
 use crate::peers::network::parse_urls;
 use crate::{AutomaticChange, Config, Server};
 use member::{Member, Version};
-use peer::PeerRequest;
+use peer::internal::PeerRequest;
 use std::collections::BTreeSet;
 use tokio::time::{sleep, timeout};
 

@@ -84,13 +84,13 @@ pub(crate) async fn run(
     server.shared.life.ready.send_replace(true);
     let config = &server.shared.config;
     tracing::info!(
-        local_member_id = peer::identity::format_id(server.shared.id),
+        local_member_id = identity::format_id(server.shared.id),
         local_member_attributes = format!(
             "{{Name:{} ClientURLs:[{}]}}",
             config.name,
             config.advertise_client_urls.join(" ")
         ),
-        cluster_id = peer::identity::format_id(server.shared.cluster_id),
+        cluster_id = identity::format_id(server.shared.cluster_id),
         publish_timeout = format_duration(config.request_timeout()),
         "published local member to cluster through raft"
     );

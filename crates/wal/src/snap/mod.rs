@@ -30,6 +30,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// A failed operation on snapshots.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// The disk failed.
     #[error(transparent)]
@@ -214,7 +215,6 @@ pub fn read(fs: &dyn Fs, path: &Path) -> Result<raftpb::Snapshot> {
 }
 
 /// Like [`read`], for content that the caller has read.
-#[doc(hidden)]
 pub fn decode(path: &Path, bytes: &[u8]) -> Result<raftpb::Snapshot> {
     let snapshot = envelope::decode(path, bytes)?;
     let name = path.file_name().and_then(|name| name.to_str());
@@ -237,7 +237,6 @@ fn snap_name(term: u64, index: u64) -> String {
 }
 
 /// Returns term and index from the name of a `.snap` file.
-#[doc(hidden)]
 #[must_use]
 pub fn parse_snap_name(name: &str) -> Option<(u64, u64)> {
     let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;

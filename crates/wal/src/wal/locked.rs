@@ -27,7 +27,6 @@ pub struct Locked {
 
 impl Locked {
     /// Declares that the log was synced up to this entry. An earlier end is then corrupt, unless only zeros follow it.
-    #[doc(hidden)]
     #[must_use]
     pub fn synced_to(self, synced: u64) -> Self {
         Self { synced, ..self }
@@ -52,7 +51,6 @@ impl Locked {
     }
 
     /// Like [`Locked::read`]. Entries after `applied` can lose their data too, once `spill` has taken them over.
-    #[doc(hidden)]
     pub fn read_and_spill(
         self,
         options: Options,

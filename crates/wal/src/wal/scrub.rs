@@ -34,14 +34,12 @@ pub struct WrittenSegment {
 
 impl Wal {
     /// Returns the file to which the log appends.
-    #[doc(hidden)]
     #[must_use]
     pub fn current_file(&self) -> Weak<dyn File> {
         Arc::downgrade(&self.tail().file)
     }
 
     /// Returns the end of the written records. The log must not have failed.
-    #[doc(hidden)]
     #[must_use]
     pub fn written_end(&self) -> WrittenEnd {
         WrittenEnd { name: self.tail().name, offset: self.offset }

@@ -4,9 +4,10 @@
 //! syncs and changes, but not reads. `Wal::cut` starts a new segment, whereas `Repair::Cut` reports a truncation.
 
 use super::*;
+use crate::read::read_all;
+use crate::repair;
 use crate::replay::{REPLAYED_BYTES_MAX, REPLAYED_SMALL_BYTES};
 use crate::scan::{LOG_READ_BYTES, Scan, Source};
-use crate::{read_all, repair};
 use testkit::Logs;
 use tracing::Level;
 use vfs::{MemFs, Operation};
@@ -419,8 +420,8 @@ fn check_lost_sectors(record_at: u64) {
         let dir = Path::new(DIR);
         // The read-only functions treat the damaged record as the end of the log.
         assert_eq!(read_all(&*fs, dir, &Snapshot::default()).unwrap().entries.len(), 1);
-        assert_eq!(crate::read_from(&*fs, dir, 1).unwrap().entries.len(), 1);
-        crate::verify(&*fs, dir, &Snapshot::default()).unwrap();
+        assert_eq!(crate::read::read_from(&*fs, dir, 1).unwrap().entries.len(), 1);
+        crate::read::verify(&*fs, dir, &Snapshot::default()).unwrap();
         // If the first part is lost, the length field is zero, which looks like the regular end of the log. If a later
         // part is lost, the record is torn, and opening the log requires a repair.
         if start > record_at {

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_wal::stage::{Append, WalStage, spawn};
+use quorate_wal::internal::stage::{Append, WalStage, spawn};
 use quorate_wal::{self as wal, Contents, Error, Options, Wal};
 use raftpb::wal::Snapshot;
 use raftpb::{Entry, HardState};
@@ -226,7 +226,7 @@ fn a_group_needs_one_write_and_one_sync() {
     assert_eq!(outbox, (0..tokens).collect::<Vec<_>>());
     assert!(inbox.is_empty());
     drop(stage);
-    let read = wal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
+    let read = wal::internal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
     assert_eq!(read.entries, model.contents.entries);
 }
 

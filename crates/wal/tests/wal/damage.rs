@@ -84,7 +84,8 @@ impl IntactLog {
         let names = fs.read_dir(Path::new(DIR)).unwrap();
         let segments: Vec<_> = names.iter().map(|name| Path::new(DIR).join(name)).collect();
         let image = fs.duplicate();
-        let contents = wal::read_all(&image, Path::new(DIR), &Snapshot::default()).unwrap();
+        let contents =
+            wal::internal::read_all(&image, Path::new(DIR), &Snapshot::default()).unwrap();
         let (prefixes, starts) = Self::prefixes(&image, segments.last().unwrap());
         assert_eq!(starts.last().map(Vec::len), Some(2));
         Self { image, contents, prefixes, starts, segments }
@@ -103,7 +104,7 @@ impl IntactLog {
             // Without its first two records, which contain the CRC and the metadata, a segment is corrupt.
             if records >= 2 {
                 let start = Snapshot::default();
-                prefixes.push(wal::read_all(&cut, Path::new(DIR), &start).unwrap());
+                prefixes.push(wal::internal::read_all(&cut, Path::new(DIR), &start).unwrap());
                 starts.push(wal::valid_snapshot_entries(&cut, Path::new(DIR)).unwrap());
             }
             match field {
@@ -169,7 +170,7 @@ impl IntactLog {
 
     /// The read-only functions must be at least as strict as opening the log.
     fn check_readers(&self, damaged: &MemFs, what: &str) {
-        match wal::read_all(damaged, Path::new(DIR), &Snapshot::default()) {
+        match wal::internal::read_all(damaged, Path::new(DIR), &Snapshot::default()) {
             Ok(contents) => assert!(self.prefixes.contains(&contents), "{what}: {contents:?}"),
             Err(Error::Corrupt { .. }) => {}
             Err(other) => panic!("{what}: {other}"),

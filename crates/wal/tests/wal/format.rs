@@ -90,15 +90,15 @@ fn entries_are_read_after_reopening() {
         wal.save(&state(1, 7, index - 1), &entries[entries.len() - 1..]).unwrap();
     }
     wal.close().unwrap();
-    let contents = wal::read_all(&*fs, &dir, &start).unwrap();
+    let contents = wal::internal::read_all(&*fs, &dir, &start).unwrap();
     assert_eq!(contents.entries, entries);
     assert_eq!(contents.hard_state, state(1, 7, 99));
     let (mut wal, reopened) = Wal::open(Arc::clone(&fs), &dir, &start, small()).unwrap();
     assert_eq!(reopened, contents);
     wal.save(&HardState::default(), &[entry(2, 101, b"")]).unwrap();
     drop(wal);
-    assert_eq!(wal::verify(&*fs, &dir, &start).unwrap(), state(1, 7, 99));
-    assert_eq!(wal::read_all(&*fs, &dir, &start).unwrap().entries.len(), 101);
+    assert_eq!(wal::internal::verify(&*fs, &dir, &start).unwrap(), state(1, 7, 99));
+    assert_eq!(wal::internal::read_all(&*fs, &dir, &start).unwrap().entries.len(), 101);
     assert!(fs.read_dir(&dir).unwrap().len() > 4, "several segments");
 }
 
@@ -113,11 +113,11 @@ fn later_entries_replace_earlier_ones_and_reading_starts_at_a_snapshot() {
     wal.save_snapshot(&snapshot(4, 2)).unwrap();
     drop(wal);
 
-    let contents = wal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
+    let contents = wal::internal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
     let mut expected = first[..3].to_vec();
     expected.push(entry(2, 4, b"new"));
     assert_eq!(contents.entries, expected);
-    let from_two = wal::read_all(&*fs, Path::new(DIR), &snapshot(2, 1)).unwrap();
+    let from_two = wal::internal::read_all(&*fs, Path::new(DIR), &snapshot(2, 1)).unwrap();
     assert_eq!(from_two.entries, expected[2..]);
 
     let valid = wal::valid_snapshot_entries(&*fs, Path::new(DIR)).unwrap();
@@ -134,7 +134,10 @@ fn later_entries_replace_earlier_ones_and_reading_starts_at_a_snapshot() {
     wal.save(&state(2, 1, 20), &[entry(2, 21, b"on")]).unwrap();
     drop(wal);
     assert_eq!(open(&fs, &snapshot(20, 2)).unwrap().1.entries, [entry(2, 21, b"on")]);
-    assert_eq!(wal::verify(&*fs, Path::new(DIR), &snapshot(2, 1)).unwrap(), state(2, 1, 20));
+    assert_eq!(
+        wal::internal::verify(&*fs, Path::new(DIR), &snapshot(2, 1)).unwrap(),
+        state(2, 1, 20)
+    );
     assert!(matches!(open(&fs, &snapshot(2, 1)), Err(Error::Corrupt { .. })));
 }
 
@@ -207,7 +210,10 @@ fn segments_before_a_snapshot_are_not_read() {
     let first = dir.join("0000000000000000-0000000000000000.wal");
     fs.open(&first, OpenMode::Write).unwrap().write_at(&[9; 16], 100).unwrap();
     wal::valid_snapshot_entries(&*fs, dir).unwrap_err();
-    assert_eq!(wal::valid_snapshot_entries_from(&*fs, dir, 90).unwrap(), [snapshot(90, 1)]);
+    assert_eq!(
+        wal::internal::valid_snapshot_entries_from(&*fs, dir, 90).unwrap(),
+        [snapshot(90, 1)]
+    );
 }
 
 #[test]
@@ -303,7 +309,7 @@ fn entries_are_read_from_any_index() {
     wal.save_snapshot(&snapshot(20, 2)).unwrap();
     wal.save(&state(2, 1, 20), &[entry(2, 21, b"x")]).unwrap();
     wal.close().unwrap();
-    let read = |index| wal::read_from(&*fs, Path::new(DIR), index);
+    let read = |index| wal::internal::read_from(&*fs, Path::new(DIR), index);
     let all = [(1, 1), (1, 2), (1, 3), (2, 4), (2, 5), (2, 21)];
     for (index, skipped) in [(0, 0), (1, 0), (3, 2), (4, 3), (5, 4), (6, 5), (21, 5), (22, 6)] {
         let Contents { metadata, hard_state, entries } = read(index).unwrap();
@@ -387,7 +393,7 @@ fn a_log_cannot_be_read_from_before_a_received_snapshot() {
     wal.save(&state(1, 1, 2), &entries).unwrap();
     wal.save_snapshot(&snapshot(3, 2)).unwrap();
     // An uncommitted snapshot does not replace the log.
-    let read = wal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
+    let read = wal::internal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
     assert_eq!(read.entries.len(), 5);
     wal.save(&state(2, 0, 3), &[]).unwrap();
     wal.save(&state(2, 0, 4), &[entry(2, 4, b"y")]).unwrap();
@@ -407,7 +413,7 @@ fn the_gap_before_a_received_snapshot_is_no_corruption() {
     wal.save(&state(2, 0, 100), &[]).unwrap();
     wal.save(&state(2, 0, 100), &[entry(2, 101, b"y")]).unwrap();
     wal.close().unwrap();
-    let error = wal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap_err();
+    let error = wal::internal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap_err();
     assert!(matches!(error, Error::Superseded { start: 0, snapshot: 100 }), "{error}");
 }
 

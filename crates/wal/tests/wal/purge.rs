@@ -103,8 +103,8 @@ impl Model {
             hard_state: self.state,
             entries: expected.to_vec(),
         };
-        assert_eq!(wal::read_all(&**fs, Path::new(DIR), last).unwrap(), whole);
-        assert_eq!(wal::verify(&**fs, Path::new(DIR), last).unwrap(), self.state);
+        assert_eq!(wal::internal::read_all(&**fs, Path::new(DIR), last).unwrap(), whole);
+        assert_eq!(wal::internal::verify(&**fs, Path::new(DIR), last).unwrap(), self.state);
         assert_eq!((log.last_index(), log.hard_state()), (self.last(), &self.state));
         log
     }

@@ -1,6 +1,7 @@
 //! The part of a damaged log that is certain, and its replacement.
 
-use quorate_wal::{Options, Remains, Wal, read_all, replace};
+use quorate_wal::internal::{Remains, read_all, replace};
+use quorate_wal::{Options, Wal};
 use raftpb::{ConfState, Entry, HardState, wal::Snapshot};
 use std::path::Path;
 use std::sync::Arc;

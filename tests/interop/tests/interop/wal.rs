@@ -84,7 +84,7 @@ fn a_wal_of_etcd_is_read_and_continued() {
 
 /// Reads the log from its start, and checks the puts and the last index.
 fn read_completely(wal_dir: &Path, puts: u64, raft_index: u64) -> Contents {
-    let contents = wal::read_all(&OsFs, wal_dir, &Snapshot::default()).unwrap();
+    let contents = wal::internal::read_all(&OsFs, wal_dir, &Snapshot::default()).unwrap();
     let metadata: Metadata = prost::Message::decode(contents.metadata.clone()).unwrap();
     assert!(metadata.node_id() != 0 && metadata.cluster_id() != 0);
     for (i, entry) in contents.entries.iter().enumerate() {
@@ -134,8 +134,8 @@ fn check_snapshots(data: &Path, contents: &Contents) -> usize {
         };
         files += 1;
         assert_eq!(snapshot.metadata.unwrap().conf_state, record.conf_state);
-        assert_eq!(wal::verify(&OsFs, &wal_dir, record).unwrap(), contents.hard_state);
-        let rest = wal::read_all(&OsFs, &wal_dir, record).unwrap();
+        assert_eq!(wal::internal::verify(&OsFs, &wal_dir, record).unwrap(), contents.hard_state);
+        let rest = wal::internal::read_all(&OsFs, &wal_dir, record).unwrap();
         let snapshot_index = usize::try_from(record.index()).unwrap();
         assert_eq!(rest.entries, contents.entries[snapshot_index..]);
     }
@@ -163,7 +163,7 @@ fn append_and_start_etcd(data: &Path, contents: &Contents, puts: u64) {
     member.gateway().put(&key(puts), b"after").unwrap();
     let raft_index = member.gateway().status().unwrap().raft_index;
     member.stop();
-    let after = wal::read_all(&OsFs, &wal_dir, start).unwrap();
+    let after = wal::internal::read_all(&OsFs, &wal_dir, start).unwrap();
     assert_eq!(after.entries.last().unwrap().index(), raft_index);
     assert_eq!(after.entries.iter().rev().find_map(put_of).unwrap().key, key(puts));
 }

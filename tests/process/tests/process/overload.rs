@@ -146,7 +146,7 @@ async fn large_requests_wait_for_memory_without_blocking_their_connection() {
     let puts: JoinSet<bool> = (0..40).map(|_| noise("large", client.clone())).collect();
     client.put("small", "1").await.unwrap();
     assert_eq!(puts.join_all().await, [true; 40]);
-    let effects = client.limit_effects().await.unwrap().rows;
+    let effects = client.admin().limit_effects().await.unwrap().rows;
     assert!(
         effects.iter().any(|row| row.limit == "memory budget" && row.delayed > 0),
         "{effects:?}"

@@ -26,7 +26,7 @@ async fn write_for_a_while(members: &[Server]) {
         let header =
             client.put("other", "").await.expect("a quorum runs").header.unwrap_or_default();
         let request = TimesRequest { revisions: vec![header.revision], time: 0 };
-        let time = client.times(&request).await.expect("a quorum runs").times[0];
+        let time = client.admin().times(&request).await.expect("a quorum runs").times[0];
         assert_ne!(time, 0, "a new revision has a time");
         if time > *first.get_or_insert(time) + 300 {
             return;

@@ -1,7 +1,8 @@
 //! `deliver-msgs` and `send-snapshot`.
 
 use super::{Env, node_indexes, to_text};
-use raft::{Storage, describe_message, is_local_target};
+use raft::testing::describe_message;
+use raft::{Storage, is_local_target};
 use raftpb::{Message, MessageType};
 use testkit::script::Block;
 

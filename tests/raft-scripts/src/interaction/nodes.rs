@@ -133,7 +133,9 @@ impl Env {
         let output = if last < first {
             format!("log is empty: first index={first}, last index={last}")
         } else {
-            raft::describe_entries(&memory.entries(first, last + 1, u64::MAX).map_err(to_text)?)
+            raft::testing::describe_entries(
+                &memory.entries(first, last + 1, u64::MAX).map_err(to_text)?,
+            )
         };
         self.print(&output);
         Ok(())

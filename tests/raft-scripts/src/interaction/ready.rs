@@ -2,7 +2,8 @@
 
 use super::{Env, Node, node_indexes, to_text};
 use prost::Message as _;
-use raft::{describe_ready, is_local_target};
+use raft::is_local_target;
+use raft::testing::describe_ready;
 use raftpb::{
     ConfChange, ConfChangeV2, Entry, EntryType, HardState, MembershipChange, MessageType, Snapshot,
     SnapshotMetadata,

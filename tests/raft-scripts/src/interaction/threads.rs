@@ -2,7 +2,7 @@
 
 use super::ready::{apply, store};
 use super::{Env, node_indexes};
-use raft::describe_message;
+use raft::testing::describe_message;
 use raftpb::{HardState, Message};
 use testkit::script::Block;
 

@@ -78,7 +78,8 @@ impl World {
             && message.r#type() != MessageType::MsgHeartbeat
             && message.r#type() != MessageType::MsgHeartbeatResp
         {
-            self.trace.note(self.now, format_args!("{}", raft::describe_message(&message)));
+            self.trace
+                .note(self.now, format_args!("{}", raft::testing::describe_message(&message)));
         }
         if self.plan.older_etcd.contains(&n) && self.handle_as_older_etcd(n, &message) {
             return;

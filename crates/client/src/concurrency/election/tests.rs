@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::EtcdError;
-use crate::concurrency::steps::entry_key;
+use crate::internal::steps::entry_key;
 use crate::testing::{connect, millis};
 use fake_server::{FakeServer, Outcome};
 use std::future::{pending, ready};
@@ -91,8 +91,7 @@ async fn a_candidate_that_stops_waiting_leaves_no_key() {
     let first = first.expect("there is no other candidate").0;
     let late = ready(CancelReason::DeadlineExceeded);
     let second = campaign(&client, &prefix, leases[1], "two".into(), late).await;
-    // `Error::Gone` means that the caller has cancelled the wait.
-    assert!(matches!(second, Err(Error::Gone(CancelReason::DeadlineExceeded))), "{second:?}");
+    assert!(matches!(second, Err(Error::Canceled(CancelReason::DeadlineExceeded))), "{second:?}");
     let keys = client.get("e/").prefix().await.expect("the server responds").kvs;
     assert_eq!(keys.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [&first.key]);
     // A second campaign of the leader only replaces its value.

@@ -83,7 +83,7 @@ impl Calls {
         };
         let status = timeout(time_limit, client.status())
             .await
-            .unwrap_or(Err(Error::Refused(EtcdError::Timeout)))?;
+            .unwrap_or(Err(Error::Interrupted(EtcdError::Timeout)))?;
         let members = Members::new(client.clone(), status.header.unwrap_or_default().cluster_id)?;
         members.follow().await;
         Ok(Self { client, config, members, time_limit, operator })
@@ -101,7 +101,7 @@ impl Calls {
             CALL_WITHOUT_TIMEOUT => self.forward(head, body).await,
             _ => timeout(self.time_limit, self.forward(head, body))
                 .await
-                .unwrap_or(Err(Error::Refused(EtcdError::Timeout).into())),
+                .unwrap_or(Err(Error::Interrupted(EtcdError::Timeout).into())),
         };
         let (status, body) = match result {
             Ok(body) => (StatusCode::OK, body),

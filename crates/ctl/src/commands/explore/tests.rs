@@ -8,8 +8,7 @@ use crate::testing::{TestServer, call};
 use api::Code;
 use api::etcdserverpb::ResponseHeader;
 use api::quoratepb::{
-    FullUndoRequest, FullUndoResponse, KeyEntry, ListRequest, ListResponse, SearchRequest,
-    SearchResponse,
+    KeyEntry, ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
 };
 use bytes::Bytes;
 use client::{Client, Config, Error};
@@ -148,7 +147,7 @@ fn the_changes_of_an_undo_are_printed() {
     (0..6).for_each(|_| _ = test_server.server.put("other", ""));
     let changes = vec![key(b"/a", 3, 1), deleted(b"/\xff", 0)];
     // The response counts three changes, but lists only two.
-    let undone = FullUndoResponse { changes, puts: 2, deletes: 1, ..FullUndoResponse::default() };
+    let undone = UndoResponse { changes, puts: 2, deletes: 1, ..UndoResponse::default() };
     let list = "PUT     /a\nDELETE  \"/\\xff\"\n... and 1 more keys\n";
     for (flag, last) in [
         ("--dry-run=true", "Would put 2 and delete 1 keys\n"),
@@ -158,10 +157,10 @@ fn the_changes_of_an_undo_are_printed() {
         let output = test_server.succeed(&["undo", "/", "--prefix", "--revision", "7", flag], "");
         assert_eq!(output, format!("{list}{last}"));
     }
-    test_server.server.queue_outcome("Undo", Outcome::message(&FullUndoResponse::default()));
+    test_server.server.queue_outcome("Undo", Outcome::message(&UndoResponse::default()));
     let output = test_server.succeed(&["undo", "/a", "--revision", "7"], "");
     assert_eq!(output, "The keys are the same as at revision 7\n");
-    let sent: Vec<FullUndoRequest> = test_server.server.requests("Undo");
+    let sent: Vec<UndoRequest> = test_server.server.requests("Undo");
     let ranges = sent.iter().map(|sent| (&sent.key[..], &sent.range_end[..], sent.dry_run));
     // The range of the prefix `/` ends at `0`, the next ASCII character.
     let want = [(&b"/"[..], &b"0"[..], true), (b"/", b"0", false), (b"/a", b"", false)];
@@ -172,7 +171,7 @@ fn the_changes_of_an_undo_are_printed() {
 fn the_response_of_an_undo_is_printed_as_json() {
     let test_server = TestServer::start();
     (0..6).for_each(|_| _ = test_server.server.put("other", ""));
-    let undone = FullUndoResponse { puts: 2, ..FullUndoResponse::default() };
+    let undone = UndoResponse { puts: 2, ..UndoResponse::default() };
     test_server.server.queue_outcome("Undo", Outcome::message(&undone));
     let output = test_server.succeed(&["undo", "a", "--revision", "7", "-w", "json"], "");
     assert_eq!(output, "{\"puts\":2}\n");
@@ -182,9 +181,9 @@ fn the_response_of_an_undo_is_printed_as_json() {
 #[test]
 fn an_undo_with_an_empty_prefix_selects_all_keys() {
     let test_server = TestServer::start();
-    test_server.server.queue_outcome("Undo", Outcome::message(&FullUndoResponse::default()));
+    test_server.server.queue_outcome("Undo", Outcome::message(&UndoResponse::default()));
     test_server.succeed(&["undo", "", "--prefix", "--revision", "7"], "");
-    let sent: Vec<FullUndoRequest> = test_server.server.requests("Undo");
+    let sent: Vec<UndoRequest> = test_server.server.requests("Undo");
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
 }
 
@@ -200,7 +199,7 @@ async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
         let (mut call, _) = call(&line);
         let disconnecting = async {
             // Yielding keeps the runtime busy, so tokio does not advance the paused clock before the request arrives.
-            while server.requests::<FullUndoRequest>("Undo").is_empty() {
+            while server.requests::<UndoRequest>("Undo").is_empty() {
                 yield_now().await;
             }
             // Wait longer than both timeouts (5 s and 7 s). The disconnection then ends a request without a timeout.

@@ -25,7 +25,7 @@ pub(super) async fn show(
     let request = LeaseClientsRequest { leases: vec![lease] };
     let (mut clients, mut has_response) = (Vec::new(), false);
     for (endpoint, member) in members {
-        match member.lease_clients(&request).await {
+        match member.admin().lease_clients(&request).await {
             Ok(response) => {
                 has_response = true;
                 clients.extend(response.rows.into_iter().map(|row| (row, endpoint.clone())));

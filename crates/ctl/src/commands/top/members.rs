@@ -33,9 +33,10 @@ pub(super) struct Reply {
 async fn activity(endpoint: String, client: &Client, group: Group, period: Duration) -> Reply {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX };
-    let result = client.activity(&request).await.map_err(|error| statistics_error_text(&error));
+    let result =
+        client.admin().activity(&request).await.map_err(|error| statistics_error_text(&error));
     let effects = if result.is_ok() {
-        client.limit_effects().await.unwrap_or_default().rows
+        client.admin().limit_effects().await.unwrap_or_default().rows
     } else {
         Vec::new()
     };
@@ -149,8 +150,7 @@ mod tests {
 
     #[test]
     fn timeouts_and_invalid_settings_are_shown_with_their_error_text() {
-        // `patience` is the timeout of the call.
-        let timed_out = Error::TimedOut { patience: millis(7), cause: None };
+        let timed_out = Error::TimedOut { timeout: millis(7), cause: None };
         assert_eq!(statistics_error_text(&timed_out), "no answer within 7ms");
         assert_eq!(statistics_error_text(&Error::Invalid("no port".to_owned())), "no port");
     }

@@ -92,7 +92,7 @@ async fn clients_and_members_may_send_as_much_as_the_windows_permit() {
 async fn a_message_can_have_exactly_the_maximum_length() {
     let _limit = PROXY_MESSAGE_BYTES.set(100);
     let proxy = with_namespace(&FakeServer::default(), "ns/");
-    for (len, code) in [(100, grpc::Code::Ok), (101, grpc::Code::ResourceExhausted)] {
+    for (len, code) in [(100, Code::Ok), (101, Code::ResourceExhausted)] {
         // In the encoded message, the tag and the length of the field `key` take two bytes.
         let message = frame(&RangeRequest { key: vec![b'a'; len - 2].into(), ..<_>::default() });
         assert_eq!(message.len(), grpc::PREFIX_LEN + len);

@@ -98,14 +98,14 @@ async fn malformed_requests_are_rejected() {
         // Each message has a prefix of five bytes that ends with its length. The rows are a message that is not valid
         // protobuf, a message that is shorter than its prefix announces, and no message.
         for (data, code, text) in [
-            (&b"\0\0\0\0\x01\xff"[..], grpc::Code::Internal, "failed to decode"),
-            (b"\0\0\0\0\x05a", grpc::Code::Internal, "unexpected EOF"),
-            (b"", grpc::Code::Unknown, "EOF"),
+            (&b"\0\0\0\0\x01\xff"[..], Code::Internal, "failed to decode"),
+            (b"\0\0\0\0\x05a", Code::Internal, "unexpected EOF"),
+            (b"", Code::Unknown, "EOF"),
         ] {
             let (_, status) = call(&proxy, path, data).await;
             if path == watch && data.is_empty() {
                 // A watch stream that ends without any request is valid.
-                assert_eq!(status.code, grpc::Code::Ok, "a client may request no watch");
+                assert_eq!(status.code, Code::Ok, "a client may request no watch");
                 continue;
             }
             assert_eq!(status.code, code, "{path}: {status:?}");
@@ -113,9 +113,9 @@ async fn malformed_requests_are_rejected() {
         }
     }
     let (data, status) = call(&proxy, watch, &frame(&WatchRequest::default())).await;
-    assert_eq!((data.len(), status.code), (0, grpc::Code::Ok), "an unknown request is ignored");
+    assert_eq!((data.len(), status.code), (0, Code::Ok), "an unknown request is ignored");
     let (_, status) = call(&proxy, "/v3lockpb.Lock/Another", b"").await;
-    assert_eq!(status.code, grpc::Code::Unimplemented);
+    assert_eq!(status.code, Code::Unimplemented);
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +165,7 @@ async fn a_response_can_be_larger_than_the_window_of_its_client() {
     let range = frame(&RangeRequest { key: "a".into(), ..RangeRequest::default() });
     let (response, _body) = connection.call("/etcdserverpb.KV/Range", range, true);
     let (data, status) = read(response).await;
-    assert_eq!(status.code, grpc::Code::Ok, "{status:?}");
+    assert_eq!(status.code, Code::Ok, "{status:?}");
     let found =
         RangeResponse::decode(data.slice(grpc::PREFIX_LEN..)).expect("the response is complete");
     assert_eq!(found.kvs[0].value.len(), 10_000);
@@ -205,7 +205,7 @@ async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool)
 async fn calls_are_unavailable_after_their_member_has_disconnected() {
     let request = frame(&LeaderRequest { name: "a".into() });
     let is_member_gone = |status: &Status| {
-        status.code == grpc::Code::Unavailable && status.message == "member disconnected"
+        status.code == Code::Unavailable && status.message == "member disconnected"
     };
     for namespace in ["", "ns/"] {
         let server = FakeServer::default();
@@ -216,7 +216,7 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
         assert!(is_member_gone(&status), "{namespace:?}: {status:?}");
         server.stop();
         let (_, status) = call(&proxy_to_fake, LOCK, &frame(&LockRequest::default())).await;
-        assert_eq!(status.code, grpc::Code::Unavailable, "{namespace:?}: {status:?}");
+        assert_eq!(status.code, Code::Unavailable, "{namespace:?}: {status:?}");
         for disconnects in [true, false] {
             let part = frame(&LeaderResponse::default());
             let (sent, expected) = (part.clone(), part);
@@ -243,7 +243,7 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
     };
     let proxy = proxy(dial, |proxy| proxy.keys.namespace = "ns/".to_owned());
     let (_, status) = call(&proxy, OBSERVE, &request).await;
-    assert_eq!(status.code, grpc::Code::Internal, "the member's message is invalid: {status:?}");
+    assert_eq!(status.code, Code::Internal, "the member's message is invalid: {status:?}");
 }
 
 /// When a client cancels a stream, the proxy must reset its own stream to the member. Otherwise, the member would

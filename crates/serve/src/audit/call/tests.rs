@@ -190,7 +190,7 @@ fn reads() -> Vec<Row> {
     let range = RangeRequest { key: key(), range_end: range_end(), ..RangeRequest::default() };
     let search = SearchRequest { prefix: "/a/".into(), ..SearchRequest::default() };
     let history = HistoryRequest { key: key(), ..HistoryRequest::default() };
-    let undo = FullUndoRequest { key: key(), range_end: range_end(), ..FullUndoRequest::default() };
+    let undo = UndoRequest { key: key(), range_end: range_end(), ..UndoRequest::default() };
     let a_to_b = r#"{"key":"a","range_end":"b"}"#;
     vec![
         row(Method::RangeStream, Read, &range, a_to_b),

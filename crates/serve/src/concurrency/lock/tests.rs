@@ -125,7 +125,7 @@ async fn etcds_errors_get_the_code_unknown_and_others_keep_their_code() {
     assert_eq!(status_of(error), (Code::Unknown, text));
     let error = unlock(&store, UnlockRequest::default()).await.unwrap_err();
     assert_eq!(status_of(error), (Code::Unknown, "etcdserver: key is not provided".to_owned()));
-    store.fail_all(client::Error::of_status(client::Code::Unavailable, "something new".to_owned()));
+    store.fail_all(client::Error::of_status(Code::Unavailable, "something new".to_owned()));
     let error = lock(&store, request(0), pending()).await.unwrap_err();
     assert_eq!(status_of(error), (Code::Unavailable, "something new".to_owned()));
 }

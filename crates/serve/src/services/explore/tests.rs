@@ -16,8 +16,8 @@ use api::etcdserverpb::{
 use api::mvccpb::KeyValue;
 use api::quoratepb::undo_request::BusyKeys;
 use api::quoratepb::{
-    FullUndoRequest, FullUndoResponse, HistoryRequest, ListRequest, SearchRequest, SearchResponse,
-    SkippedKeys,
+    HistoryRequest, ListRequest, SearchRequest, SearchResponse, SkippedKeys, UndoRequest,
+    UndoResponse,
 };
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -71,19 +71,14 @@ impl Test {
         kv::compact(self.call().await, compaction).await.expect("a valid request");
     }
 
-    async fn undo(&self, request: FullUndoRequest) -> Result<FullUndoResponse, Status> {
+    async fn undo(&self, request: UndoRequest) -> Result<UndoResponse, Status> {
         Ok(undo(self.call().await, request).await?.response)
     }
 }
 
 /// Returns a request that restores all keys to their state at `revision`.
-fn undo_all(revision: i64) -> FullUndoRequest {
-    FullUndoRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        revision,
-        ..FullUndoRequest::default()
-    }
+fn undo_all(revision: i64) -> UndoRequest {
+    UndoRequest { key: "\0".into(), range_end: "\0".into(), revision, ..UndoRequest::default() }
 }
 
 fn values(kvs: Vec<KeyValue>) -> BTreeMap<Bytes, Bytes> {
@@ -109,12 +104,12 @@ async fn an_undo_restores_all_keys_in_several_transactions() {
     for (revision, state) in states {
         let before = values(test.all().await);
         let preview = test
-            .undo(FullUndoRequest { dry_run: true, ..undo_all(revision) })
+            .undo(UndoRequest { dry_run: true, ..undo_all(revision) })
             .await
             .expect("the dry run succeeds");
         assert_eq!(values(test.all().await), before, "a dry run changes nothing");
         let unchanged_since = preview.header.expect("the response has a header").revision;
-        let request = FullUndoRequest { unchanged_since, ..undo_all(revision) };
+        let request = UndoRequest { unchanged_since, ..undo_all(revision) };
         let undone = test.undo(request).await.expect("no other client changes keys");
         assert_eq!(values(test.all().await), state, "revision {revision}");
         assert_eq!((undone.puts, undone.deletes), (preview.puts, preview.deletes));
@@ -134,16 +129,16 @@ async fn an_undo_is_rejected_if_it_is_invalid_or_a_key_is_newer_than_unchanged_s
     let test = Test::start().await;
     let first = test.put("a", "1", 0).await;
     let second = test.put("b", "2", 0).await;
-    let request = FullUndoRequest { unchanged_since: first, ..undo_all(first) };
+    let request = UndoRequest { unchanged_since: first, ..undo_all(first) };
     let rejected = test.undo(request.clone()).await.expect_err("a key has changed");
     assert_eq!(rejected.code, Code::Aborted);
     assert!(rejected.message.contains("\"b\" has changed after revision 2"), "{rejected}");
-    let request = FullUndoRequest { unchanged_since: second, ..request };
+    let request = UndoRequest { unchanged_since: second, ..request };
     assert_eq!(test.undo(request).await.map(|undone| undone.deletes), Ok(1));
-    let request = FullUndoRequest { unchanged_since: i64::MAX, ..undo_all(second) };
+    let request = UndoRequest { unchanged_since: i64::MAX, ..undo_all(second) };
     assert_eq!(test.undo(request).await.map(|undone| undone.puts), Ok(1));
     for (request, error) in [
-        (FullUndoRequest { key: Bytes::new(), ..undo_all(2) }, api::Error::EmptyKey),
+        (UndoRequest { key: Bytes::new(), ..undo_all(2) }, api::Error::EmptyKey),
         (undo_all(99), api::Error::FutureRev),
     ] {
         assert_eq!(test.undo(request).await, Err(error.into()));
@@ -167,7 +162,7 @@ async fn busy_keys_are_left_out_or_overwritten_on_request() {
     let unchanged_since = test.put("quiet", "new", 0).await;
     test.put("created", "new", 0).await;
     test.delete("deleted").await;
-    let request = |busy_keys: BusyKeys| FullUndoRequest {
+    let request = |busy_keys: BusyKeys| UndoRequest {
         unchanged_since,
         busy_keys: busy_keys.into(),
         ..undo_all(revision)
@@ -196,12 +191,12 @@ async fn the_undo_of_a_range_changes_locks_only_on_request() {
     test.put("leader", "b", 0xb).await;
     let held = test.all().await;
     for dry_run in [true, false] {
-        let undone = test.undo(FullUndoRequest { dry_run, ..undo_all(revision) }).await;
+        let undone = test.undo(UndoRequest { dry_run, ..undo_all(revision) }).await;
         let locks = undone.expect("locks are no error").locks;
         assert_eq!(locks, Some(skipped(&["leader", "lock/a", "lock/b"])));
         assert_eq!(test.all().await, held);
     }
-    let undone = test.undo(FullUndoRequest { include_locks: true, ..undo_all(revision) }).await;
+    let undone = test.undo(UndoRequest { include_locks: true, ..undo_all(revision) }).await;
     assert_eq!((undone.map(|undone| undone.locks), values(test.all().await)), (Ok(None), old));
     test.member.server.stop().await;
 }
@@ -254,7 +249,7 @@ async fn an_undo_attaches_keys_only_to_existing_leases() {
     // The lease of "expired" is gone. Such a key can be a lock. If the undo restored it without a lease, the lock would
     // never expire. So the undo of a range omits the key, and only an undo of this single key restores it.
     assert_eq!(test.undo(undo_all(revision)).await.map(|undone| undone.puts), Ok(2));
-    let single = FullUndoRequest { key: "expired".into(), revision, ..FullUndoRequest::default() };
+    let single = UndoRequest { key: "expired".into(), revision, ..UndoRequest::default() };
     assert_eq!(test.undo(single).await.map(|undone| undone.puts), Ok(1));
     let found = test.all().await;
     let found: Vec<_> = found.iter().map(|kv| (&kv.key[..], &kv.value[..], kv.lease)).collect();
@@ -319,7 +314,7 @@ async fn pages_of_keys_have_a_maximum_size() {
         let mut found =
             search(test.call().await, SearchRequest::default()).await.expect("a valid request");
         let found = found.next().await.expect("a response").expect("the revision is readable");
-        let undone = test.undo(FullUndoRequest { dry_run: true, ..undo_all(1) }).await;
+        let undone = test.undo(UndoRequest { dry_run: true, ..undo_all(1) }).await;
         let undone = undone.expect("the dry run succeeds");
         let pages = [page.response.entries, found.entries, undone.changes];
         assert_eq!(pages.map(|page| page.len()), [expected; 3], "{bytes} bytes");
@@ -488,14 +483,14 @@ async fn users_see_and_restore_only_their_keys() {
         assert_eq!(history(test.call().await, request).await.is_ok(), is_permitted, "{key}");
     }
     // At revision 2, only `/a/1` existed. So an undo deletes `/a/2`, and `/b/1` if its range contains that key.
-    let undo_a = |dry_run| FullUndoRequest {
+    let undo_a = |dry_run| UndoRequest {
         key: "/a/".into(),
         range_end: "/a0".into(),
         revision: 2,
         dry_run,
-        ..FullUndoRequest::default()
+        ..UndoRequest::default()
     };
-    let deletes = |undone: FullUndoResponse| undone.deletes;
+    let deletes = |undone: UndoResponse| undone.deletes;
     assert_eq!(test.undo(undo_a(true)).await.map(deletes), Ok(1));
     assert_eq!(test.undo(undo_a(false)).await.map(deletes), denied());
     test.caller = writer;
@@ -528,11 +523,11 @@ async fn an_undo_without_permission_for_a_lease_is_denied_before_any_write() {
     test.delete("/a/2").await;
     let root = test.member.enable_auth().await;
     let writer = add_user(&test.member, &root, "writer", true).await;
-    let undo = || FullUndoRequest {
+    let undo = || UndoRequest {
         key: "/a/".into(),
         range_end: "/a0".into(),
         revision,
-        ..FullUndoRequest::default()
+        ..UndoRequest::default()
     };
     let before = test.member.server.revision();
     test.caller = writer.clone();

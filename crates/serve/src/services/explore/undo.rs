@@ -17,10 +17,10 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use api::quoratepb::undo_request::BusyKeys;
-use api::quoratepb::{FullUndoRequest, FullUndoResponse, KeyEntry, RestoreRequest, SkippedKeys};
+use api::quoratepb::{KeyEntry, RestoreRequest, SkippedKeys, UndoRequest, UndoResponse};
 use auth::AuthStore;
 use bytes::Bytes;
-use client::concurrency::steps::entry_key;
+use client::internal::steps::entry_key;
 use grpc::{Code, Status};
 use mvcc::{KeyRange, Read as _, Restoration, RestoredKey, View};
 use prost::Message as _;
@@ -46,8 +46,8 @@ const SKIPPED_KEYS_MAX: usize = 100;
 
 pub(crate) async fn undo(
     call: Call<'_>,
-    request: FullUndoRequest,
-) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
+    request: UndoRequest,
+) -> Result<BudgetedResponse<UndoResponse>, Status> {
     if request.key.is_empty() {
         return Err(api::Error::EmptyKey.into());
     }
@@ -62,7 +62,7 @@ pub(crate) async fn undo(
 pub(crate) async fn restore(
     call: Call<'_>,
     request: RestoreRequest,
-) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
+) -> Result<BudgetedResponse<UndoResponse>, Status> {
     let RestoreRequest { key, range_end, dry_run, unchanged_since, busy_keys, include_locks, keys } =
         request;
     if key.is_empty() {
@@ -91,7 +91,7 @@ pub(crate) async fn restore(
             "keys: all keys must be in the range of the request",
         ));
     }
-    let request = FullUndoRequest {
+    let request = UndoRequest {
         key,
         range_end,
         revision: 0,
@@ -105,9 +105,9 @@ pub(crate) async fn restore(
 
 async fn start(
     call: Call<'_>,
-    request: FullUndoRequest,
+    request: UndoRequest,
     supplied: Option<Vec<Change>>,
-) -> Result<BudgetedResponse<FullUndoResponse>, Status> {
+) -> Result<BudgetedResponse<UndoResponse>, Status> {
     let reader = Reader::linearizable(call).await?;
     let (server, user) = (call.server(), reader.identity.info());
     server.auth().check_read(user, &request.key, &request.range_end)?;
@@ -115,7 +115,7 @@ async fn start(
         server.auth().check_write(user, &request.key, &request.range_end)?;
     }
     let share = reader.resources.reserve_if_large(UNDO_BYTES, &reader.connection).await?;
-    let (response, dry_run) = (FullUndoResponse::default(), request.dry_run);
+    let (response, dry_run) = (UndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();
     let caller = Caller { accepts_parts: false, ..call.caller().clone() };
@@ -156,21 +156,21 @@ struct Undo<'a> {
     is_range: bool,
     policy: Policy,
     /// The changes that were made so far or, in a dry run, that would be made.
-    response: FullUndoResponse,
+    response: UndoResponse,
     /// Estimated bytes of the entries for all changes so far, including those that did not fit into
-    /// [`FullUndoResponse::changes`].
+    /// [`UndoResponse::changes`].
     changes_bytes: u64,
 }
 
 impl Undo<'_> {
-    async fn run(&mut self, view: View, request: FullUndoRequest) -> Result<(), Status> {
+    async fn run(&mut self, view: View, request: UndoRequest) -> Result<(), Status> {
         let config = self.call.server().config();
         let keys_max = config.requests.max_txn_ops.max(1);
         let bytes_max = config.requests.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
         let Policy { busy_keys, busy_after, .. } = self.policy;
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
-            let FullUndoRequest { key, range_end, revision, unchanged_since, .. } = request;
+            let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
             let changed = (busy_keys == BusyKeys::Fail)
                 .then(|| view.changed_after(KeyRange::new(&key, &range_end), busy_after));
             if let Some(key) = changed.flatten() {
@@ -358,7 +358,7 @@ impl Undo<'_> {
     /// Adds the number of keys that were already restored to an error's message, unless that number is 0. The number
     /// omits the keys of the failed transaction, which may still be applied if the error is a timeout.
     fn with_restored_count(&self, status: Status) -> Status {
-        let FullUndoResponse { puts, deletes, .. } = self.response;
+        let UndoResponse { puts, deletes, .. } = self.response;
         if self.dry_run || puts + deletes == 0 {
             return status;
         }
@@ -529,7 +529,7 @@ mod tests {
         let call = member.call(&caller, Method::ExploreUndo).await;
         let reader = Reader::new(call, false).await.expect("there is no authentication");
         // Pretend that earlier transactions have restored 8 keys.
-        let response = FullUndoResponse { puts: 7, deletes: 1, ..FullUndoResponse::default() };
+        let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
         let policy = Policy { busy_after: 3, busy_keys: BusyKeys::Fail, skips_locks: true };
         let mut undo = Undo {
             call,
@@ -580,7 +580,7 @@ mod tests {
         member.put("a", 1).await;
         let budget = member.resources().budget();
         let (free, key) = (budget.free(), "a".into());
-        let request = FullUndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
+        let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
         let call = member.call(&caller, Method::ExploreUndo).await;
         let _response = undo(call, request).await.expect("the dry run succeeds");
         assert_eq!(free - budget.free(), 2 * UNDO_BYTES, "records and their encoding");

@@ -18,7 +18,8 @@ use crate::membership::join::{JoinedCluster, MEMBERS_REPLY_BYTES_MAX};
 use crate::membership::neighbours::Refusal;
 use crate::peer_messages::Path;
 use member::Member;
-use peer::{PeerRequest, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::PeerRequest;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -119,8 +120,14 @@ async fn request_at(
             MEMBERS_REPLY_BYTES_MAX.get(),
         )
     };
-    let reply =
-        peer::request_once(applicant.dialer, &peer, cluster_id, &request, ADMISSION_TIMEOUT).await;
+    let reply = peer::internal::request_once(
+        applicant.dialer,
+        &peer,
+        cluster_id,
+        &request,
+        ADMISSION_TIMEOUT,
+    )
+    .await;
     let reply = reply.map_err(|error| go::error_text(&error))?;
     let text = String::from_utf8_lossy(&reply.body);
     match reply.status {

@@ -10,7 +10,8 @@ use super::applicant::Applicant;
 use crate::membership::decisions::KnownCluster;
 use hyper::Method;
 use member::Member;
-use peer::{PeerRequest, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::PeerRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,9 +93,14 @@ async fn send(
         body: body.to_string().into(),
         answer_bytes_max: RESPONSE_BYTES_MAX,
     };
-    let response =
-        peer::request_once(applicant.client_dialer, &url, cluster_id, &request, CHANGE_TIMEOUT)
-            .await;
+    let response = peer::internal::request_once(
+        applicant.client_dialer,
+        &url,
+        cluster_id,
+        &request,
+        CHANGE_TIMEOUT,
+    )
+    .await;
     let response = response.map_err(|error| go::error_text(&error))?;
     if response.status == 200 {
         return Ok(());

@@ -19,7 +19,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use net::{Boxed, boxed};
-use peer::{ResponseBody, http_response};
+use peer::internal::{ResponseBody, http_response};
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ pub(crate) async fn serve_one_request(
     let served = async {
         let stream = incoming.open().await?;
         let service = service_fn(|request| {
-            let is_browser = peer::reject_browser(&request).is_some();
+            let is_browser = peer::internal::reject_browser(&request).is_some();
             let response = if is_browser { None } else { respond(&request) };
             ready(response.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused)))
         });

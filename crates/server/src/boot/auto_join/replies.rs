@@ -4,7 +4,8 @@ use crate::membership::cluster_requests::request_cluster;
 use crate::membership::decisions::Reply;
 use crate::peer_messages::Path;
 use net::Dialer;
-use peer::{GetError, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::GetError;
 use std::time::Duration;
 
 limits::limit! {
@@ -31,7 +32,7 @@ pub(crate) async fn request_state(dialer: &Dialer, urls: &[String]) -> Reply {
 async fn request_state_at(dialer: &Dialer, url: &str) -> Result<Reply, String> {
     let peer = PeerUrl::parse(url).map_err(|error| go::error_text(&error))?;
     let (path, timeout) = (Path::NewCluster.to_string(), AUTO_JOIN_REPLY_TIMEOUT.get());
-    match peer::get(dialer, &peer, &path, timeout, ID_BYTES_MAX).await {
+    match peer::internal::get(dialer, &peer, &path, timeout, ID_BYTES_MAX).await {
         Ok(reply) => {
             let id = std::str::from_utf8(&reply.body).ok().and_then(member::parse_id);
             Ok(Reply::Empty(id))

@@ -391,11 +391,11 @@ async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     });
     let (dialer, timeout) = (Dialer::plain(), Duration::from_secs(20));
     // The response body may have up to 100 bytes.
-    let get = |path| peer::get(&dialer, &url, path, timeout, 100);
+    let get = |path| peer::internal::get(&dialer, &url, path, timeout, 100);
     let reply = get("/quorate/new-cluster").await.expect("the member replies");
     assert_eq!(reply.body, member::format_id(id));
     let closed = get("/members").await;
-    assert!(matches!(closed, Err(peer::GetError::Failed(_))), "{closed:?}");
+    assert!(matches!(closed, Err(peer::internal::GetError::Failed(_))), "{closed:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,8 @@ impl Survey {
 
     pub(crate) fn read(dirs: &Dirs) -> Result<Self, Fatal> {
         let log::Start { record, snapshot, .. } = log::Start::load(dirs, u64::MAX)?;
-        let log = wal::read_sparingly(&*dirs.fs, &dirs.wal, &record, apply::is_v2_request)?;
+        let log =
+            wal::internal::read_sparingly(&*dirs.fs, &dirs.wal, &record, apply::is_v2_request)?;
         let mut v2_store = V2Store::default();
         v2_store.merge(&snapshot).map_err(Fatal::lost(&dirs.snap))?;
         // The log records its commit index late, so the entries after it count too.

@@ -11,7 +11,8 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use mvcc::KeyHash;
 use net::{Endpoint, Listener, Security, SocketOptions};
-use peer::{BoxFuture, FallbackHandler, ResponseBody, http_response};
+use peer::BoxFuture;
+use peer::internal::{FallbackHandler, ResponseBody, http_response};
 use testkit::eventually;
 use tokio::sync::watch;
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use vfs::{Fs, OverlayFs};
-use wal::Piece;
+use wal::internal::Piece;
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
@@ -80,7 +80,7 @@ impl Log {
 
     fn read_segments(fs: &dyn Fs, dir: &Path) -> Result<Self, Fatal> {
         let mut log = Self { lacks_end: true, ..Self::default() };
-        wal::read_pieces(fs, dir, &mut |piece| match piece {
+        wal::internal::read_pieces(fs, dir, &mut |piece| match piece {
             Piece::Segment(index) => {
                 (log.last_index, log.lacks_end) = (log.last_index.max(index), false)
             }

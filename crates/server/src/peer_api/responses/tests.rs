@@ -18,7 +18,8 @@ use api::etcdserverpb::{
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use api::membershippb::ClusterVersionSetRequest;
 use net::{Dialer, Endpoint, Listener, Security, SocketOptions};
-use peer::{PeerRequest, PeerUrl};
+use peer::PeerUrl;
+use peer::internal::PeerRequest;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -194,7 +195,8 @@ async fn a_leader_replies_with_the_times_and_keys_of_the_requested_leases() {
     let request = async |path, body: Vec<u8>| {
         let request = PeerRequest::post_protobuf(path, body.into(), 1000);
         let timeout = Duration::from_secs(20);
-        let reply = peer::request_once(&dialer, &url, cluster_id, &request, timeout).await;
+        let reply =
+            peer::internal::request_once(&dialer, &url, cluster_id, &request, timeout).await;
         let reply = reply.expect("the member replies");
         (reply.status == 200).then_some(reply.body)
     };
@@ -233,7 +235,8 @@ async fn the_size_of_requests_of_other_members_is_limited() {
     let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
     let status = async |request: PeerRequest| {
         let timeout = Duration::from_secs(20);
-        let reply = peer::request_once(&dialer, &url, cluster_id, &request, timeout).await;
+        let reply =
+            peer::internal::request_once(&dialer, &url, cluster_id, &request, timeout).await;
         reply.expect("the member replies").status
     };
     let hash = |bytes| {

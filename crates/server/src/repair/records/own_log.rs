@@ -12,7 +12,7 @@ use api::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest};
 use prost::Message as _;
 use raftpb::EntryType;
 use std::collections::BTreeMap;
-use wal::Piece;
+use wal::internal::Piece;
 
 /// Patches the missing records of a round. Returns true if the log has one of them.
 pub(super) fn patch(dirs: &Dirs, repairs: &Repairs, round: &Round) -> bool {
@@ -43,7 +43,7 @@ pub(super) fn patch(dirs: &Dirs, repairs: &Repairs, round: &Round) -> bool {
         }
     };
     // The member can remove an old file during the search.
-    let mut search = || wal::read_pieces(&*dirs.fs, &dirs.wal, &mut take);
+    let mut search = || wal::internal::read_pieces(&*dirs.fs, &dirs.wal, &mut take);
     if let Err(error) = search().or_else(|_| search()) {
         repairs.waits(Wait::Other(go::error_text(&error)));
     }

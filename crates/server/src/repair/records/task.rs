@@ -8,7 +8,7 @@ use crate::repair::records::messages;
 use crate::shared::Shared;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
-use peer::{PeerRequest, ResponseBody, http_error, http_response, method_not_allowed};
+use peer::internal::{PeerRequest, ResponseBody, http_error, http_response, method_not_allowed};
 use prost::Message as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -14,7 +14,7 @@ use vfs::{File, Fs, OpenMode};
 
 #[derive(Debug)]
 pub(super) enum Target {
-    Log(wal::WrittenSegment),
+    Log(wal::internal::WrittenSegment),
     /// The oldest file of a log that lacks entries after the newest snapshot.
     LateLogStart(PathBuf),
     Snapshot {
@@ -174,7 +174,7 @@ impl Target {
             return Ok(false);
         }
         let end = match self {
-            Self::Log(wal::WrittenSegment { end: Some(end), .. }) => *end,
+            Self::Log(wal::internal::WrittenSegment { end: Some(end), .. }) => *end,
             Self::Store(segment) if !segment.is_sealed => segment.frames_end,
             _ => cached.len()?,
         };

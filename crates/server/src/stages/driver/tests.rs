@@ -26,6 +26,7 @@ fn config() -> raft::Config {
         id: 1,
         election_tick: 10,
         heartbeat_tick: 1,
+        senders_confirm_reads: true,
         async_storage_writes: true,
         apply_unstable: true,
         max_inflight_msgs: 8,

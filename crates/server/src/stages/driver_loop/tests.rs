@@ -50,7 +50,12 @@ impl Stage for Stalled {
 fn third_member() -> Driver {
     let mut storage = LogStorage::new();
     storage.set_conf_state(ConfState { voters: vec![1, 2, 3], ..ConfState::default() });
-    let config = raft::Config { id: 3, async_storage_writes: true, ..raft::Config::default() };
+    let config = raft::Config {
+        id: 3,
+        async_storage_writes: true,
+        senders_confirm_reads: true,
+        ..raft::Config::default()
+    };
     Driver::new(3, RawNode::new(config, storage).unwrap(), 0, &Config::default())
 }
 

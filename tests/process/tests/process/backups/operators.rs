@@ -146,7 +146,9 @@ async fn an_undo_restores_a_compacted_prefix_and_respects_locks_and_permissions(
     let keys = vec![api::quoratepb::RestoredKey { old, present_revision: 0 }];
     let outside =
         api::quoratepb::RestoreRequest { key: "/a".into(), keys, dry_run: true, ..<_>::default() };
-    assert!(client.restore(&outside).await.unwrap_err().to_string().contains("in the range"));
+    assert!(
+        client.admin().restore(&outside).await.unwrap_err().to_string().contains("in the range")
+    );
     let token = users::enable(&members[0]).await;
     users::add_user(&members[0], &token, "guest", "guest").await;
     assert!(undo(&["other", "--user=guest:guest"]).unwrap_err().contains("permission denied"));

@@ -79,7 +79,7 @@ impl Json {
             }
             Ok(from_json(response, &body))
         };
-        let timed_out = Error::TimedOut { patience: CALL_TIMEOUT, cause: None };
+        let timed_out = Error::TimedOut { timeout: CALL_TIMEOUT, cause: None };
         timeout(CALL_TIMEOUT, exchange).await.unwrap_or(Err(timed_out))
     }
 }

@@ -43,7 +43,7 @@ async fn within_deadline<T>(future: impl Future<Output = T>) -> T {
 /// Returns the error with which the server has rejected a request.
 fn expect_refusal<T: std::fmt::Debug>(result: Result<T>) -> EtcdError {
     match result {
-        Err(Error::Refused(refusal)) => refusal,
+        Err(Error::Refused(refusal) | Error::Interrupted(refusal)) => refusal,
         other => panic!("the request is not rejected: {other:?}"),
     }
 }

@@ -69,7 +69,7 @@ async fn a_stopped_client_keeps_its_lease_and_an_operator_cannot_lock_themselves
     let lease = client.grant(600).await.unwrap().id;
     run(&server, "limit set address 127.0.0.1 --request-rate 0 --report-only");
     client.put("a", "1").await.unwrap();
-    assert_eq!(client.limit_effects().await.unwrap().rows[0].reported, 1);
+    assert_eq!(client.admin().limit_effects().await.unwrap().rows[0].reported, 1);
     assert!(run(&server, "limit set address 127.0.0.1 --request-rate 0").contains("this replaces"));
     assert!(is_refused(&client.get("a").await, EtcdError::TooManyRequests));
     assert!(is_refused(

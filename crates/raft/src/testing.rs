@@ -1,5 +1,6 @@
-//! Formats messages and states as text. The format is that of etcd-io/raft, because the test scripts of that library
-//! contain it as their expected output.
+//! Formats messages and states as text, for tests. Requires the feature `testing`.
+//!
+//! The format is that of etcd-io/raft, because the test scripts of that library contain it as their expected output.
 
 use crate::ready::{ReadState, Ready, SoftState};
 use crate::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NONE};
@@ -9,21 +10,6 @@ use raftpb::{
     Snapshot, changes_to_string,
 };
 use std::fmt::{self, Write};
-
-/// Formats a node id in hexadecimal, as in all log lines.
-pub(crate) struct Hex(pub u64);
-
-impl fmt::Display for Hex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}", self.0)
-    }
-}
-
-/// Formats node ids in hexadecimal, separated by spaces.
-pub(crate) fn hex_list(ids: &[u64]) -> String {
-    let ids: Vec<String> = ids.iter().map(|id| format!("{id:x}")).collect();
-    ids.join(" ")
-}
 
 /// Formats the term, the vote unless it is 0, and the commit index.
 pub fn describe_hard_state(state: &HardState) -> String {
