@@ -23,9 +23,13 @@ pub enum ErrorKind {
     Discovery,
     /// The audit log cannot be opened, or its rules are invalid.
     AuditLog,
-    /// The member cannot run with its data or in its cluster. For example, its disk has failed, another process uses
-    /// its folder, or it was removed.
+    /// The member cannot run with its data or in its cluster. For example, its disk has failed, or another process
+    /// uses its folder.
     Member,
+    /// The member was removed from its cluster while it ran.
+    Removed,
+    /// The member has found damage that its next start repairs. Stop it, and start it again.
+    NeedsRestart,
 }
 
 impl Error {
@@ -53,6 +57,17 @@ impl Error {
     /// The text contains the causes, so the error has no source.
     pub(crate) fn member(fatal: &Fatal) -> Error {
         Error { kind: ErrorKind::Member, inner: fatal.with_remedy().into() }
+    }
+
+    pub(crate) fn removed() -> Error {
+        let text = "the member was removed from its cluster: to use it again, add it as a new member with an empty folder";
+        Error { kind: ErrorKind::Removed, inner: text.into() }
+    }
+
+    pub(crate) fn needs_restart() -> Error {
+        let text =
+            "the member has found damage in its files: stop it, and start it again to repair them";
+        Error { kind: ErrorKind::NeedsRestart, inner: text.into() }
     }
 }
 

@@ -50,11 +50,17 @@ impl Member {
         }
     }
 
-    /// Waits until the member fails, for example because of its disk, or is removed from its cluster. The program should
-    /// then call [`stop`](Member::stop).
+    /// Waits until the member cannot continue: it has failed, was removed from its cluster, or needs a new start for a
+    /// repair. The program should then call [`stop`](Member::stop).
     pub async fn failure(&self) -> Error {
-        let fatal = self.0.server().failure().await;
-        Error::member(&fatal)
+        let server = self.0.server();
+        tokio::select! {
+            biased;
+            () = server.repairs().wait_for(|status| status.needs_restart) => Error::needs_restart(),
+            fatal = server.failure() => Error::member(&fatal),
+            // `stop` consumes the member, so only a removal can stop it during this call.
+            () = server.stopping() => Error::removed(),
+        }
     }
 
     /// Finishes open requests, and stops the member with all its tasks.

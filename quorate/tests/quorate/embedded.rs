@@ -77,7 +77,7 @@ async fn a_member_joins_a_running_cluster_receives_its_data_and_reports_its_remo
 
     timeout(TIMEOUT, first.client().member_remove(second.id())).await.unwrap().unwrap();
     let failure = timeout(TIMEOUT, second.failure()).await.unwrap();
-    assert_eq!(failure.kind(), ErrorKind::Member);
+    assert_eq!(failure.kind(), ErrorKind::Removed);
     assert!(failure.to_string().contains("removed"), "{failure}");
     assert!(second.ready().await.is_err());
     for member in [second, first] {
