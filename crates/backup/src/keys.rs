@@ -45,8 +45,7 @@ fn read_keys(path: &Path, prefix: Hrp, expected: &str) -> Result<Vec<Vec<u8>>> {
     let invalid = |reason: String| Error::Other(format!("{}: {reason}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| invalid(go::io_error_text(&error)))?;
     let mut keys = Vec::new();
-    let text =
-        String::from_utf8_lossy(&net::decode_bom(&bytes).map_err(invalid)?).replace("\r\n", "\n");
+    let text = net::decode_text_lossy(&bytes).replace("\r\n", "\n");
     for (number, line) in (1_usize..).zip(text.split(['\n', '\r']).map(str::trim)) {
         match bech32::decode(&line.to_ascii_lowercase()) {
             Ok((found, key)) if found == prefix && key.len() == KEY_BYTES => keys.push(key),

@@ -5,10 +5,7 @@ use crate::stop::Stop;
 use go::io_error_text;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use std::io::{BufRead, BufReader, IsTerminal as _, Read as _, Write};
-
-/// Byte-order marks: UTF-8, and UTF-16 in both byte orders.
-const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+use std::io::{BufRead, BufReader, IsTerminal as _, Write};
 
 /// The input and output of a program.
 pub struct Io {
@@ -58,44 +55,10 @@ impl Io {
     /// Removes a byte-order mark from the start of the input. If the mark indicates UTF-16, the encoding of some
     /// Windows editors, reads the whole input and converts it to UTF-8.
     pub fn decode_input(&mut self) -> Result<(), Exit> {
-        let failed = |why: String| Exit::invalid_input(format!("standard input: {why}"));
-        let mut start = Vec::new();
-        let mut has_ended = false;
-        // Read byte by byte, and only while the bytes so far can start a mark. On a terminal or a pipe, an unnecessary
-        // read could block.
-        while BYTE_ORDER_MARKS
-            .iter()
-            .any(|mark| mark.len() > start.len() && mark.starts_with(&start))
-        {
-            let next = self
-                .input
-                .fill_buf()
-                .map_err(|error| failed(io_error_text(&error)))?
-                .first()
-                .copied();
-            let Some(next) = next else {
-                has_ended = true;
-                break;
-            };
-            start.push(next);
-            self.input.consume(1);
-        }
-        let mut input = std::mem::replace(&mut self.input, Box::new(std::io::empty()));
-        if has_ended {
-            // After Ctrl-D, the next read from a terminal would wait for another line.
-            input = Box::new(std::io::empty());
-        }
-        self.input = match &start[..] {
-            [0xff, 0xfe] | [0xfe, 0xff] => {
-                let mut text = start;
-                let mut input = input;
-                input.read_to_end(&mut text).map_err(|error| failed(io_error_text(&error)))?;
-                let text = net::decode_bom(&text).map_err(failed)?.into_owned();
-                Box::new(std::io::Cursor::new(text))
-            }
-            [0xef, 0xbb, 0xbf] | [] => input,
-            _ => Box::new(std::io::Cursor::new(start).chain(input)),
-        };
+        let input = std::mem::replace(&mut self.input, Box::new(std::io::empty()));
+        self.input = net::decode_stream(input).map_err(|error| {
+            Exit::invalid_input(format!("standard input: {}", io_error_text(&error)))
+        })?;
         Ok(())
     }
 

@@ -161,7 +161,7 @@ impl ClusterKey {
         let generations = generations
             .filter(|all| !all.is_empty())
             .ok_or("this is no cluster key, or it is incomplete")?;
-        let text = String::from_utf8_lossy(&crate::decode_bom(file)?).into_owned();
+        let text = crate::decode_text_lossy(file);
         let mut marked = generations
             .iter()
             .filter(|generation| text.contains(&format!("{NEWEST_COMMENT}{}", generation.id)));

@@ -65,6 +65,6 @@ pub use pem::{PemBlock, pem_blocks};
 pub use proxy::HttpProxy;
 pub use self_signed::self_signed;
 pub use stream::{ClientCertificate, Stream};
-pub use text::{decode as decode_text, decode_bom};
+pub use text::{decode_stream, decode_text, decode_text_lossy};
 // Returns true if a certificate chain is accepted. It is exported only for the fuzz tests (`tests/fuzz`).
 pub use verify::is_accepted;

@@ -1,16 +1,18 @@
 //! Parses PEM files with certificates, keys or revocation lists, including slightly damaged files.
 //!
 //! The parser accepts input that Go's `encoding/pem` skips or rejects: blocks that are joined without a
-//! line break, missing or escaped line breaks (`\n`), and indentation. A DER file is treated as one block.
+//! line break, missing line breaks, and indentation. A DER file is treated as one block.
 //!
 //! As in Go, text on the lines between blocks is ignored, and text such as `#` before `-----BEGIN` on the same line
 //! disables that block. Unlike in Go, a damaged block is an error and is not skipped.
+//!
+//! The libraries would change results: `pem` trusts a CA that `#` disables, and `rustls-pki-types` rejects joined blocks.
 //!
 //! Invariant: no error and no debug output contains text of the file other than the types of its blocks, because the
 //! file may be a private key.
 
 use crate::der::element;
-use crate::text::decode_bom;
+use crate::text::decode_text_lossy;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::fmt;
@@ -38,11 +40,9 @@ const DASHES: &str = "-----";
 /// Returns the blocks of a file. The list is empty if the file has none.
 ///
 /// # Errors
-/// If a block is damaged, or the file is UTF-32 or invalid UTF-16. The message has the line number of a damaged block,
-/// but not its text.
+/// If a block is damaged. The message has the line number of the block, but not its text.
 pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
-    let text = decode_bom(file)?;
-    let text = String::from_utf8_lossy(&text);
+    let text = decode_text_lossy(file);
     let mut blocks = Vec::new();
     let mut rest = &*text;
     while let Some((before, after)) = rest.split_once(BEGIN) {
@@ -81,22 +81,9 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
 /// Describes what a file contains instead of the expected block, for an error message. `blocks` are the blocks of
 /// `file`.
 pub(crate) fn describe_content(file: &[u8], blocks: &[PemBlock]) -> String {
-    let text = String::from_utf8_lossy(file);
-    let is_malformed_begin_line =
-        |line: &str| !line.starts_with('#') && line.contains("BEGIN ") && !line.contains(BEGIN);
     match blocks {
-        [] if text.trim().is_empty() => "the file is empty".to_owned(),
-        [] if text.lines().any(is_malformed_begin_line) => {
-            format!(
-                "BEGIN and END must have five hyphens on each side, as in {BEGIN}<type>{DASHES}"
-            )
-        }
-        [] if text.contains(BEGIN) => {
-            format!(
-                "all blocks are disabled by text before them, such as #: {BEGIN}<type>{DASHES} must start a line"
-            )
-        }
-        [] => format!("the file has no line {BEGIN}<type>{DASHES}"),
+        [] if file.trim_ascii().is_empty() => "the file is empty".to_owned(),
+        [] => format!("no line of the file starts with {BEGIN}<type>{DASHES}"),
         [only] if only.label.is_empty() && is_pkcs12(&only.der) => {
             "it is a PKCS#12 file: convert it with `openssl pkcs12 -nodes -in FILE`".to_owned()
         }
@@ -114,7 +101,7 @@ pub(crate) fn is_pkcs12(der: &[u8]) -> bool {
     element(der).is_some_and(|(inside, _)| inside.starts_with(&[2, 1, 3]))
 }
 
-/// Returns true if a block starts a line, apart from indentation. An escaped line break (`\n`) also starts a line.
+/// Returns true if a block starts a line, apart from indentation.
 ///
 /// `before` is the text between the previous block, or the start of the file, and this block. It is empty if two blocks
 /// are joined without a line break, so the second block is accepted too.
@@ -122,7 +109,7 @@ pub(crate) fn is_pkcs12(der: &[u8]) -> bool {
 /// Compat: Go ignores a block that does not start a line, so that `#` before a certificate disables it.
 fn starts_line(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or_default();
-    let line = line.rsplit("\\n").next().unwrap_or_default();
+    // In files that were joined, a byte-order mark can precede any block.
     line.chars().all(|c| c.is_whitespace() || c == '\u{feff}')
 }
 
@@ -138,9 +125,8 @@ fn count_line_breaks(text: &str) -> usize {
 
 /// Decodes the base64 of a block, and skips header lines (`Name: value`). Returns `None` if it is invalid or empty.
 fn decode_body(body: &str) -> Option<Vec<u8>> {
-    let body = body.replace("\\r", "").replace("\\n", "\n");
     let data = body.lines().filter(|line| !line.contains(':')).flat_map(str::chars);
-    let data: String = data.filter(|c| !c.is_whitespace() && *c != '\u{feff}').collect();
+    let data: String = data.filter(|c| !c.is_whitespace()).collect();
     BASE64_STANDARD.decode(data).ok().filter(|der| !der.is_empty())
 }
 
@@ -170,7 +156,6 @@ mod tests {
         for file in [
             joined.clone(),
             joined.replace('\n', ""),
-            joined.replace('\n', "\\n"),
             joined.replace('\n', "\r\n"),
             joined.replace('\n', " "),
             format!(" 0 s:CN=ca\nBag Attributes: \u{e9}\n\n{}\n", joined.replace('\n', "\n    ")),
@@ -181,6 +166,8 @@ mod tests {
         let der = pem_blocks(ca.der()).expect("valid DER");
         assert_eq!((&*der[0].label, &*der[0].der), ("", ca.der()));
         assert_eq!(parse("no certificate"), []);
+        let latin_1 = [b"# Z\xfcrich\n", joined.as_bytes()].concat();
+        assert_eq!(pem_blocks(&latin_1).expect("only a comment is malformed").len(), 2);
     }
 
     #[test]
@@ -205,6 +192,7 @@ mod tests {
                 key.replace("KEY-----\n", "KEY---\n"),
                 "line 3 is damaged: it must be -----BEGIN <type>-----",
             ),
+            (key.replace('\n', "\\n"), "the PRIVATE KEY that starts in line 3 is damaged"),
             (key.replace("-----END", "--END"), "the PRIVATE KEY that starts in line 3 has no end"),
             (
                 key.replacen('M', "?", 2),
@@ -230,15 +218,14 @@ mod tests {
             assert!(text.contains(want), "{text}");
         };
         check(b" \n", "the file is empty");
-        check("\u{2014}--BEGIN CERTIFICATE\u{2014}--\n".as_bytes(), "five hyphens");
-        let disabled = "#-----BEGIN CERTIFICATE-----\n#MIIB\n#-----END CERTIFICATE-----\n";
-        check(disabled.as_bytes(), "all blocks are disabled by text before them");
-        check(format!("{disabled}--BEGIN CERTIFICATE--\n").as_bytes(), "five hyphens");
-        check(b"MIIB", "no line -----BEGIN <type>-----");
+        let no_block = "no line of the file starts with -----BEGIN <type>-----";
+        check("\u{2014}--BEGIN CERTIFICATE\u{2014}--\n".as_bytes(), no_block);
+        check(b"#-----BEGIN CERTIFICATE-----\n#MIIB\n#-----END CERTIFICATE-----\n", no_block);
+        check(b"MIIB", no_block);
         check(&[0x30, 4, 2, 1, 3, 0], "PKCS#12");
         check(&[0x30, 0], "DER data of another type");
         // The length byte 0x80 (indefinite length) is not valid in DER.
-        check(&[0x30, 0x80, 0, 0], "no line -----BEGIN <type>-----");
+        check(&[0x30, 0x80, 0, 0], no_block);
         check(b"-----BEGIN PKCS7-----\nMIIB\n-----END PKCS7-----", "only: PKCS7");
     }
 }

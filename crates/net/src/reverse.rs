@@ -3,7 +3,7 @@
 //! As in Go's library, the names come from the hosts file, or from the name servers if that file has none.
 
 use crate::dns::{Query, Record, ResolvConf, records_of};
-use crate::text::read_system_file;
+use crate::text::decode_text_lossy;
 use rustls::crypto::CryptoProvider;
 use simple_dns::TYPE;
 use std::io;
@@ -12,7 +12,8 @@ use std::net::IpAddr;
 /// Returns the names of an address. An IPv4 address must not be mapped to IPv6. `random` generates the ids of DNS
 /// queries.
 pub(crate) async fn names_of(address: IpAddr, random: &CryptoProvider) -> io::Result<Vec<String>> {
-    let hosts = read_system_file("/etc/hosts");
+    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
+    let hosts = decode_text_lossy(&hosts);
     names_from(&hosts, ResolvConf::read, address, random).await
 }
 

@@ -1,75 +1,74 @@
-//! Decodes text files according to their byte-order mark.
+//! Converts the bytes of files and of standard input to text.
 //!
-//! Some editors and shells on Windows save UTF-16, or UTF-8 with a byte-order mark. Text without a mark must be UTF-8,
-//! and is otherwise rejected with the line of the first invalid byte. The encoding is not guessed, because a wrong
-//! guess would silently change non-ASCII names in the file, such as paths.
+//! Text is UTF-8, unless a byte-order mark selects UTF-16, as editors and shells on Windows write it. `encoding_rs`
+//! decides this. The encoding is never guessed, because a wrong guess would silently change names and paths.
 
+use encoding_rs::{Encoding, UTF_8};
 use std::borrow::Cow;
-use std::path::Path;
+use std::io::{self, BufRead, Cursor, Read as _};
 
 /// Decodes a file to text, without its byte-order mark.
 ///
 /// # Errors
-/// A message that explains how to correct the file:
-/// - if the file is UTF-32 or invalid UTF-16;
-/// - if the file is invalid UTF-8 or contains a zero character. This message includes the invalid byte and its line.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let bytes = decode_bom(bytes)?;
-    let invalid_at = match std::str::from_utf8(&bytes) {
-        // UTF-16 without a mark can be valid UTF-8 by accident. It is recognized by its zero bytes, which real text
-        // does not contain.
-        Ok(text) => match text.find('\0') {
-            None => return Ok(text.to_owned()),
-            Some(at) => at,
-        },
-        Err(error) => error.valid_up_to(),
-    };
-    let line = 1 + bytes.iter().take(invalid_at).filter(|byte| **byte == b'\n').count();
-    let byte = bytes.get(invalid_at).copied().unwrap_or_default();
-    Err(format!("line {line}: byte 0x{byte:02x} is not valid UTF-8; {ADVICE}"))
+/// If the file has a malformed byte or a zero character. The message names the line and the remedy.
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // A zero is valid in Unicode, but it would silently end a YAML document, or become part of a password.
+    if !is_malformed && !text.contains('\0') {
+        return Ok(text.into_owned());
+    }
+    let valid_start = text.split([char::REPLACEMENT_CHARACTER, '\0']).next().unwrap_or_default();
+    let line = valid_start.split('\n').count();
+    Err(format!("line {line}: the text is not valid {}; save the file as UTF-8", encoding.name()))
 }
 
-const ADVICE: &str = "save the file as UTF-8";
+/// Same as [`decode_text`], but replaces malformed bytes with U+FFFD.
+///
+/// Use it only for files whose data is ASCII, such as PEM. Their comments can be in any encoding, and a replacement
+/// within their data makes that data invalid.
+#[must_use]
+pub fn decode_text_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
+}
 
-/// Returns the content of a file without its byte-order mark, converted to UTF-8 if the mark indicates UTF-16. Does not
-/// check that other files are valid UTF-8, because a certificate file can contain text in any encoding around its PEM
-/// blocks.
+/// Waits for the first line of `input`, and returns the input without its byte-order mark. Input in UTF-16 is read to
+/// its end, and converted to UTF-8. Other bytes are unchanged, because keys and values can be binary.
+///
+/// `encoding_rs_io` does not fit: it replaces malformed UTF-16 silently, and it waits for three bytes, which an empty
+/// line on a terminal does not have.
 ///
 /// # Errors
-/// If the file is UTF-32 or invalid UTF-16. The message says how to correct the file.
-pub fn decode_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd_byte) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| odd_byte.is_empty());
-        text.map(|text| text.into_bytes().into()).ok_or_else(|| format!("invalid UTF-16; {ADVICE}"))
-    };
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            Err(format!("the text is UTF-32; {ADVICE}"))
-        }
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok(text.into()),
-        text => Ok(text.into()),
+/// If the input cannot be read, or is invalid UTF-16.
+pub fn decode_stream(mut input: Box<dyn BufRead + Send>) -> io::Result<Box<dyn BufRead + Send>> {
+    let mut start = Vec::new();
+    input.read_until(b'\n', &mut start)?;
+    if !start.ends_with(b"\n") {
+        // The input has ended. After Ctrl-D, the next read from a terminal would wait for another line.
+        input = Box::new(io::empty());
     }
-}
-
-/// Reads a file of the system's resolver, such as `/etc/hosts`. A missing or unreadable file counts as empty.
-///
-/// Unlike [`decode`], this replaces bytes that are not UTF-8. Such a file has no defined encoding, and a comment in
-/// Latin-1 must not invalidate the other lines.
-pub(crate) fn read_system_file(path: impl AsRef<Path>) -> String {
-    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+    let (encoding, mark_len) = Encoding::for_bom(&start).unwrap_or((UTF_8, 0));
+    if encoding == UTF_8 {
+        return Ok(Box::new(Cursor::new(start.split_off(mark_len)).chain(input)));
+    }
+    input.read_to_end(&mut start)?;
+    Ok(Box::new(Cursor::new(decode_text(&start).map_err(io::Error::other)?)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Decodes a stream that delivers one byte at a time.
+    fn read_stream(bytes: &[u8]) -> io::Result<Vec<u8>> {
+        let input = io::BufReader::with_capacity(1, Cursor::new(bytes.to_vec()));
+        let mut decoded = Vec::new();
+        decode_stream(Box::new(input))?.read_to_end(&mut decoded)?;
+        Ok(decoded)
+    }
+
     #[test]
     fn byte_order_marks_select_the_encoding() {
-        let text = "# Z\u{fc}rich \u{1f511}\r\n";
+        let text = "# Z\u{fc}rich \u{1f511}\r\nsecond line";
         let units = || text.encode_utf16();
         let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
@@ -79,30 +78,30 @@ mod tests {
             (b"\xef\xbb\xbf", text.as_bytes()),
             (b"", text.as_bytes()),
         ] {
-            assert_eq!(decode(&[mark, rest].concat()), Ok(text.to_owned()), "{mark:?}");
+            let file = [mark, rest].concat();
+            assert_eq!(decode_text(&file), Ok(text.to_owned()), "{mark:?}");
+            assert_eq!(decode_text_lossy(&file), text, "{mark:?}");
+            assert_eq!(read_stream(&file).unwrap(), text.as_bytes(), "{mark:?}");
         }
-        assert_eq!(decode(b""), Ok(String::new()));
+        assert_eq!(decode_text(b""), Ok(String::new()));
     }
 
     #[test]
-    fn errors_report_the_invalid_byte_or_the_encoding() {
+    fn errors_report_the_line_and_the_remedy() {
         let check = |bytes: &[u8], want: &str| {
-            let error = decode(bytes).expect_err("the bytes are not valid text");
-            assert!(error.starts_with(want) && error.ends_with("as UTF-8"), "{error}");
+            assert_eq!(decode_text(bytes), Err(format!("{want}; save the file as UTF-8")));
         };
-        check(b"name: a\ndata-dir: Z\xfcrich\n", "line 2: byte 0xfc");
-        check(b"n\0a\0", "line 1: byte 0x00");
-        check(b"\xff\xfea", "invalid UTF-16");
-        check(b"\xff\xfe\x00\xd8", "invalid UTF-16");
-        check(b"\xff\xfe\0\0a\0\0\0", "the text is UTF-32");
+        check(b"name: a\ndata-dir: Z\xfcrich\n", "line 2: the text is not valid UTF-8");
+        check(b"\xff\xfea", "line 1: the text is not valid UTF-16LE");
+        check(b"\xff\xfe\n\0\x00\xd8", "line 2: the text is not valid UTF-16LE");
+        // UTF-16 without a mark, and UTF-32.
+        check(b"n\0a\0", "line 1: the text is not valid UTF-8");
+        check(b"\xff\xfe\0\0a\0\0\0", "line 1: the text is not valid UTF-16LE");
     }
 
     #[test]
-    fn an_invalid_byte_does_not_discard_a_system_file() {
-        let folder = tempfile::tempdir().expect("a temporary folder can be created");
-        let path = folder.path().join("resolv.conf");
-        assert_eq!(read_system_file(&path), "");
-        std::fs::write(&path, b"# Z\xfcrich\nnameserver ::1\n").expect("the file can be written");
-        assert_eq!(read_system_file(&path), "# Z\u{fffd}rich\nnameserver ::1\n");
+    fn malformed_utf16_in_a_stream_is_an_error() {
+        let error = read_stream(b"\xff\xfea\0\n\0\x00\xd8").unwrap_err();
+        assert!(error.to_string().starts_with("line 2: "), "{error}");
     }
 }

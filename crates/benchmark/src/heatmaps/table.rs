@@ -65,7 +65,7 @@ impl Table {
     pub(super) fn from_csv(name: &str, text: &str) -> Result<Table> {
         // Spreadsheets can add lines above the column names.
         let is_header_line = |line: &str| {
-            let is_outside_name = |c: char| c.is_whitespace() || matches!(c, '"' | '\u{feff}');
+            let is_outside_name = |c: char| c.is_whitespace() || c == '"';
             let names = line.split([',', ';', '\t']).map(|name| name.trim_matches(is_outside_name));
             ["type", "ratio"]
                 .iter()
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(Table::from_csv("a", &titled).unwrap(), table());
         let title = "Throughput by ratio and type, value size 256,,\nRatio,,\n";
         assert_eq!(Table::from_csv("a", &format!("{title}{text}")).unwrap(), table());
-        let quoted = text.replacen("type,ratio,", "\u{feff}\"type\",\"ratio\",", 1);
+        let quoted = text.replacen("type,ratio,", "\"type\",\"ratio\",", 1);
         assert_eq!(Table::from_csv("a", &quoted).unwrap(), table());
         let german =
             "type;ratio;conn_size;value_size;iter1;comment\nDATA;0,125;32;256;100,5:804;\n";

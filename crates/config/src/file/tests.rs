@@ -203,7 +203,7 @@ fn byte_order_marks_select_the_encoding() {
         assert_eq!((raw.get(Flag::DataDir), raw.get(Flag::Name)), ("Z\u{fc}rich", "m"));
     }
     let wrong = read(b"name: m\ndata-dir: Z\xfcrich\n".to_vec()).expect_err("Latin-1 is rejected");
-    assert!(wrong.contains("c.yml: line 2: byte 0xfc is not valid UTF-8"), "{wrong}");
+    assert!(wrong.contains("c.yml: line 2: the text is not valid UTF-8"), "{wrong}");
 }
 
 /// The notes for the log report a misspelled key, a duration that is implausibly short as nanoseconds, and typographic

@@ -2,7 +2,7 @@
 //!
 //! Source: Go's `net/dnsconfig_unix.go`, whose rules etcd's lookups follow.
 
-use crate::text::read_system_file;
+use crate::text::decode_text_lossy;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ pub(crate) struct ResolvConf {
 impl ResolvConf {
     /// Reads this machine's file. A file that is missing or unreadable is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
-        let text = read_system_file(PATH);
+        let text = std::fs::read(PATH).unwrap_or_default();
+    let text = decode_text_lossy(&text);
         let host_name = nix::unistd::gethostname().unwrap_or_default();
         ResolvConf::parse(&text, &host_name.to_string_lossy())
     }

@@ -1,4 +1,6 @@
 //! Reads a profile from the files in `~/.aws`.
+//!
+//! An INI library does not fit: it ignores the indentation that nests settings, such as those below `s3 =`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,8 +11,7 @@ pub(super) fn read(path: &Path, sections: &[&str]) -> Result<BTreeMap<String, St
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         bytes => bytes.map_err(|error| go::io_error_text(&error))?,
     };
-    let text = net::decode_bom(&bytes)?;
-    Ok(parse(&String::from_utf8_lossy(&text), sections))
+    Ok(parse(&net::decode_text_lossy(&bytes), sections))
 }
 
 fn parse(text: &str, sections: &[&str]) -> BTreeMap<String, String> {

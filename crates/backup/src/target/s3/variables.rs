@@ -190,9 +190,9 @@ impl Variables {
                 ))
             };
             let bytes = std::fs::read(path).map_err(|error| invalid(go::io_error_text(&error)))?;
-            let text = net::decode_bom(&bytes).map_err(invalid)?;
-            roots =
-                Certificate::from_pem_bundle(&text).map_err(|error| invalid(error.to_string()))?;
+            let text = net::decode_text_lossy(&bytes);
+            roots = Certificate::from_pem_bundle(text.as_bytes())
+                .map_err(|error| invalid(error.to_string()))?;
             if roots.is_empty() {
                 return Err(invalid("it has none".to_owned()));
             }

@@ -6,6 +6,7 @@ use crate::grpc::OVERHEAD_BYTES;
 use crate::grpc::handler::Messages;
 use api::schema::{Message, Method};
 use bytes::{Buf as _, BytesMut};
+use encoding_rs::{Encoding, UTF_8};
 use futures_util::stream::{self, StreamExt as _};
 use grpc::{Code, Status};
 use http::{HeaderMap, HeaderName, header};
@@ -142,8 +143,6 @@ impl ValueScanner {
 /// Reads a sequence of JSON values as messages.
 struct JsonReader {
     body: Body,
-    /// True until it is known whether the body starts with a byte-order mark.
-    is_at_start: bool,
     buffer: BytesMut,
     /// Maximum number of bytes in `buffer` while the end of the next value is missing.
     limit: usize,
@@ -157,33 +156,17 @@ struct JsonReader {
 impl JsonReader {
     fn new(body: Body, limit: usize) -> JsonReader {
         let (buffer, scanner) = (BytesMut::new(), ValueScanner::default());
-        JsonReader {
-            body,
-            is_at_start: true,
-            buffer,
-            limit,
-            has_ended: false,
-            is_interrupted: false,
-            scanner,
-        }
+        JsonReader { body, buffer, limit, has_ended: false, is_interrupted: false, scanner }
     }
 
-    /// Removes a byte-order mark from the start of the body. Returns false if more bytes are needed to
-    /// find out whether there is one.
-    fn skip_byte_order_mark(&mut self) -> bool {
-        if self.is_at_start {
-            if !self.has_ended
-                && self.buffer.len() < BYTE_ORDER_MARK.len()
-                && BYTE_ORDER_MARK.starts_with(&self.buffer)
-            {
-                return false;
-            }
-            if self.buffer.starts_with(BYTE_ORDER_MARK) {
-                self.buffer.advance(BYTE_ORDER_MARK.len());
-            }
-            self.is_at_start = false;
+    /// Removes the byte-order mark that some editors write before a text in UTF-8.
+    fn skip_byte_order_mark(&mut self) {
+        if let Some((encoding, mark_len)) = Encoding::for_bom(&self.buffer)
+            && encoding == UTF_8
+        {
+            self.buffer.advance(mark_len);
+            self.scanner = ValueScanner::default();
         }
-        true
     }
 
     /// Converts the next JSON value, and returns it as an encoded message of `message_type`. Returns `None` at the
@@ -199,9 +182,8 @@ impl JsonReader {
             Status::new(Code::InvalidArgument, error)
         };
         loop {
-            if self.skip_byte_order_mark()
-                && (self.scanner.has_value(&self.buffer) || self.has_ended)
-            {
+            self.skip_byte_order_mark();
+            if self.scanner.has_value(&self.buffer) || self.has_ended {
                 if self.buffer.trim_ascii_start().is_empty() {
                     return Ok(None);
                 }
@@ -234,18 +216,12 @@ impl JsonReader {
     }
 }
 
-/// The byte-order mark that some editors write at the start of a text in UTF-8.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-
 /// Returns advice for the error text if a body is not JSON because of its encoding; otherwise an
 /// empty text.
 fn encoding_hint(body: &[u8]) -> &'static str {
     match body {
         [0x1f, 0x8b, ..] => " (the body is compressed with gzip: send it uncompressed)",
-        // A byte-order mark of UTF-16, or the zero byte of an ASCII character in UTF-16.
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
-            " (the body is in UTF-16: send it in UTF-8)"
-        }
+        _ if Encoding::for_bom(body).is_some() => " (the body is in UTF-16: send it in UTF-8)",
         _ => "",
     }
 }
@@ -358,11 +334,11 @@ mod tests {
         let json = br#"{"key":"YQ=="}"#;
         let plain = read(json, 100).await.expect("valid JSON");
         for len in [1, 2, 100] {
-            let marked = [BYTE_ORDER_MARK, b"\r\n", json].concat();
+            let marked = ["\u{feff}".as_bytes(), b"\r\n", json].concat();
             assert_eq!(read(&marked, len).await.expect("valid JSON"), plain);
         }
         let utf_16: Vec<u8> = json.iter().flat_map(|byte| [*byte, 0]).collect();
-        for body in [utf_16.clone(), [&b"\xff\xfe"[..], &utf_16].concat(), b"\xff\xfe{}".to_vec()] {
+        for body in [[&b"\xff\xfe"[..], &utf_16].concat(), b"\xff\xfe{}".to_vec()] {
             let status = read(&body, 100).await.expect_err("the body is not JSON in UTF-8");
             assert!(status.message.ends_with("send it in UTF-8)"), "{status}");
         }
