@@ -1,11 +1,11 @@
 //! The server's side of TLS: the handshake, and etcd's additional checks of the client certificate after it.
 
 use crate::certificate::Certificate;
+use crate::dns::names_of;
 use crate::files::KeyPairFiles;
 use crate::go_errors::to_go_error;
 use crate::lookup_cache::LookupCache;
 use crate::names::{addresses_of, verify_client_address};
-use crate::reverse::names_of;
 use crate::revoked::{Revoked, check_file};
 use crate::stream::Socket;
 use crate::trust::ReloadingConfig;
@@ -13,7 +13,6 @@ use crate::verify::Verifier;
 use crate::{ClientCertificate, Error, PortKind, Stream, TlsOptions};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{Acceptor as HelloReader, NoServerSessionStorage, WebPkiClientVerifier};
 use std::io;
 use std::net::IpAddr;
@@ -204,10 +203,8 @@ impl Acceptor {
             && let Some(from) = from
         {
             let lookup = |name: String| self.addresses.get(name.clone(), addresses_of(name));
-            let reverse_lookup = |address: IpAddr| {
-                let names = async move { names_of(address, &default_provider()).await };
-                self.names.get(address.to_string(), names)
-            };
+            let reverse_lookup =
+                |address: IpAddr| self.names.get(address.to_string(), names_of(address));
             verify_client_address(leaf, from, lookup, reverse_lookup).await?;
         }
         self.revoked.as_ref().map_or(Ok(()), |revoked| revoked.check(presented))

@@ -1,38 +1,21 @@
 //! DNS lookups that the system's functions do not offer: all names of an address, and the servers of a service (RFC
 //! 2782).
 //!
-//! A resolver crate would add about forty dependencies. These two lookups need only the DNS messages, which
-//! `simple-dns` parses.
+//! `hickory-resolver` parses `/etc/resolv.conf` and `/etc/hosts`, and sends the queries. The files are read for each
+//! lookup, and no reply is cached here.
 
-mod resolv_conf;
-
-pub(crate) use resolv_conf::ResolvConf;
-
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs::default_provider;
-use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
+use crate::text::decode_text_lossy;
+use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::lookup::Lookup;
+use hickory_resolver::net::NetError;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::system_conf::parse_resolv_conf;
+use hickory_resolver::{Hosts, Resolver};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
-
-/// A DNS question: a name and a record type.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Query<'a> {
-    pub name: &'a str,
-    pub kind: TYPE,
-}
-
-/// A record in a reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Record {
-    /// A host name (PTR).
-    Name(String),
-    /// A server of a service (SRV).
-    Service(Service),
-}
+use std::net::IpAddr;
+use std::time::Duration;
 
 /// An SRV record. It describes a single server; a service, such as `etcd-client`, has one record for each server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +42,7 @@ impl Service {
         suffix: &str,
         allow_insecure: bool,
     ) -> io::Result<Vec<(&'static str, Service)>> {
-        Self::look_up_client_endpoints_with(&ResolvConf::read(), domain, suffix, allow_insecure)
+        Self::look_up_client_endpoints_with(&ResolvConf::read()?, domain, suffix, allow_insecure)
             .await
     }
 
@@ -102,159 +85,124 @@ impl Service {
 /// # Errors
 /// If no name server replies, or there is no such service.
 pub async fn services(service: &str, domain: &str) -> io::Result<Vec<Service>> {
-    services_from(&ResolvConf::read(), service, domain).await
+    services_from(&ResolvConf::read()?, service, domain).await
 }
 
 /// Same as [`services`], but uses `conf` instead of the DNS settings of this machine.
 async fn services_from(conf: &ResolvConf, service: &str, domain: &str) -> io::Result<Vec<Service>> {
     let name = format!("_{service}._tcp.{domain}");
-    let mut last_error = no_such_host();
-    for full_name in conf.full_names(&name) {
-        let query = Query { name: &full_name, kind: TYPE::SRV };
-        let found = match query_servers(conf, query, &default_provider()).await {
-            Ok(found) => found,
-            Err(error) => {
-                last_error = error;
-                continue;
-            }
-        };
-        let services = found.into_iter().filter_map(|record| match record {
-            Record::Service(service) => Some(service),
-            Record::Name(_) => None,
-        });
-        let mut services: Vec<Service> = services.collect();
-        if !services.is_empty() {
-            services.sort_by_key(|service| (service.priority, u16::MAX - service.weight));
-            return Ok(services);
-        }
-        last_error = no_such_host();
-    }
-    Err(io::Error::new(last_error.kind(), format!("lookup {name}: {last_error}")))
-}
-
-fn no_such_host() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "no such host")
-}
-
-/// Returns the records of a fully qualified name, or an empty list if the name does not exist. `crypto` generates the
-/// random IDs of the queries.
-pub(crate) async fn records_of(
-    conf: ResolvConf,
-    query: Query<'_>,
-    crypto: &CryptoProvider,
-) -> io::Result<Vec<Record>> {
-    let found = query_servers(&conf, query, crypto).await;
-    found.map_err(|error| {
-        io::Error::new(error.kind(), format!("looking up {}: {error}", query.name))
-    })
-}
-
-/// Queries the name servers in order, in up to `conf.attempts` rounds, until one replies without an error. A reply that
-/// the name does not exist is not an error, and results in an empty list.
-async fn query_servers(
-    conf: &ResolvConf,
-    query: Query<'_>,
-    crypto: &CryptoProvider,
-) -> io::Result<Vec<Record>> {
-    let mut last_error = io::Error::other("no name server");
-    for _ in 0..conf.attempts {
-        for server in &conf.servers {
-            let mut id = [0; 2];
-            let filled = crypto.secure_random.fill(&mut id);
-            filled.map_err(|_| io::Error::other("cannot generate a query id"))?;
-            let reply =
-                timeout(conf.timeout, query_server(*server, query, u16::from_ne_bytes(id))).await;
-            match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-                Ok(records) => return Ok(records),
-                Err(error) => last_error = error,
-            }
-        }
-    }
-    Err(last_error)
-}
-
-/// Queries one name server. If the reply is too long for a datagram, repeats the query over TCP.
-pub(crate) async fn query_server(
-    server: SocketAddr,
-    query: Query<'_>,
-    id: u16,
-) -> io::Result<Vec<Record>> {
-    let question = encode_query(query, id).map_err(io::Error::other)?;
-    let local_address: IpAddr = match server {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("lookup {name}: {error}"));
+    let records = match Name::from_str_relaxed(&name) {
+        Ok(name) => conf.look_up(name, RecordType::SRV).await.map_err(failed)?,
+        // As in Go, an invalid name does not exist.
+        Err(_) => Vec::new(),
     };
-    let socket = UdpSocket::bind((local_address, 0)).await?;
-    socket.connect(server).await?;
-    socket.send(&question).await?;
-    let mut datagram = [0; 4096];
-    loop {
-        let length = socket.recv(&mut datagram).await?;
-        match parse_reply(&datagram[..length], query, id)? {
-            Some(Reply::Records(records)) => return Ok(records),
-            Some(Reply::Truncated) => break,
-            // The datagram is malformed, or belongs to another query.
-            None => {}
-        }
-    }
-    let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(question.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), &question[..]].concat()).await?;
-    let mut reply = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut reply).await?;
-    match parse_reply(&reply, query, id)? {
-        Some(Reply::Records(records)) => Ok(records),
-        _ => Err(io::Error::other("the name server responded to another query")),
-    }
-}
-
-fn encode_query(query: Query<'_>, id: u16) -> simple_dns::Result<Vec<u8>> {
-    let mut packet = Packet::new_query(id);
-    packet.set_flags(PacketFlag::RECURSION_DESIRED);
-    let (record_type, class) = (QTYPE::TYPE(query.kind), QCLASS::CLASS(CLASS::IN));
-    packet.questions.push(Question::new(Name::new(query.name)?, record_type, class, false));
-    packet.build_bytes_vec()
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Reply {
-    Records(Vec<Record>),
-    Truncated,
-}
-
-/// Parses a reply. Returns `None` if the bytes are malformed, or are not a reply to this query.
-fn parse_reply(bytes: &[u8], query: Query<'_>, id: u16) -> io::Result<Option<Reply>> {
-    let Ok(packet) = Packet::parse(bytes) else { return Ok(None) };
-    let is_question =
-        |question: &Question<'_>| question.qname.to_string().eq_ignore_ascii_case(query.name);
-    if packet.id() != id
-        || !packet.has_flags(PacketFlag::RESPONSE)
-        || !packet.questions.iter().any(is_question)
-    {
-        return Ok(None);
-    }
-    if packet.has_flags(PacketFlag::TRUNCATION) {
-        return Ok(Some(Reply::Truncated));
-    }
-    match packet.rcode() {
-        RCODE::NoError | RCODE::NameError => {}
-        code => {
-            return Err(io::Error::other(format!(
-                "the name server responded with the error {code:?}"
-            )));
-        }
-    }
-    let records = packet.answers.iter().filter_map(|record| match &record.rdata {
-        RData::PTR(name) => Some(Record::Name(name.to_string())),
-        RData::SRV(service) => Some(Record::Service(Service {
-            host: service.target.to_string(),
-            port: service.port,
-            priority: service.priority,
-            weight: service.weight,
-        })),
+    let services = records.into_iter().filter_map(|record| match record {
+        RData::SRV(server) => Some(Service {
+            host: host_name(&server.target),
+            port: server.port,
+            priority: server.priority,
+            weight: server.weight,
+        }),
         _ => None,
     });
-    Ok(Some(Reply::Records(records.collect())))
+    let mut services: Vec<Service> = services.collect();
+    if services.is_empty() {
+        return Err(failed(io::Error::new(io::ErrorKind::NotFound, "no such host")));
+    }
+    services.sort_by_key(|service| (service.priority, u16::MAX - service.weight));
+    Ok(services)
+}
+
+/// Returns the names of an address: those in the hosts file, or those from the name servers if that file has none. An
+/// IPv4 address must not be mapped to IPv6.
+pub(crate) async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
+    let hosts_file = std::fs::read("/etc/hosts").unwrap_or_default();
+    names_from(&hosts_file, &ResolvConf::read()?, address).await
+}
+
+/// Same as [`names_of`], but uses `hosts_file` and `conf` instead of the settings of this machine.
+async fn names_from(
+    hosts_file: &[u8],
+    conf: &ResolvConf,
+    address: IpAddr,
+) -> io::Result<Vec<String>> {
+    let mut hosts = Hosts::default();
+    // The library would discard the whole file for a comment in Latin-1.
+    hosts.read_hosts_conf(decode_text_lossy(hosts_file).as_bytes())?;
+    let name = Name::from(address);
+    let records = match hosts.lookup_static_host(&Query::query(name.clone(), RecordType::PTR)) {
+        Some(found) => records_of(&found),
+        None => conf.look_up(name, RecordType::PTR).await.map_err(|error| {
+            io::Error::new(error.kind(), format!("looking up the names of {address}: {error}"))
+        })?,
+    };
+    let names = records.iter().filter_map(|record| match record {
+        RData::PTR(name) => Some(host_name(name)),
+        _ => None,
+    });
+    Ok(names.collect())
+}
+
+/// The DNS settings of a machine.
+struct ResolvConf {
+    config: ResolverConfig,
+    options: ResolverOpts,
+}
+
+impl ResolvConf {
+    /// Reads this machine's file. A file that is missing or unreadable is the same as an empty one.
+    fn read() -> io::Result<Self> {
+        Self::parse(&std::fs::read("/etc/resolv.conf").unwrap_or_default())
+    }
+
+    fn parse(file: &[u8]) -> io::Result<Self> {
+        // The library rejects a file without a name server. resolv.conf(5) then prescribes the local one.
+        let (config, mut options) = parse_resolv_conf(file)
+            .or_else(|_| parse_resolv_conf([file, b"\nnameserver 127.0.0.1"].concat()))
+            .map_err(io::Error::other)?;
+        // As in Go, queries always permit a reply above 512 bytes (RFC 6891), since a firewall may block DNS over TCP.
+        options.edns0 = true;
+        options.timeout = options.timeout.max(Duration::from_secs(1));
+        options.use_hosts_file = ResolveHosts::Never;
+        Ok(Self { config, options })
+    }
+
+    /// Returns the records of a name from the first name server that replies without an error, or an empty list if the
+    /// name does not exist.
+    ///
+    /// Each name server gets a resolver of its own. A resolver for all of them either accepts the fastest reply, which
+    /// can be that of a public server without the internal names, or spends its whole timeout on the first server.
+    async fn look_up(&self, name: Name, record_type: RecordType) -> io::Result<Vec<RData>> {
+        let mut last_error = NetError::NoConnections;
+        for _ in 0..self.options.attempts.max(1) {
+            for server in &self.config.name_servers {
+                let mut config = self.config.clone();
+                config.name_servers = vec![server.clone()];
+                let mut builder =
+                    Resolver::builder_with_config(config, TokioRuntimeProvider::default())
+                        .with_options(self.options.clone());
+                // The library counts only the repetitions of a query.
+                builder.options_mut().attempts = 0;
+                let resolver = builder.build().map_err(io::Error::other)?;
+                match resolver.lookup(name.clone(), record_type).await {
+                    Ok(found) => return Ok(records_of(&found)),
+                    Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
+                    Err(error) => last_error = error,
+                }
+            }
+        }
+        Err(io::Error::other(last_error.to_string()))
+    }
+}
+
+fn records_of(found: &Lookup) -> Vec<RData> {
+    found.answers().iter().map(|record| record.data.clone()).collect()
+}
+
+/// Returns a name as URLs and certificates contain it: in ASCII, and without the final dot.
+fn host_name(name: &Name) -> String {
+    name.to_ascii().trim_end_matches('.').to_owned()
 }
 
 #[cfg(test)]

@@ -36,7 +36,6 @@ mod options;
 mod pem;
 mod proxy;
 mod record_limit;
-mod reverse;
 mod revoked;
 mod rsa;
 mod secret_file;
