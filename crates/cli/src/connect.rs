@@ -7,6 +7,7 @@ use crate::exit::Exit;
 use crate::flag::{Flag, Value};
 use client::{Client, Config, EtcdError, Tls};
 use go::path_error_text;
+use std::os::unix::fs::FileTypeExt as _;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -289,8 +290,9 @@ pub fn tls([cert, key, cacert]: [&str; 3], allows_plaintext: bool) -> Result<Opt
         return Err(Exit::bad_args(text));
     }
     // The client reads the files later. They are opened here only to report an unreadable file as
-    // an invalid argument.
-    for file in [cert, key, cacert].iter().filter(|file| !file.is_empty()) {
+    // an invalid argument. A named pipe is not opened, because its content is lost when it is closed.
+    let is_pipe = |file| std::fs::metadata(file).is_ok_and(|found| found.file_type().is_fifo());
+    for file in [cert, key, cacert].into_iter().filter(|file| !file.is_empty() && !is_pipe(*file)) {
         std::fs::File::open(file)
             .map_err(|error| Exit::bad_args(path_error_text("open", file.as_ref(), &error)))?;
     }
@@ -302,4 +304,20 @@ pub fn tls([cert, key, cacert]: [&str; 3], allows_plaintext: bool) -> Result<Opt
         tls = tls.ca_file(cacert);
     }
     Ok(Some(tls))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_pipe_is_left_for_the_client_to_open() {
+        let folder = tempfile::tempdir().unwrap();
+        let pipe = folder.path().join("ca").display().to_string();
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        // The pipe has no writer, so an attempt to open it would block.
+        let (sender, receiver) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(tls(["", "", &pipe], false).is_ok()));
+        assert_eq!(receiver.recv_timeout(std::time::Duration::from_secs(10)), Ok(true));
+    }
 }

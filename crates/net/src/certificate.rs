@@ -5,6 +5,7 @@
 use crate::Error;
 use crate::der::{element, without_leading_zeros};
 use crate::pem::{self, pem_blocks};
+use crate::pipes::read_file_or_pipe;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
@@ -237,7 +238,7 @@ pub(crate) fn read_certificates(path: &Path, file: &[u8]) -> Result<Vec<Certific
 /// If the file cannot be read.
 pub fn expiry(path: &Path) -> Result<i64, Error> {
     let certificates =
-        read_certificates(path, &std::fs::read(path).map_err(Error::of_file(path))?)?;
+        read_certificates(path, &read_file_or_pipe(path).map_err(Error::of_file(path))?)?;
     let ends = certificates.iter().map(|certificate| certificate.not_after);
     Ok(if certificates.iter().all(Certificate::is_authority) { ends.max() } else { ends.min() }
         .unwrap_or(i64::MAX))
@@ -246,10 +247,7 @@ pub fn expiry(path: &Path) -> Result<i64, Error> {
 /// Returns true if a certificate is in both files.
 #[must_use]
 pub fn share_an_authority(one: &Path, other: &Path) -> bool {
-    // A pipe can be read only once.
-    let read = |path: &Path| {
-        read_certificates(path, &std::fs::read(path.is_file().then_some(path)?).ok()?).ok()
-    };
+    let read = |path: &Path| read_certificates(path, &read_file_or_pipe(path).ok()?).ok();
     let [one, other] = [one, other].map(|path| read(path).unwrap_or_default());
     one.iter().any(|one| other.iter().any(|other| one.der == other.der))
 }
@@ -259,7 +257,7 @@ pub fn share_an_authority(one: &Path, other: &Path) -> bool {
 /// # Errors
 /// [`Error`], if the file has no certificate.
 pub fn common_name(path: &Path) -> Result<String, Error> {
-    let file = std::fs::read(path).map_err(Error::of_file(path))?;
+    let file = read_file_or_pipe(path).map_err(Error::of_file(path))?;
     let first = read_certificates(path, &file)?.into_iter().next();
     Ok(first.map(|certificate| certificate.common_name).unwrap_or_default())
 }

@@ -7,6 +7,7 @@
 use crate::certificate::{Certificate, read_certificates};
 use crate::chain::warn_if_invalid;
 use crate::pem::{self, pem_blocks};
+use crate::pipes::read_file_or_pipe;
 use crate::{Error, rsa};
 use parking_lot::Mutex;
 use rustls::SignatureScheme;
@@ -59,7 +60,7 @@ impl KeyPairFiles {
 
     /// Reads both files, and parses them if they have changed.
     fn load(&self) -> Result<Arc<CertifiedKey>, Error> {
-        let read = |path: &Path| std::fs::read(path).map_err(Error::of_file(path));
+        let read = |path: &Path| read_file_or_pipe(path).map_err(Error::of_file(path));
         let (cert, key) = (read(&self.cert)?, read(&self.key)?);
         let mut loaded = self.loaded.lock();
         if let Some(pair) = loaded.as_ref().filter(|pair| pair.cert == cert && pair.key == key) {
@@ -255,6 +256,26 @@ mod tests {
         files.load().expect_err("the certificate file is incomplete");
         let third = renew("third");
         assert_eq!(files.load().expect("the completed file loads").cert, [third]);
+    }
+
+    #[test]
+    fn a_pipe_serves_all_handshakes_of_all_clients() {
+        use std::io::Write as _;
+        use std::os::fd::AsRawFd as _;
+
+        // The second pipe usually has the same path as the first one.
+        for name in ["first", "second"] {
+            let pair = Authority::new("root").sign(name, &[]);
+            let (reader, mut writer) = std::io::pipe().unwrap();
+            write!(writer, "{}{}", pair.cert, pair.key).unwrap();
+            drop(writer);
+            let path = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
+            for _ in 0..2 {
+                let files = KeyPairFiles::open((&path, &path), Arc::new(default_provider()));
+                assert!(files.unwrap().current("client").is_some());
+            }
+            assert_eq!(crate::common_name(&path).unwrap(), name);
+        }
     }
 
     #[test]

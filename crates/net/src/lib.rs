@@ -34,6 +34,7 @@ mod names;
 mod notify;
 mod options;
 mod pem;
+mod pipes;
 mod proxy;
 mod record_limit;
 mod revoked;

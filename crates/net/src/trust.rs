@@ -4,6 +4,7 @@
 //! delete a temporary file after they have created a client. Open connections are not verified again.
 
 use crate::chain::Roots;
+use crate::pipes::read_file_or_pipe;
 use crate::{Error, TlsOptions};
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -32,7 +33,7 @@ impl<C> ReloadingConfig<C> {
     ) -> Result<Self, Error> {
         let (roots, content) = match &options.trusted_ca_file {
             Some(path) => {
-                let content = fs::read(path).map_err(Error::of_file(path))?;
+                let content = read_file_or_pipe(path).map_err(Error::of_file(path))?;
                 (Roots::parse(path, &content)?, Some(content))
             }
             None => (Roots::System, None),
