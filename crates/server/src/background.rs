@@ -4,6 +4,8 @@
 //! - [`thread`] keeps the normal priority. It is for permanent threads, such as the stages of a member (`stages/`).
 
 use crate::sync::{Builder, JoinHandle};
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use std::sync::OnceLock;
 use thread_priority::{
     NormalThreadSchedulePolicy, ThreadPriority, ThreadPriorityValue, ThreadSchedulePolicy,
@@ -123,12 +125,8 @@ const NICE_MAX: i32 = 19;
 
 /// Returns the nice value of the current thread, or 0 if the system does not report it.
 fn niceness() -> i32 {
-    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap_or_default();
-    // The thread's name is in parentheses, and can contain parentheses itself.
-    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    // The nice value is field 19 of this file, see proc(5). The first field after the name is field 3.
-    let nice = after_name.split_whitespace().nth(16);
-    nice.and_then(|text| text.parse().ok()).unwrap_or_default()
+    let stat = Stat::from_file("/proc/thread-self/stat").ok();
+    stat.and_then(|stat| stat.nice.try_into().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The memory of the container and of the machine.
 
+use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
@@ -20,6 +21,7 @@ pub(crate) static MEMORY_BUDGET: LazyLock<u64> = LazyLock::new(|| {
 
 /// Half of the memory is for the index of the keys, the log, and the page cache.
 fn budget(limit: Option<u64>, meminfo: &str) -> u64 {
+    // `procfs-core` fails unless the file has all fields of Linux, which sandboxes do not provide.
     let kib = meminfo.lines().find_map(|line| {
         line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse::<u64>().ok()
     });
@@ -33,24 +35,25 @@ fn budget(limit: Option<u64>, meminfo: &str) -> u64 {
 
 /// Returns the lowest memory limit of the process's control groups and their parents, in version 1 or 2.
 fn group_limit(groups: &str, root: &Path) -> Option<u64> {
-    let limit_of = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let file = match controllers {
-            "" => "memory.max",
-            _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
+    let limit_of = |group: ProcessCGroup| {
+        let controllers = group.controllers.join(",");
+        let file = match &group.controllers[..] {
+            [] => "memory.max",
+            names if names.iter().any(|name| name == "memory") => "memory.limit_in_bytes",
             _ => return None,
         };
         let read = |group| {
-            fs::read_to_string(root.join(controllers).join(group).join(file))
+            fs::read_to_string(root.join(&controllers).join(group).join(file))
                 .ok()?
                 .trim()
                 .parse::<u64>()
                 .ok()
         };
-        Path::new(group.trim_start_matches('/')).ancestors().filter_map(read).min()
+        Path::new(group.pathname.trim_start_matches('/')).ancestors().filter_map(read).min()
     };
+    let groups = ProcessCGroups::from_read(groups.as_bytes()).ok()?;
     // Version 1 has a huge number for "no limit".
-    groups.lines().filter_map(limit_of).min().filter(|limit| *limit < 1 << 60)
+    groups.into_iter().filter_map(limit_of).min().filter(|limit| *limit < 1 << 60)
 }
 
 #[cfg(test)]

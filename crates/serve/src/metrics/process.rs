@@ -1,8 +1,13 @@
 //! Metrics of the process, which the kernel measures. `/debug/vars` uses them, too.
 //!
 //! Source: `/proc` (proc(5)); Prometheus' Go client, `process_collector_linux.go`.
+//!
+//! `procfs-core` parses `stat` and `limits` of the process. Its parsers of the other files fail unless a file has all
+//! fields of Linux, which sandboxes do not provide. So the single values of those files are found by their names.
 
 use super::text::Page;
+use procfs_core::FromRead as _;
+use procfs_core::process::{Limit, LimitValue, Limits, Stat};
 use std::fs;
 
 /// Clock ticks per second in `/proc`, the same on every Linux.
@@ -71,39 +76,31 @@ impl Process {
 
     fn read_from(proc: &str) -> Self {
         let read = |file: &str| fs::read_to_string(format!("{proc}/{file}")).unwrap_or_default();
-        let (self_stat, status, limits) =
-            (read("self/stat"), read("self/status"), read("self/limits"));
-        // The second field of `self_stat` is the name of the program in parentheses, which can contain
-        // any character. So `fields` starts after the last parenthesis, with the third field.
-        let fields: Vec<&str> = self_stat
-            .rsplit_once(')')
-            .map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
-        // The indexes 11, 12 and 19 are the user time, the system time and the time from the boot
-        // to the start of the process: fields 14, 15 and 22 in proc(5).
-        let seconds =
-            |index: usize| fields.get(index).map_or(0.0, |ticks| float(ticks)) / TICKS_PER_SECOND;
+        let status = read("self/status");
+        let stat = Stat::from_file(format!("{proc}/self/stat")).ok();
+        let limits = Limits::from_file(format!("{proc}/self/limits")).ok();
+        let seconds = |ticks: u64| ticks as f64 / TICKS_PER_SECOND;
         // `/proc/stat` describes the whole system. `btime` is the time of its boot, in seconds since the Unix epoch.
-        let boot_seconds = float(value_of(&read("stat"), "btime "));
+        let boot_seconds = number(value_of(&read("stat"), "btime ")) as f64;
         let files = fs::read_dir(format!("{proc}/self/fd")).map_or(0, Iterator::count);
         Self {
-            cpu_seconds: seconds(11) + seconds(12),
-            start_seconds: boot_seconds + seconds(19),
+            cpu_seconds: stat.as_ref().map_or(0.0, |stat| seconds(stat.utime + stat.stime)),
+            start_seconds: stat.map_or(0.0, |stat| boot_seconds + seconds(stat.starttime)),
             threads: number(value_of(&status, "Threads:")),
             // One of the descriptors is the one with which `read_dir` lists `/proc/self/fd`.
             files: u64::try_from(files).unwrap_or_default().saturating_sub(1),
-            file_limit: number(value_of(&limits, "Max open files")),
-            virtual_limit: virtual_limit(&limits),
+            file_limit: limits.as_ref().map_or(0, |limits| soft_limit(&limits.max_open_files)),
+            virtual_limit: limits.map_or(0, |limits| soft_limit(&limits.max_address_space)) as f64,
             memory: Memory::parse(&status),
             network: octets(&read("self/net/netstat")),
         }
     }
 }
 
-/// Returns the limit of the address space in bytes.
-fn virtual_limit(limits: &str) -> f64 {
-    match value_of(limits, "Max address space") {
-        "unlimited" => u64::MAX as f64,
-        limit => float(limit),
+fn soft_limit(limit: &Limit) -> u64 {
+    match limit.soft_limit {
+        LimitValue::Unlimited => u64::MAX,
+        LimitValue::Value(value) => value,
     }
 }
 
@@ -114,10 +111,6 @@ fn value_of<'a>(text: &'a str, name: &str) -> &'a str {
 }
 
 fn number(text: &str) -> u64 {
-    text.parse().unwrap_or_default()
-}
-
-fn float(text: &str) -> f64 {
     text.parse().unwrap_or_default()
 }
 
@@ -192,12 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn the_address_space_limit_is_parsed() {
-        let limits = |limit: &str| {
-            format!("Max cpu time  1  2  seconds\nMax address space  {limit}  9000  bytes\n")
-        };
-        assert_eq!(virtual_limit(&limits("8000")), 8000.0);
-        assert_eq!(virtual_limit(&limits("unlimited")), u64::MAX as f64);
+    fn the_soft_limit_is_reported() {
+        let limit =
+            |soft| soft_limit(&Limit { soft_limit: soft, hard_limit: LimitValue::Value(9000) });
+        assert_eq!(limit(LimitValue::Value(8000)), 8000);
+        assert_eq!(limit(LimitValue::Unlimited), u64::MAX);
     }
 
     #[test]
