@@ -115,6 +115,7 @@ fn run_on_terminal(server: &Server, arguments: &[&str]) -> (String, String) {
         .stdin(Stdio::null())
         .stdout(Stdio::piped());
     command.env("ETCDCTL_ENDPOINTS", server.client_address().to_string());
+    command.env("TERM", "xterm");
     let child = command.stderr(terminal.slave).spawn().expect("the command starts");
     // `command` owns the child's end of the terminal. While that is open, reading the terminal does not end.
     drop(command);
@@ -214,7 +215,7 @@ fn progress_is_shown_only_on_terminals() {
     let server = start();
     let (output, shown) = run_on_terminal(&server, &["snapshot", "save", "backup"]);
     assert!(output.starts_with("Snapshot saved at backup\n"), "{output}");
-    assert!(shown.contains(" received") && shown.ends_with("\r\u{1b}[K"), "{shown:?}");
+    assert!(shown.contains(" received") && shown.ends_with("\r\u{1b}[2K"), "{shown:?}");
     let text = etcdctl(&server, &["snapshot", "save", "backup"]).succeeds();
     assert!(!text.contains("received"), "{text}");
 }
