@@ -2,6 +2,9 @@
 //!
 //! The earlier content and settings of the terminal are restored when the [`Screen`] is dropped. The caller must handle
 //! SIGINT and SIGTERM with [`Stop`](crate::stop::Stop). Otherwise, they would end the process before that drop.
+//!
+//! `crossterm` does not fit: its raw mode disables the signal of Ctrl-C, and its reader of keys loops forever after
+//! the terminal was closed.
 
 use crate::exit::Exit;
 use crate::io::Io;

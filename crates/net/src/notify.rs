@@ -1,6 +1,8 @@
 //! Notifies systemd that the service is ready.
 //!
 //! Source: `sd_notify(3)`.
+//!
+//! The crate `sd-notify` does not fit: it blocks the caller while the receiver hangs.
 
 use std::ffi::OsString;
 use std::io;

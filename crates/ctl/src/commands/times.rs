@@ -1,4 +1,7 @@
 //! The flag `--at`, and the times of revisions in the output.
+//!
+//! `chrono` parses each form. The result feeds `undo`, so an ambiguous time is an error. That rules out parsers of free
+//! text, which guess the meaning of `1405` or `CST`.
 
 use super::any_member::at_any_member;
 use crate::command::Call;
@@ -134,12 +137,15 @@ fn parse_date_output(
     now: &DateTime<impl TimeZone>,
     own_zone: impl Fn(Time) -> Option<String>,
 ) -> Option<Result<Time, &'static str>> {
-    if let Ok(time) = DateTime::parse_from_rfc2822(text) {
-        return Some(Ok(time));
-    }
     let words = Vec::from_iter(text.split_whitespace());
-    let formats =
-        ["%a %b %d %T %Y", "%a %b %d %r %Y", "%a %d %b %Y %T", "%a %d %b %Y %r", "%a %d %b %T %Y"];
+    let formats = [
+        "%a %b %d %T %Y",
+        "%a %b %d %r %Y",
+        "%a %d %b %Y %T",
+        "%a %d %b %Y %r",
+        "%a %d %b %T %Y",
+        "%a, %d %b %Y %T",
+    ];
     let (time, zone) = (words.len().checked_sub(2)?..words.len()).find_map(|index| {
         let without_zone = [&words[..index], &words[index + 1..]].concat().join(" ");
         let time = formats
@@ -238,6 +244,8 @@ mod tests {
         ] {
             assert_eq!(parse(text, &now), Err(EXAMPLES), "{text}");
         }
+        // `CST` is a zone in America and in China.
+        assert_eq!(parse("Sun, 01 Mar 2026 14:55:00 CST", &now), Err(OTHER_ZONE));
         assert!(parse("15:01", &now).unwrap_err().contains("future"));
         let in_cet = |zone| {
             parse_date_output(&format!("mon mar  2 14:55:00 {zone} 2026"), &now, |_| {

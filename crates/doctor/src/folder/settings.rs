@@ -1,4 +1,5 @@
-//! [`Settings`]: the top-level keys of a YAML file, with their text. Libraries for YAML drop the operator's comments.
+//! [`Settings`]: the top-level keys of a YAML file, with their text. `prepare` rewrites the file, and libraries for YAML
+//! drop the operator's comments. So this module splits the file at its keys, and `saphyr` checks it and reads the values.
 
 use saphyr::{LoadableYamlNode as _, Yaml};
 use std::collections::BTreeSet;
