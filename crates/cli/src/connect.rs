@@ -316,8 +316,8 @@ mod tests {
         let pipe = folder.path().join("ca").display().to_string();
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
         // The pipe has no writer, so an attempt to open it would block.
-        let (sender, receiver) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || sender.send(tls(["", "", &pipe], false).is_ok()));
-        assert_eq!(receiver.recv_timeout(std::time::Duration::from_secs(10)), Ok(true));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(10)), Ok(true));
     }
 }
