@@ -2,8 +2,10 @@
 //! variables are ignored.
 //!
 //! The table of flags (`table.rs`) contains the key of each flag. Unknown keys are ignored, as in etcd, but Quorate
-//! also logs them. Each value must have the right type: a number is not accepted as a string, and a duration is a
-//! number of nanoseconds, unless it has a unit.
+//! also logs them. A duration is a number of nanoseconds, unless it has a unit.
+//!
+//! etcd requires the exact type for each value. Quorate also accepts a value of another type if its meaning is certain:
+//! see [`convert`].
 //!
 //! Compat: scalars have their YAML 1.1 types (`yes` is a boolean, `017` is 15), keys are case-insensitive, and errors
 //! have the text of Go's decoder.
@@ -59,6 +61,9 @@ const CONFIG_JSON_KEYS: &[&str] = &[
     "feature-gates",
 ];
 
+/// Keys of the kind [`Kind::Text`] whose value has items that are separated by commas.
+const COMMA_SEPARATED_KEYS: [&str; 3] = ["cors", "host-whitelist", "initial-cluster"];
+
 /// A positive duration below this number is accepted with a warning, because it was probably meant as seconds or
 /// milliseconds.
 const DURATION_WARNING_NANOS: i64 = 1_000_000;
@@ -87,6 +92,12 @@ pub(super) fn read_file(path: &Path) -> Result<RawSettings, FlagError> {
 
 /// Parses the text of a configuration file. `path` is the path of the file, for messages.
 pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
+    if is_file_of_variables(text) {
+        return Err(FlagError::File(format!(
+            "{path} has environment variables, but a configuration file is in YAML, with lines such as `name: m1`. To \
+             use the variables, remove --config-file, and load them with EnvironmentFile= in systemd, or --env-file in Docker"
+        )));
+    }
     let syntax_error = |reason: &dyn std::fmt::Display| {
         // Text copied from web pages may contain no-break spaces, which look like ordinary spaces.
         let line = text.lines().position(|line| line.contains(":\u{a0}"));
@@ -125,6 +136,13 @@ pub fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
     RawSettings::from_file(collected, file)
 }
 
+/// Returns true if the first setting of a file is like `ETCD_NAME=m1`.
+fn is_file_of_variables(text: &str) -> bool {
+    let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
+    let assignment = first.and_then(|line| line.trim_start_matches("export ").split_once('='));
+    assignment.is_some_and(|(name, _)| name.starts_with("ETCD") && !name.contains(':'))
+}
+
 /// The start of the messages about wrong types. They mention JSON, because etcd first converts YAML to JSON.
 const DECODING: &str = "error unmarshaling JSON: while decoding JSON";
 
@@ -132,9 +150,16 @@ const DECODING: &str = "error unmarshaling JSON: while decoding JSON";
 #[derive(Debug, Clone, PartialEq)]
 enum Value {
     Null,
-    Bool(bool),
-    /// The number in the format of JSON.
-    Number(String),
+    /// `written` is the spelling in the file, such as `off`.
+    Bool {
+        is_on: bool,
+        written: String,
+    },
+    /// `json` is the number in the format of JSON, and `written` is its spelling in the file, such as `007`.
+    Number {
+        json: String,
+        written: String,
+    },
     Text(String),
     List(Vec<Value>),
     Map(BTreeMap<String, Value>),
@@ -145,8 +170,8 @@ impl Value {
     fn json_type(&self) -> &'static str {
         match self {
             Self::Null => unreachable!("null selects the default"),
-            Self::Bool(_) => "bool",
-            Self::Number(_) => "number",
+            Self::Bool { .. } => "bool",
+            Self::Number { .. } => "number",
             Self::Text(_) => "string",
             Self::List(_) => "array",
             Self::Map(_) => "object",
@@ -170,8 +195,8 @@ fn value(yaml: Yaml<'_>) -> Result<Value, FlagError> {
                     continue;
                 }
                 let key = match value(key)? {
-                    Value::Text(key) | Value::Number(key) => key,
-                    Value::Bool(key) => key.to_string(),
+                    Value::Text(key) | Value::Number { json: key, .. } => key,
+                    Value::Bool { is_on, .. } => is_on.to_string(),
                     Value::Null => "null".to_owned(),
                     Value::List(_) | Value::Map(_) => {
                         let reason = "error converting YAML to JSON: yaml: invalid map key";
@@ -217,20 +242,24 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Fl
     if style != ScalarStyle::Plain || core_tag.is_some_and(|tag| tag.suffix == "str") {
         return Ok(Value::Text(text.to_owned()));
     }
+    let written = text.to_owned();
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-            Value::Bool(true)
+            Value::Bool { is_on: true, written }
         }
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-            Value::Bool(false)
+            Value::Bool { is_on: false, written }
         }
         ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => {
             return Err(unsupported_value("+Inf"));
         }
         "-.inf" | "-.Inf" | "-.INF" => return Err(unsupported_value("-Inf")),
         ".nan" | ".NaN" | ".NAN" => return Err(unsupported_value("NaN")),
-        text => number(text).map_or_else(|| Value::Text(text.to_owned()), Value::Number),
+        text => match number(text) {
+            Some(json) => Value::Number { json, written },
+            None => Value::Text(written),
+        },
     })
 }
 
@@ -279,7 +308,9 @@ fn read_map(
         let value = match value {
             // Compat: etcd 3.5.14 expects a single name, and other versions expect a list. Both forms are accepted.
             Value::Text(name) if is_name_list && name.is_empty() => Value::Null,
-            Value::Text(name) if is_name_list => Value::List(vec![Value::Text(name)]),
+            Value::Text(name) | Value::Number { written: name, .. } if is_name_list => {
+                Value::List(vec![Value::Text(name)])
+            }
             value => value,
         };
         if let Some((_, go_type)) = MAPS.iter().find(|(name, _)| *name == key_path) {
@@ -305,7 +336,10 @@ fn read_map(
                 other => return Err(type_error(&key_path, &other, "[]string")),
             };
         } else if key_path == CLIENT_SKIP_SAN {
-            if !matches!(value, Value::Null | Value::Bool(_)) {
+            if !matches!(
+                convert(Kind::Switch, &key_path, value.clone())?,
+                Value::Null | Value::Bool { .. }
+            ) {
                 return Err(type_error(&key_path, &value, "bool"));
             }
         } else if !is_removed_flag_with_default(&key_path, &value) {
@@ -336,8 +370,8 @@ fn read_map(
 fn misplaced_protection(key_path: &str, value: &Value, place: &str) -> Vec<IgnoredSetting> {
     let text = match value {
         Value::Null => String::new(),
-        Value::Bool(is_on) => is_on.to_string(),
-        Value::Text(text) | Value::Number(text) => text.clone(),
+        Value::Bool { is_on, .. } => is_on.to_string(),
+        Value::Text(text) | Value::Number { json: text, .. } => text.clone(),
         Value::List(items) => text_list(key_path, items.clone()).unwrap_or_default().join(","),
         Value::Map(map) => {
             let nested = map.iter().flat_map(|(key, value)| {
@@ -353,7 +387,7 @@ fn misplaced_protection(key_path: &str, value: &Value, place: &str) -> Vec<Ignor
 
 fn text_list(key_path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {
     let text = |item| match item {
-        Value::Text(text) => Ok(text),
+        Value::Text(text) | Value::Number { written: text, .. } => Ok(text),
         Value::Null => Ok(String::new()),
         other => Err(type_error(key_path, &other, "string")),
     };
@@ -377,12 +411,57 @@ fn is_removed_flag_with_default(key_path: &str, value: &Value) -> bool {
         (Some((_, Successor::Ignored(default, _) | Successor::Rejected(default, _))), value) => {
             match value {
                 Value::Text(text) => text == default,
-                Value::Bool(is_on) => is_on.to_string() == default,
+                Value::Bool { is_on, .. } => is_on.to_string() == default,
                 _ => false,
             }
         }
         _ => false,
     }
+}
+
+/// Converts a value to the type that etcd requires for `kind`, if its meaning is certain. Returns other values unchanged.
+///
+/// A boolean does not become an arbitrary text, because `backup-to: false` does not name a folder.
+fn convert(kind: Kind, key_path: &str, value: Value) -> Result<Value, FlagError> {
+    let has_items = matches!(kind, Kind::Urls | Kind::Gates | Kind::Choices(_))
+        || COMMA_SEPARATED_KEYS.contains(&key_path);
+    let unquoted = |text: &str| scalar(text.trim(), ScalarStyle::Plain, None).ok();
+    let converted = match (kind, &value) {
+        (_, Value::List(items)) if has_items => {
+            Some(Value::Text(text_list(key_path, items.clone())?.join(",")))
+        }
+        (Kind::Gates, Value::Map(gates)) => {
+            let gate = |(name, value): (&String, &Value)| match value {
+                Value::Bool { is_on, .. } => Some(format!("{name}={is_on}")),
+                Value::Text(text) => Some(format!("{name}={text}")),
+                _ => None,
+            };
+            let gates: Option<Vec<_>> = gates.iter().map(gate).collect();
+            gates.map(|gates| Value::Text(gates.join(",")))
+        }
+        (Kind::List, Value::Text(text)) if text.is_empty() => Some(Value::Null),
+        (Kind::List, Value::Text(text)) => Some(Value::List(
+            normalize::items(text).map(|item| Value::Text(item.to_owned())).collect(),
+        )),
+        (Kind::Text | Kind::Exact | Kind::Path, Value::Number { written, .. })
+        | (Kind::Choice(_), Value::Bool { written, .. }) => Some(Value::Text(written.clone())),
+        (Kind::Switch, Value::Text(written) | Value::Number { written, .. }) => {
+            match go::parse_bool(written) {
+                Ok(is_on) => Some(Value::Bool { is_on, written: written.clone() }),
+                Err(_) => unquoted(written).filter(|value| matches!(value, Value::Bool { .. })),
+            }
+        }
+        // A small number was probably not meant as nanoseconds.
+        (Kind::Duration, Value::Text(text)) => unquoted(text).filter(|value| {
+            let is_plausible = |nanos: i64| nanos == 0 || nanos >= DURATION_WARNING_NANOS;
+            matches!(value, Value::Number { json, .. } if json.parse().is_ok_and(is_plausible))
+        }),
+        (Kind::Uint | Kind::Uint64 | Kind::Uint32 | Kind::Int | Kind::Int64, Value::Text(text)) => {
+            unquoted(text).filter(|value| matches!(value, Value::Number { .. }))
+        }
+        _ => None,
+    };
+    Ok(converted.unwrap_or(value))
 }
 
 /// Converts a value to the text that the flag would have on the command line. Returns `None` if the value selects the
@@ -400,9 +479,9 @@ fn read_value(
         return Ok(Some(parsed));
     }
     let wrong = |value: &Value| type_error(key_path, value, go_type(kind));
-    let text = match (kind, value) {
+    let text = match (kind, convert(kind, key_path, value)?) {
         (_, Value::Null) => return Ok(None),
-        (Kind::Switch, Value::Bool(is_on)) => is_on.to_string(),
+        (Kind::Switch, Value::Bool { is_on, .. }) => is_on.to_string(),
         (Kind::List, Value::List(items)) => text_list(key_path, items)?.join(","),
         (
             Kind::Text
@@ -416,8 +495,8 @@ fn read_value(
         ) => text,
         (
             Kind::Uint | Kind::Uint64 | Kind::Uint32 | Kind::Int | Kind::Int64 | Kind::Duration,
-            Value::Number(number),
-        ) => number,
+            Value::Number { json, .. },
+        ) => json,
         (_, value) => return Err(wrong(&value)),
     };
     match kind {

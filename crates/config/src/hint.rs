@@ -31,11 +31,29 @@ impl FlagError {
             Self::Boolean { name, .. } | Self::Value { name, .. } => flag_description(name),
             Self::Variable { variable, .. } => flag_description(&flag_name(variable)),
             // Errors in a file have the text of Go's decoder, which ends with the expected Go type.
-            Self::File(text) if text.ends_with("time.Duration") => {
-                Some("write a duration such as 5s, 1h30m or 1d".to_owned())
+            Self::File(text) if text.contains("cannot unmarshal") => {
+                Some(advice_for_type(text.rsplit_once(" of type ")?.1).to_owned())
             }
             _ => None,
         }
+    }
+}
+
+/// Returns what to write in a configuration file where Go's decoder expects `go_type`.
+fn advice_for_type(go_type: &str) -> &'static str {
+    match go_type {
+        "time.Duration" => "write a duration such as 5s, 1h30m or 1d",
+        "bool" => "write true or false",
+        "string" => "write a single text, and enclose words such as yes and no in quotes",
+        "[]string" => "write a list such as [a, b]",
+        "int" | "int64" => "write a whole number; sizes can have a unit, as in 8GB",
+        "uint" | "uint32" | "uint64" => {
+            "write a whole number that is not negative; sizes can have a unit, as in 8GB"
+        }
+        "embed.configYAML" => {
+            "write each setting on its own line, as in `name: m1`, with a space after the colon"
+        }
+        _ => "write its settings on the following lines, indented, as `key: value`",
     }
 }
 

@@ -92,12 +92,12 @@ fn errors_for_wrong_types_have_gos_text() {
         let error = error.strip_prefix(&format!("{DECODING}: json: cannot unmarshal "));
         assert_eq!(error, Some(want), "{text}");
     };
-    check("name: 1", "number into Go struct field configYAML.Config.name of type string");
+    check("name: no", "bool into Go struct field configYAML.Config.name of type string");
     check("max-wals: x", "string into Go struct field configYAML.Config.max-wals of type uint");
     check("cors: yes", "bool into Go struct field configYAML.configJSON.cors of type string");
     check("max-wals: -1", "number -1 into Go struct field configYAML.Config.max-wals of type uint");
     check(
-        "client-transport-security: {auto-tls: 1}",
+        "client-transport-security: {auto-tls: 2}",
         "number into Go struct field \
          securityConfig.configJSON.client-transport-security.auto-tls of type bool",
     );
@@ -105,6 +105,10 @@ fn errors_for_wrong_types_have_gos_text() {
         "compaction-sleep-interval: long",
         "string into Go struct field configYAML.Config.compaction-sleep-interval of type \
          time.Duration",
+    );
+    check(
+        "log-outputs: 1",
+        "number into Go struct field configYAML.Config.log-outputs of type []string",
     );
     check("[a]", "array into Go value of type embed.configYAML");
     check(
@@ -127,7 +131,6 @@ fn errors_for_wrong_types_have_gos_text() {
         ("max-concurrent-streams", "uint32"),
         ("backend-batch-limit", "int"),
         ("quota-backend-bytes", "int64"),
-        ("log-outputs", "[]string"),
     ] {
         let field = format!("configYAML.Config.{key} of type {go_type}");
         check(&format!("{key}: x"), &format!("string into Go struct field {field}"));
@@ -181,9 +184,9 @@ fn keys_that_have_no_flag_are_read_and_type_checked() {
         let error = parse(text, "c.yml").expect_err(text).to_string();
         assert!(error.ends_with(want), "{text}: {error}");
     };
-    check("client-transport-security: {allowed-cn: 1}", "allowed-cn of type []string");
+    check("client-transport-security: {allowed-cn: yes}", "allowed-cn of type []string");
     check(
-        "client-transport-security: {skip-client-san-verification: 1}",
+        "client-transport-security: {skip-client-san-verification: 2}",
         "skip-client-san-verification of type bool",
     );
 }
@@ -286,9 +289,73 @@ fn sizes_and_durations_can_have_units() {
 }
 
 #[test]
-fn an_invalid_duration_has_a_suggestion() {
-    let hint = |text: &str| parse(text, "c.yml").expect_err(text).hint();
-    let expected = "write a duration such as 5s, 1h30m or 1d";
-    assert_eq!(hint("grpc-keepalive-interval: 5 secs").as_deref(), Some(expected));
-    assert_eq!(hint("max-wals: 5s"), None);
+fn each_wrong_type_has_a_suggestion() {
+    for (text, advice) in [
+        ("grpc-keepalive-interval: 5 secs", "write a duration such as 5s, 1h30m or 1d"),
+        ("grpc-keepalive-interval: '5'", "write a duration"),
+        ("max-wals: 5s", "write a whole number that is not negative"),
+        ("quota-backend-bytes: ''", "write a whole number;"),
+        ("force-new-cluster: maybe", "write true or false"),
+        ("force-new-cluster: ''", "write true or false"),
+        ("backup-to: false", "write a single text"),
+        ("name: [a, b]", "write a single text"),
+        ("log-outputs: {a: b}", "write a list"),
+        ("client-transport-security: on", "write its settings on the following lines"),
+        ("name=m1", "write each setting on its own line"),
+    ] {
+        let hint = parse(text, "c.yml").expect_err(text).hint().unwrap_or_default();
+        assert!(hint.starts_with(advice), "{text}: {hint}");
+    }
+}
+
+#[test]
+fn values_of_another_type_are_accepted_if_their_meaning_is_certain() {
+    for (text, flag, expected) in [
+        ("auto-compaction-retention: 1", Flag::AutoCompactionRetention, "1"),
+        ("name: 007", Flag::Name, "007"),
+        ("initial-cluster-token: 1e3", Flag::InitialClusterToken, "1e3"),
+        ("data-dir: 2024.10", Flag::DataDir, "2024.10"),
+        ("repair: off", Flag::Repair, "off"),
+        ("quota-backend-bytes: \"8589934592\"", Flag::QuotaBackendBytes, "8589934592"),
+        ("max-wals: '3'", Flag::MaxWals, "3"),
+        ("grpc-keepalive-interval: '5000000000'", Flag::GrpcKeepaliveInterval, "5s"),
+        ("pre-vote: 'false'", Flag::PreVote, "false"),
+        ("pre-vote: 'no'", Flag::PreVote, "false"),
+        ("pre-vote: 0", Flag::PreVote, "false"),
+        (
+            "listen-client-urls:\n- http://a:1\n- http://b:1",
+            Flag::ListenClientUrls,
+            "http://a:1,http://b:1",
+        ),
+        (
+            "initial-cluster: [a=http://a:1, b=http://b:1]",
+            Flag::InitialCluster,
+            "a=http://a:1,b=http://b:1",
+        ),
+        ("cors: [http://a, http://b]", Flag::Cors, "http://a,http://b"),
+        ("host-whitelist: [a, b]", Flag::HostWhitelist, "a,b"),
+        (
+            "feature-gates: {InitialCorruptCheck: yes}",
+            Flag::FeatureGates,
+            "InitialCorruptCheck=true",
+        ),
+        (
+            "feature-gates: [InitialCorruptCheck=true]",
+            Flag::FeatureGates,
+            "InitialCorruptCheck=true",
+        ),
+        ("log-outputs: stderr, a.log", Flag::LogOutputs, "stderr,a.log"),
+        ("peer-transport-security: {allowed-cn: 01}", Flag::PeerCertAllowedCn, "01"),
+    ] {
+        assert_eq!(read(text).get(flag), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_file_of_variables_is_recognized() {
+    for text in ["#[Member]\nETCD_NAME=\"a\"\n#\nETCD_DATA_DIR=d\n", "\nexport ETCD_NAME=a\n"] {
+        let error = parse(text, "etcd.conf").expect_err(text).to_string();
+        assert!(error.starts_with("etcd.conf has environment variables"), "{error}");
+    }
+    assert_eq!(read("ETCD_X: a=b\nname: m\n").get(Flag::Name), "m");
 }

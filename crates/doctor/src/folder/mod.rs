@@ -63,7 +63,7 @@ pub struct Host {
 /// Returns the URL at which the member with this configuration serves clients.
 #[must_use]
 pub fn client_url(config: &Settings) -> String {
-    let urls = config.text("advertise-client-urls").unwrap_or_default();
+    let urls = config.items("advertise-client-urls").unwrap_or_default();
     urls.split(',').next().unwrap_or_default().trim().to_owned()
 }
 
@@ -88,7 +88,7 @@ impl Folder {
         let key =
             |dir: &Path| ClusterKey::read(&dir.join(KEY_FILE)).map_err(|error| error.to_string());
         let file = settings(&path.join(CLUSTER_FILE))?;
-        let members = file.text("members").unwrap_or_default().replace(',', " ");
+        let members = file.items("members").unwrap_or_default().replace(',', " ");
         let mut hosts = Vec::new();
         for (name, address) in members.split_whitespace().filter_map(|word| word.split_once('=')) {
             let dir = path.join(name);
@@ -100,7 +100,7 @@ impl Folder {
                 false => format!("http://{address}:2381"),
             };
             let mut metrics_urls =
-                urls([config.text("listen-metrics-urls"), Some(usual_metrics_url)]);
+                urls([config.items("listen-metrics-urls"), Some(usual_metrics_url)]);
             metrics_urls.retain(|url| url.starts_with("http:"));
             hosts.push(Host {
                 name: name.to_owned(),
@@ -108,7 +108,8 @@ impl Folder {
                 url: client_url(&config),
                 metrics_urls,
                 peer_urls: urls(
-                    ["listen-peer-urls", "initial-advertise-peer-urls"].map(|key| config.text(key)),
+                    ["listen-peer-urls", "initial-advertise-peer-urls"]
+                        .map(|key| config.items(key)),
                 ),
                 settings: hashes(&config, |file| read_text(&dir.join(file.file_name()?)).ok()?),
                 generations: key.generations(),

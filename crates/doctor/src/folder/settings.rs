@@ -108,6 +108,15 @@ impl Settings {
         Some(text).filter(|text| !text.is_empty())
     }
 
+    /// Like [`Settings::text`], but joins the items of a list with commas.
+    #[must_use]
+    pub fn items(&self, key: &str) -> Option<String> {
+        let documents = Yaml::load_from_str(&self.get(key)?.value).unwrap_or_default();
+        let Some(items) = documents.first().and_then(Yaml::as_vec) else { return self.text(key) };
+        let items: Option<Vec<&str>> = items.iter().map(Yaml::as_str).collect();
+        items.map(|items| items.join(",")).or_else(|| self.text(key))
+    }
+
     /// An existing key keeps its place and its comment.
     pub fn insert(&mut self, new: Entry) {
         match self.entries.iter_mut().rfind(|entry| entry.key == new.key) {
@@ -147,5 +156,21 @@ impl fmt::Display for Settings {
             .iter()
             .try_for_each(|Entry { comment, key, value }| writeln!(f, "{comment}{key}:{value}"))?;
         f.write_str(&self.last_comment)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_items_of_a_list_are_joined() {
+        for value in
+            [" a=1,b=2", " [a=1, 'b=2']", "\n  - a=1 # the first\n  - b=2", "\n- a=1\n- b=2"]
+        {
+            let settings =
+                Settings::parse(&format!("members:{value}\n"), Path::new("c.yml")).unwrap();
+            assert_eq!(settings.items("members").as_deref(), Some("a=1,b=2"), "{value}");
+        }
     }
 }

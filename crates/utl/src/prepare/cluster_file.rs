@@ -56,7 +56,7 @@ impl ClusterFile {
     }
 
     pub(super) fn hosts(&self) -> Result<Vec<Host>, Exit> {
-        Host::parse_all(&self.settings.text("members").unwrap_or_default())
+        Host::parse_all(&self.settings.items("members").unwrap_or_default())
             .map_err(|error| error.map_text(|text| format!("{CLUSTER_FILE}: members: {text}")))
     }
 
@@ -242,7 +242,7 @@ fn initial_cluster(hosts: &[Host]) -> String {
 }
 
 fn listed_hosts(config: &Settings) -> Option<Vec<Host>> {
-    let list = config.text("initial-cluster")?.replace("https://", "");
+    let list = config.items("initial-cluster")?.replace("https://", "");
     let members: Option<Vec<_>> =
         list.split(',').map(|member| Some(member.rsplit_once(':')?.0)).collect();
     Host::parse_all(&members?.join(",")).ok()

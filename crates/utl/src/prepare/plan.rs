@@ -222,8 +222,10 @@ impl Plan {
             config.remove("auth-token");
         }
         let invalid = |error: config::ConfigError| Exit::error(error.text);
-        let raw = config::parse_file(&config.to_string(), CLUSTER_FILE)
-            .map_err(|error| Exit::from_error(&error))?;
+        let raw = config::parse_file(&config.to_string(), CLUSTER_FILE).map_err(|error| {
+            let hint = error.hint().map(|hint| format!(": {hint}")).unwrap_or_default();
+            Exit::from_error(&error).map_text(|text| format!("{text}{hint}"))
+        })?;
         config::check_log(&raw).map_err(invalid)?;
         let member = config::check(&raw).map_err(invalid)?.config;
         if member
