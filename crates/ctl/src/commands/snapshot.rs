@@ -2,14 +2,14 @@
 //! is renamed when it is complete. The content of the file is called an image: the database, followed by its SHA-256
 //! hash.
 //!
-//! The exit code is 5 if there are several endpoints, or if connecting, downloading or writing fails. This module
+//! The exit code is 5 if no member can be selected, or if connecting, downloading or writing fails. This module
 //! creates such errors with `Exit::interrupted`, even if nothing was interrupted, or converts them with `with_code(5)`.
 //!
 //! `snapshot rotate` ([`rotate`]) saves to a new file in a folder, and deletes old ones.
 
 pub(crate) mod rotate;
 
-use crate::command::{Call, path};
+use crate::command::{Call, is_etcd_program, path};
 use crate::exit::{Exit, status_text};
 use crate::progress::Progress;
 use crate::stop::Stop;
@@ -45,21 +45,33 @@ enum Source {
     Unconfirmed,
 }
 
-/// Saves the data of a member to `file`. Fails unless there is exactly one endpoint.
+/// Saves the data of a member to `file`. Of several endpoints, it uses the first one that has all acknowledged writes.
 async fn save_as(call: &mut Call, file: &Path) -> Result<Source, Exit> {
     let mut config = call.prepare_config()?;
     // `snapshot rotate` and `etcdctl` do not have this flag.
-    if call.is_set("allow-old") && call.switch("allow-old") {
+    let allows_old = call.is_set("allow-old") && call.switch("allow-old");
+    if allows_old {
         config = config.allow_old();
     }
     let endpoints = call.endpoints()?;
+    if endpoints.len() > 1 && !allows_old && !is_etcd_program(call.program) {
+        let (client, revision) = first_current_member(call, &config, &endpoints).await?;
+        return save_from(call, &client, Source::Current(revision), file).await;
+    }
+    // Compat: etcdctl selects no member. With `--allow-old`, only the operator knows whose data is wanted.
     if endpoints.len() != 1 {
         let endpoints = endpoints.join(" ");
         let text =
             format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
         return Err(Exit::interrupted(text));
     }
-    let saved = save_from(call, config.clone(), file).await;
+    let saved = async {
+        let client =
+            call.connect_prepared(config.clone()).await.map_err(|exit| exit.with_code(5))?;
+        let source = current_revision(&client).await.map_or(Source::Unconfirmed, Source::Current);
+        save_from(call, &client, source, file).await
+    };
+    let saved = saved.await;
     if saved.as_ref().is_err_and(|exit| exit.text.ends_with(TIMED_OUT))
         && is_waiting_for_leader(config).await
     {
@@ -78,10 +90,45 @@ async fn is_waiting_for_leader(config: Config) -> bool {
         && status(config).await.is_err()
 }
 
-async fn save_from(call: &mut Call, config: Config, file: &Path) -> Result<Source, Exit> {
-    let client = call.connect_prepared(config).await.map_err(|exit| exit.with_code(5))?;
-    // After a linearizable read, the member has all acknowledged writes. No rule of `limit` applies to this key.
+/// Returns a client of the first member that serves a linearizable read, and the revision of that read. A member that
+/// lags or is cut off does not serve it.
+async fn first_current_member(
+    call: &mut Call,
+    config: &Config,
+    endpoints: &[String],
+) -> Result<(Client, i64), Exit> {
+    // This reports an invalid endpoint, which must not be skipped like an unreachable one.
+    config.clone().connect().map_err(|error| Exit::from(error).with_code(5))?;
+    for endpoint in endpoints {
+        let attempt = async {
+            let client = call.connect_prepared(config.clone().only(endpoint)).await?;
+            current_revision(&client).await.map(|revision| (client, revision))
+        };
+        match attempt.await {
+            Ok(member) => return Ok(member),
+            Err(exit) => call.io.print_error(&format!("Note: skipped {endpoint}: {}", exit.text)),
+        }
+    }
+    Err(Exit::interrupted(
+        "no member has confirmed that its data is current. To save the data of one member nevertheless, name only that \
+         member in --endpoints",
+    ))
+}
+
+/// Returns the revision of a linearizable read. After it, the member has all acknowledged writes.
+async fn current_revision(client: &Client) -> Result<i64, Exit> {
+    // No rule of `limit` applies to this key.
     let read = tokio::time::timeout(READ_TIMEOUT, client.get("health")).await;
+    let response = read.map_err(|_| Exit::interrupted(TIMED_OUT))??;
+    Ok(response.header.unwrap_or_default().revision)
+}
+
+async fn save_from(
+    call: &mut Call,
+    client: &Client,
+    source: Source,
+    file: &Path,
+) -> Result<Source, Exit> {
     let mut part = file.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
@@ -89,7 +136,7 @@ async fn save_from(call: &mut Call, config: Config, file: &Path) -> Result<Sourc
     let stop = Stop::new()?;
     // The file stays open, and so locked, until this function returns, which is after the rename.
     let part_file = create_locked(&part)?;
-    let saving = download(&client, &part_file);
+    let saving = download(client, &part_file);
     // A download can take long, so the default of `--command-timeout` does not apply.
     let timeout = call.is_set("command-timeout").then(|| call.duration("command-timeout"));
     let saved = tokio::select! {
@@ -117,14 +164,13 @@ async fn save_from(call: &mut Call, config: Config, file: &Path) -> Result<Sourc
     let version_line =
         if version.is_empty() { version } else { format!("Server version {version}\n") };
     call.io.print(format!("Snapshot saved at {name}\n{version_line}"))?;
-    if let Ok(Ok(response)) = read {
-        return Ok(Source::Current(response.header.unwrap_or_default().revision));
+    if matches!(source, Source::Unconfirmed) {
+        call.io.print_error(
+            "Warning: this member did not serve a linearizable read, so other members can have newer data. Compare their \
+             revisions with `endpoint status -w json`",
+        );
     }
-    call.io.print_error(
-        "Warning: this member did not serve a linearizable read, so other members can have newer data. Compare their \
-         revisions with `endpoint status -w json`",
-    );
-    Ok(Source::Unconfirmed)
+    Ok(source)
 }
 
 /// Waits for `timeout`, or forever if it is `None`.

@@ -188,7 +188,8 @@ pub(super) static SNAPSHOT: Command = Command::group(
         )
         .details(
             "An incomplete file has the suffix .part. `quorate restore` and `snapshot restore` create\n\
-             a new cluster from the file. There is no time limit unless you set --command-timeout.",
+             a new cluster from the file. There is no time limit unless you set --command-timeout.\n\
+             Of several endpoints, quoratectl uses the first one whose data is current.",
         )
         .examples(&["snapshot save backup.db --endpoints 10.0.0.1:2379 # the data of this member"])
         .flags(&[Flag::switch("allow-old", "also saves the data of a member that has not caught up since its restart")

@@ -279,3 +279,38 @@ fn a_backup_does_not_inherit_the_mode_or_the_readers_of_an_old_temporary_file() 
     assert_eq!(mode & 0o777, 0o600);
     assert_eq!(std::io::read_to_string(reader).expect("the old file is readable"), "old");
 }
+
+#[test]
+fn of_several_members_only_one_with_current_data_is_saved() {
+    let [cut_off, other] = [(); 2].map(|()| TestServer::start());
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
+    let file = folder.path().join("backup.db");
+    let endpoints = format!("--endpoints={},{}", cut_off.address, other.address);
+    let words = ["snapshot", "save", file.to_str().expect("the path is UTF-8"), &endpoints];
+    let image = |data: &[u8]| [data, digest(&SHA256, data).as_ref()].concat();
+    let fail_read = |member: &TestServer| {
+        member
+            .server
+            .queue_outcome("Range", Outcome::FailWith(client::Code::Internal, "no quorum"));
+    };
+    set_snapshot(&cut_off, &image(b"old"), 50);
+    set_snapshot(&other, &image(b"new"), 50);
+
+    let result = other.run(&[&words[..], &["--allow-old"]].concat(), "");
+    assert!(result.errors.contains("one selected node"), "{result:?}");
+
+    fail_read(&cut_off);
+    fail_read(&other);
+    let result = other.run(&words, "");
+    assert!(
+        result.code == INTERRUPTED && result.errors.contains("no member has confirmed"),
+        "{result:?}"
+    );
+    assert!(!file.exists());
+
+    cut_off.server.queue_outcome("Range", Outcome::Ignore);
+    let result = other.run(&words, "");
+    let note = format!("Note: skipped {}: context deadline exceeded\n", cut_off.address);
+    assert_eq!((result.code, result.errors), (0, note));
+    assert_eq!(fs::read(&file).expect("the backup is saved"), image(b"new"));
+}
