@@ -4,12 +4,19 @@ use crate::command::Word;
 use crate::exit::Exit;
 use go::unquote;
 
+/// The error for a line that ends within quotes.
+pub(crate) const OPEN_QUOTE: &str =
+    "a quote is not closed on its line: write a line break as \\n, within double quotes";
+
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | b'\x0c')
 }
 
 /// Splits a line at white space. Text in single quotes is literal, and text in double quotes has Go's escapes. A quote
 /// opens quoted text only at the start of a word.
+///
+/// A quote without its closing one is an error. etcdctl ignores it, and so stores only the first word of a value that
+/// has several lines.
 pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     let mut words = Vec::new();
     let mut rest = line;
@@ -19,15 +26,13 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
         let length = match first {
             b'\'' => after.iter().position(|byte| *byte == b'\'').map(|end| end + 2),
             b'"' => len_with_closing_quote(after).map(|len| len + 1),
-            _ if is_space(first) => None,
+            _ if is_space(first) => {
+                rest = after;
+                continue;
+            }
             _ => Some(rest.iter().position(|byte| is_space(*byte)).unwrap_or(rest.len())),
         };
-        // No word starts here: skip the white space, or the opening quote that has no closing one. Compat: etcdctl also
-        // ignores such a quote.
-        let Some(length) = length else {
-            rest = after;
-            continue;
-        };
+        let length = length.ok_or_else(|| Exit::invalid_input(OPEN_QUOTE))?;
         let (word, after) = rest.split_at(length);
         rest = after;
         words.push(match first {
@@ -64,7 +69,7 @@ mod tests {
         };
         check("put key1  value", &["put", "key1", "value"]);
         check(r#"put "a \"b\"\x41" 'c \d'"#, &["put", "a \"b\"A", "c \\d"]);
-        check(r#"a"b c" 'open"#, &["a\"b", "c\"", "open"]);
+        check(r#"a"b c" it's"#, &["a\"b", "c\"", "it's"]);
         check(r#"put "C:\\" "\\\" b""#, &["put", "C:\\", "\\\" b"]);
         check("  ", &[]);
         words(br#""\q""#).expect_err("no such escape");

@@ -271,8 +271,13 @@ async fn serve_connection(
             }
         }
     };
-    if let Err(error) = result {
-        debug!(error = go::error_text(&error), "a peer's connection ended");
+    match result {
+        // Members use only HTTP/1.1, and gRPC uses only HTTP/2.
+        Err(error) if error.is_parse_version_h2() => {
+            warn!("a gRPC client has connected to the peer port; give it the client port");
+        }
+        Err(error) => debug!(error = go::error_text(&error), "a peer's connection ended"),
+        Ok(()) => {}
     }
 }
 

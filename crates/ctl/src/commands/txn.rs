@@ -9,7 +9,7 @@ use super::keys::{
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
-use crate::lines::words;
+use crate::lines::{OPEN_QUOTE, words};
 use crate::parse::{Parsed, parse};
 use crate::table::requests::TXN_COMMANDS;
 use crate::typography::typography_hint;
@@ -196,6 +196,9 @@ fn parse_condition(line: &[u8]) -> Result<pb::Compare, Exit> {
             }
             (key, operator, value)
         }
+        _ if words(line).is_err_and(|exit| exit.text == OPEN_QUOTE) => {
+            return Err(malformed(format!("; {OPEN_QUOTE}")));
+        }
         ParsedCondition { key, operator, value, .. } => {
             let [key, value] = [key, value].map(|part| quote(part.unwrap_or_default()));
             let operator = operator.unwrap_or_default();
@@ -298,6 +301,20 @@ mod tests {
         ] {
             let result = test_server.run(&["txn"], input);
             assert_eq!((result.code, result.errors), (3, format!("Error: {error}\n")), "{input:?}");
+        }
+        assert_eq!(test_server.server.requests::<TxnRequest>("Txn"), []);
+    }
+
+    #[test]
+    fn a_value_over_several_lines_is_rejected_with_advice() {
+        let test_server = TestServer::start();
+        for input in [
+            "\nput k \"one\nput two 2\"\n\n\n",
+            "\nput k 'one\n\n\n",
+            "value(\"k\") = \"one\ntwo\"\n\n\n\n",
+        ] {
+            let result = test_server.run(&["txn"], input);
+            assert!(result.code == 3 && result.errors.contains(super::OPEN_QUOTE), "{result:?}");
         }
         assert_eq!(test_server.server.requests::<TxnRequest>("Txn"), []);
     }
