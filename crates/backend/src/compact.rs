@@ -251,6 +251,15 @@ impl Compactor {
         self.lacks_space
     }
 
+    /// Makes the disk release the space of removed files, which can take long. Returns true if that has added free space,
+    /// so that further steps may succeed despite [`Compactor::lacks_space`].
+    #[must_use]
+    pub fn release_space(&self) -> bool {
+        let before = self.free_bytes();
+        self.fs.release_space(&self.dir);
+        self.free_bytes() > before
+    }
+
     /// Rewrites each sealed file that has a record which compactions up to `revision` have made unused.
     pub fn sweep_to(&mut self, revision: i64) {
         self.sweep = self.sweep.max(Some(revision));

@@ -75,6 +75,10 @@ pub trait Fs: Send + Sync + std::fmt::Debug {
         None
     }
 
+    /// Makes the disk of a directory count the space of removed files as free. btrfs otherwise does so only at its next
+    /// commit, up to 30 s later. This syncs the whole file system, so call it only if space is lacking.
+    fn release_space(&self, _dir: &Path) {}
+
     /// Creates a directory and its missing parents with mode 0700, and syncs their directory entries.
     ///
     /// # Errors

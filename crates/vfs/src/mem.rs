@@ -143,6 +143,11 @@ impl MemFs {
         self.lock().free_bytes = bytes;
     }
 
+    /// Sets the space that [`Fs::release_space`] adds to the free space.
+    pub fn set_unreleased_bytes(&self, bytes: u64) {
+        self.lock().unreleased_bytes = bytes;
+    }
+
     /// Sets whether removals fail, as those of open files do on a network file system.
     pub fn set_removals_fail(&self, fail: bool) {
         self.lock().removals_fail = fail;
@@ -202,6 +207,7 @@ impl MemFs {
             removals_fail: false,
             full,
             free_bytes: None,
+            unreleased_bytes: 0,
             recording,
             failing_reads: 0,
             has_no_cache: false,
@@ -261,6 +267,12 @@ impl Fs for MemFs {
     fn free_bytes(&self, _dir: &Path) -> Option<u64> {
         let disk = self.lock();
         if disk.full { Some(0) } else { disk.free_bytes }
+    }
+
+    fn release_space(&self, _dir: &Path) {
+        let mut disk = self.lock();
+        let released = std::mem::take(&mut disk.unreleased_bytes);
+        disk.free_bytes = disk.free_bytes.map(|free| free + released);
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {

@@ -59,6 +59,12 @@ impl Fs for OsFs {
         fs::File::open(dir).and_then(|dir| free::free_bytes(&dir)).ok()
     }
 
+    #[cfg(target_os = "linux")]
+    fn release_space(&self, dir: &Path) {
+        // After an error, the free space stays as it is, and the caller reports that.
+        let _ = fs::File::open(dir).map(rustix::fs::syncfs);
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         let missing: Vec<&Path> = path.ancestors().take_while(|dir| !dir.exists()).collect();
         for dir in missing.into_iter().rev().filter(|dir| !dir.as_os_str().is_empty()) {

@@ -60,6 +60,10 @@ impl Fs for FailpointFs {
         OsFs.free_bytes(dir)
     }
 
+    fn release_space(&self, dir: &Path) {
+        OsFs.release_space(dir);
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         if !OsFs.exists(path)? {
             check("diskWrite", Operation::CreateDir, path)?;

@@ -158,6 +158,10 @@ impl Fs for MeasuredFs {
         self.inner.free_bytes(dir)
     }
 
+    fn release_space(&self, dir: &Path) {
+        self.inner.release_space(dir);
+    }
+
     fn create_dir_all(&self, path: &Path) -> Result<()> {
         self.inner.create_dir_all(path)
     }

@@ -69,6 +69,7 @@ fn defragment_store(
     let (mut done, step_bytes) = (0, DEFRAGMENT_STEP_BYTES.get());
     loop {
         match compactor.step(&views.live_revisions(), step_bytes)? {
+            Step::Idle if compactor.lacks_space() && compactor.release_space() => {}
             Step::Idle if compactor.lacks_space() => {
                 let cause = std::io::Error::new(std::io::ErrorKind::StorageFull, DiskTooFull);
                 let error = vfs::Error::new(vfs::Operation::Write, &dirs.store, cause);

@@ -228,7 +228,8 @@ impl StoreStage {
     /// Replies to the defragmentations that are complete, or cannot continue. A sweep stays pending until the disk has space.
     fn reply_to_defragmentations(&mut self, step: Step) {
         let result = if self.compactor.lacks_space() {
-            (self.shared.now() >= self.frees_until).then_some(Err(DiskTooFull))
+            let is_final = self.shared.now() >= self.frees_until && !self.compactor.release_space();
+            is_final.then_some(Err(DiskTooFull))
         } else {
             (step == Step::Idle).then_some(Ok(()))
         };
@@ -502,8 +503,12 @@ mod tests {
         single.put("key", "secret");
         single.put("key", "new");
         single.compact();
-        for (free_bytes, expected) in [(400_000, Err(DiskTooFull)), (700_000, Ok(()))] {
-            disk.set_free_bytes(Some(free_bytes));
+        // As on btrfs, a part of the space counts as free only after a sync of the file system.
+        for (unreleased_bytes, expected) in
+            [(0, Err(DiskTooFull)), (1000, Err(DiskTooFull)), (300_000, Ok(()))]
+        {
+            disk.set_free_bytes(Some(400_000));
+            disk.set_unreleased_bytes(unreleased_bytes);
             let (reply, mut done) = oneshot::channel();
             let request = ApplyRequest::Defragment(Defragmentation { removes_all: true, reply });
             assert!(single.member.shared().queues.apply.try_send(request).is_ok());

@@ -32,6 +32,8 @@ pub(super) struct Disk {
     /// Whether operations that need more space fail.
     pub(super) full: bool,
     pub(super) free_bytes: Option<u64>,
+    /// The space of removed files that does not count as free yet.
+    pub(super) unreleased_bytes: u64,
     /// The number of next reads that fail.
     pub(super) failing_reads: u64,
     /// Whether files report that their data is not cached.
