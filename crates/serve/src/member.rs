@@ -40,9 +40,9 @@ pub enum StartError {
     /// Discovery did not find the other members of a new cluster.
     #[error("{0}")]
     Discovery(String),
-    /// The address of the span collector is invalid.
-    #[error("--distributed-tracing-address: {0}")]
-    Tracing(client::Error),
+    /// The address of the span collector is invalid, or a certificate for it.
+    #[error("{0}")]
+    Tracing(String),
     /// The audit log cannot be opened, or its rules are invalid.
     #[error(transparent)]
     Audit(#[from] AuditError),
@@ -144,8 +144,12 @@ impl Opened {
         let Opened { config, ports, settings, audit } = self;
         // An invalid collector address must be reported before the member starts. Otherwise, the
         // member would have to be stopped again.
-        let tracer_and_exporter =
-            settings.tracing.map(Exporter::start).transpose().map_err(StartError::Tracing)?;
+        let tracer_and_exporter = settings
+            .tracing
+            .as_ref()
+            .map(Exporter::start)
+            .transpose()
+            .map_err(StartError::Tracing)?;
         let mode = config.repair;
         let starting = Starting::new(config).await?;
         let during_repair = DuringRepair { repairs: Arc::clone(starting.repairs()), mode };

@@ -4,8 +4,12 @@
 //! Source: `opentelemetry/proto/collector/trace/v1`, `opentelemetry/proto/trace/v1`.
 
 use super::{FinishedSpan, InnerSpan, Tracing};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use grpc::Code;
 use prost::Message;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The path of the collector's method for spans.
 pub(super) const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
@@ -38,6 +42,45 @@ pub(super) struct PartialSuccess {
     pub rejected_spans: i64,
     #[prost(string, tag = "2")]
     pub error_message: String,
+}
+
+/// `google.rpc.Status`.
+#[derive(Clone, PartialEq, Message)]
+struct StatusDetails {
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<Any>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Any {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RetryInfo {
+    #[prost(message, optional, tag = "1")]
+    retry_delay: Option<Delay>,
+}
+
+/// `google.protobuf.Duration`.
+#[derive(Clone, PartialEq, Message)]
+struct Delay {
+    #[prost(int64, tag = "1")]
+    seconds: i64,
+    #[prost(int32, tag = "2")]
+    nanos: i32,
+}
+
+/// Returns the time after which the collector accepts a retry, if the details of its status (in base64) have one.
+pub(super) fn retry_delay(details: &str) -> Option<Duration> {
+    let details = STANDARD_NO_PAD.decode(details.trim_end_matches('=')).ok()?;
+    let details = StatusDetails::decode(&details[..]).ok()?.details;
+    let info = details.iter().find(|detail| detail.type_url.ends_with("/google.rpc.RetryInfo"))?;
+    let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay.unwrap_or_default();
+    Some(Duration::new(delay.seconds.try_into().ok()?, delay.nanos.try_into().ok()?))
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -159,13 +202,21 @@ pub(super) fn number(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::Number(value))
 }
 
+/// Returns the attributes that describe this member. The flags take precedence over the `attributes` of the variable.
+pub(super) fn resource(
+    tracing: &Tracing,
+    mut attributes: BTreeMap<String, String>,
+) -> Vec<KeyValue> {
+    attributes.insert("service.name".to_owned(), tracing.service.clone());
+    if !tracing.instance.is_empty() {
+        attributes.insert("service.instance.id".to_owned(), tracing.instance.clone());
+    }
+    attributes.iter().map(|(key, value)| text(key, value)).collect()
+}
+
 /// Returns the request that exports the spans of the `finished` calls. Each call has one span. A put, range, deletion
 /// or transaction can also have a child span (`FinishedSpan::inner`), whose attributes describe the request.
-pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportRequest {
-    let mut attributes = vec![text("service.name", &tracing.service)];
-    if !tracing.instance.is_empty() {
-        attributes.push(text("service.instance.id", &tracing.instance));
-    }
+pub(super) fn request(resource: &[KeyValue], finished: &[FinishedSpan]) -> ExportRequest {
     let version = api::version::QUORATE_VERSION.to_owned();
     let spans = finished.iter().flat_map(|call| {
         let child = call.inner.as_ref().map(|inner| Span::child(call, inner));
@@ -173,7 +224,7 @@ pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportReq
     });
     let scope = Some(Scope { name: "quorate".to_owned(), version });
     let scope_spans = vec![ScopeSpans { scope, spans: spans.collect() }];
-    let resource = Some(Resource { attributes });
+    let resource = Some(Resource { attributes: resource.to_vec() });
     ExportRequest { resource_spans: vec![ResourceSpans { resource, scope_spans }] }
 }
 
@@ -274,13 +325,7 @@ mod tests {
         let operation = Operation { name: "put", attributes: vec![text("key", "a")] };
         let inner = Some(InnerSpan { id: [5; 8], operation, start_ns: 6 });
         let call = FinishedSpan { start, inner, end_ns: 7, code: Code::Ok };
-        let tracing = Tracing {
-            address: String::new(),
-            service: "quorate".to_owned(),
-            instance: String::new(),
-            per_million: 0,
-        };
-        let request = request(&tracing, &[call]);
+        let request = request(&[], &[call]);
         let [call, child] = &request.resource_spans[0].scope_spans[0].spans[..] else {
             panic!("{request:?}")
         };
@@ -298,5 +343,22 @@ mod tests {
             flags: LOCAL_PARENT,
         };
         assert_eq!(*child, expected);
+    }
+
+    #[test]
+    fn flags_take_precedence_over_the_attributes_of_the_variable() {
+        let list = "service.name=a,service.instance.id=b, zone = eu%2C1";
+        let variables =
+            crate::spans::variables::Variables::from_pairs(&[("OTEL_RESOURCE_ATTRIBUTES", list)]);
+        let tracing = Tracing {
+            address: String::new(),
+            service: "etcd".to_owned(),
+            instance: String::new(),
+            per_million: 0,
+        };
+        assert_eq!(
+            resource(&tracing, variables.attributes),
+            [text("service.instance.id", "b"), text("service.name", "etcd"), text("zone", "eu,1")]
+        );
     }
 }

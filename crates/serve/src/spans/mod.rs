@@ -11,9 +11,11 @@
 //!
 //! Source: etcd `server/embed/config_tracing.go`; the conventions of OpenTelemetry for RPC.
 
+mod collector;
 mod export;
 mod messages;
 mod operation;
+mod variables;
 
 pub use config::Tracing;
 pub use export::Exporter;

@@ -4,8 +4,8 @@ use super::*;
 use crate::body::BoxError;
 use crate::spans::messages::PartialSuccess;
 use bytes::Bytes;
-use grpc::Code;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use grpc::{Code, MessageReader, Status};
+use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt as _, StreamBody};
 use http2::NoFastCalls;
 use hyper::body::Frame;
@@ -18,38 +18,51 @@ use tokio::io::duplex;
 /// spans.
 type Received = Arc<Mutex<Vec<(u128, usize)>>>;
 
-/// Returns the configuration of a client for a collector that responds only if `responds` is true.
-fn client_config(responds: bool) -> (Config, Received) {
-    client_config_with_failures(0, responds)
+/// Returns the dialer for a collector that responds only if `responds` is true.
+fn client_config(responds: bool) -> (Dialer, Received) {
+    client_config_with_failures(Vec::new(), responds)
 }
 
-/// Returns the configuration of a client for a collector that rejects the first `failures`
-/// requests. It responds only if `responds` is true.
-fn client_config_with_failures(failures: usize, responds: bool) -> (Config, Received) {
+/// Returns the dialer for a collector that rejects the first requests with `failures`. It responds only if `responds`
+/// is true.
+fn client_config_with_failures(failures: Vec<Status>, responds: bool) -> (Dialer, Received) {
     client_config_with_response(ExportResponse { partial_success: None }, failures, responds)
 }
 
-/// Returns the configuration of a client for a collector that sends `response`, with an error status for the first
-/// `failures` requests. If `responds` is false, the collector records the requests, but never responds.
+/// Returns the dialer for a collector that sends `response`, with the status in `failures` for the first requests. If
+/// `responds` is false, the collector records the requests, but never responds.
+///
+/// The collector accepts compressed requests only with the header `tenant: gzip`, and requires compression with it.
 fn client_config_with_response(
     response: ExportResponse,
-    failures: usize,
+    failures: Vec<Status>,
     responds: bool,
-) -> (Config, Received) {
+) -> (Dialer, Received) {
     let response = response.encode_to_vec();
     let len = u8::try_from(response.len()).expect("a short response");
     // A gRPC message has a prefix of five bytes: the compression flag and the length.
     let response = Bytes::from([&[0, 0, 0, 0, len], &response[..]].concat());
     let (received, started) = (Received::default(), Instant::now());
     let recorded = Arc::clone(&received);
-    let config = Config::in_process(move || {
+    let config = Dialer::in_process(move || {
         let (client_end, server_end) = duplex(1 << 16);
         let (received, response) = (Arc::clone(&recorded), response.clone());
+        let failures = failures.clone();
         let service = move |request: Request<http2::Body>| {
+            let failures = failures.clone();
             let (received, message) = (Arc::clone(&received), response.clone());
             async move {
-                let body = request.into_body().collect().await.expect("a whole request").to_bytes();
-                let request = ExportRequest::decode(&body[5..]).expect("a valid export request");
+                let has_gzip =
+                    |name| request.headers().get(name).is_some_and(|value| value == "gzip");
+                let is_compressed = has_gzip("tenant");
+                assert_eq!(has_gzip("grpc-encoding"), is_compressed);
+                let mut body =
+                    request.into_body().collect().await.expect("a whole request").to_bytes();
+                assert_eq!(body[0], u8::from(is_compressed));
+                let request =
+                    MessageReader::default().next_message(&mut body, is_compressed, 1 << 20);
+                let request = request.expect("a valid message").expect("a whole message");
+                let request = ExportRequest::decode(request).expect("a valid export request");
                 let entry = (started.elapsed().as_millis(), request.len());
                 let request_count = {
                     let mut received = received.lock().expect("the lock is not poisoned");
@@ -59,10 +72,9 @@ fn client_config_with_response(
                 if !responds {
                     pending::<()>().await;
                 }
-                let code = if request_count <= failures { Code::Internal } else { Code::Ok };
-                let code = HeaderValue::from(i32::from(code));
-                let status = [("grpc-status".parse().expect("a valid header name"), code)];
-                let frames = [Frame::data(message), Frame::trailers(HeaderMap::from_iter(status))];
+                let mut trailers = HeaderMap::new();
+                failures.get(request_count - 1).unwrap_or(&Status::OK).write(&mut trailers);
+                let frames = [Frame::data(message), Frame::trailers(trailers)];
                 let frames = futures_util::stream::iter(frames.map(Ok::<_, BoxError>));
                 let response = Response::builder().header("content-type", "application/grpc");
                 response.body(StreamBody::new(frames)).expect("a valid response")
@@ -83,15 +95,20 @@ fn client_config_with_response(
 }
 
 /// Starts an exporter. `Exporter::end` stops it, after it has sent the remaining spans or has timed out.
-fn start(collector: Config) -> (Tracer, Exporter) {
+fn start(collector: Dialer) -> (Tracer, Exporter) {
+    start_with_variables(collector, &[])
+}
+
+fn start_with_variables(collector: Dialer, variables: &[(&str, &str)]) -> (Tracer, Exporter) {
     let tracing = Tracing {
-        address: String::new(),
+        address: "collector:4317".to_owned(),
         service: "quorate".to_owned(),
         instance: String::new(),
         // The sampling rate: every call is traced.
         per_million: 1_000_000,
     };
-    Exporter::start_with(collector, tracing).expect("a valid configuration")
+    Exporter::start_with(collector, &tracing, Variables::from_pairs(variables))
+        .expect("a valid configuration")
 }
 
 /// Starts and ends `count` calls, each of which adds one span to the queue of the exporter.
@@ -125,7 +142,10 @@ async fn spans_are_sent_in_batches() {
 #[tokio::test(start_paused = true)]
 async fn the_export_continues_after_a_collector_error_without_resending() {
     let _limit = SPAN_INTERVAL.set(millis(700));
-    let (config, received) = client_config_with_failures(1, /* responds */ true);
+    let (config, received) = client_config_with_failures(
+        vec![Status::new(Code::Internal, "")],
+        /* responds */ true,
+    );
     let (tracer, exporter) = start(config);
     queue_spans(&tracer, 2);
     sleep(millis(800)).await;
@@ -194,7 +214,7 @@ async fn spans_that_the_collector_rejects_are_logged() {
         let response = ExportResponse { partial_success: Some(partial_success) };
         let logs = testkit::Logs::record("quorate_serve");
         let (tracer, exporter) =
-            start(client_config_with_response(response, 0, /* responds */ true).0);
+            start(client_config_with_response(response, Vec::new(), /* responds */ true).0);
         queue_spans(&tracer, 3);
         exporter.end().await;
         let warnings = logs.take(tracing::Level::WARN);
@@ -220,4 +240,68 @@ async fn dropped_spans_are_logged_once_per_interval() {
     let warnings = logs.take(tracing::Level::WARN);
     assert!(warnings.len() == 1 && warnings[0].ends_with(" dropped=1"), "{warnings:?}");
     exporter.end().await;
+}
+
+/// Returns the times of all attempts to send one span, in milliseconds since the first one.
+async fn attempts(failures: Vec<Status>, variables: &[(&str, &str)]) -> Vec<u128> {
+    let (dialer, received) = client_config_with_failures(failures, /* responds */ true);
+    let (tracer, exporter) = start_with_variables(dialer, variables);
+    queue_spans(&tracer, 1);
+    sleep(millis(100_000)).await;
+    exporter.end().await;
+    let received = received.lock().expect("the lock is not poisoned");
+    received.iter().map(|(time, _)| time - received[0].0).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn temporary_failures_are_retried_with_growing_pauses_until_the_timeout() {
+    let _limit = COLLECTOR_TIMEOUT.set(millis(10_000));
+    let failures = |count| vec![Status::new(Code::Unavailable, "busy"); count];
+    let times = attempts(failures(2), &[]).await;
+    assert!(matches!(times[..], [0, 800..=1200, 2400..=3600]), "{times:?}");
+    assert_eq!(attempts(failures(9), &[]).await.len(), 4);
+    for name in ["OTEL_EXPORTER_OTLP_TIMEOUT", "OTEL_BSP_EXPORT_TIMEOUT"] {
+        assert_eq!(attempts(failures(9), &[(name, "2000")]).await.len(), 2, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exhausted_collector_gets_a_retry_only_after_the_delay_that_it_names() {
+    use base64::Engine as _;
+    let _limit = COLLECTOR_TIMEOUT.set(millis(10_000));
+    let exhausted = Status::new(Code::ResourceExhausted, "");
+    assert_eq!(attempts(vec![exhausted.clone()], &[]).await, [0]);
+    // A `google.rpc.Status` with a delay of 7 seconds.
+    let details =
+        b"\x1a\x30\x0a\x28type.googleapis.com/google.rpc.RetryInfo\x12\x04\x0a\x02\x08\x07";
+    let details = base64::engine::general_purpose::STANDARD.encode(details).into();
+    assert_eq!(attempts(vec![Status { details, ..exhausted }], &[]).await, [0, 7000]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn variables_set_headers_compression_and_batches() {
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_HEADERS", "tenant=gzip"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "300"),
+        ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "2"),
+        ("OTEL_BSP_MAX_QUEUE_SIZE", "3"),
+    ];
+    let (dialer, received) = client_config(/* responds */ true);
+    let (tracer, exporter) = start_with_variables(dialer, &variables);
+    queue_spans(&tracer, 5);
+    sleep(millis(1000)).await;
+    exporter.end().await;
+    assert_eq!(*received.lock().expect("the lock is not poisoned"), [(0, 2), (300, 1)]);
+}
+
+#[tokio::test]
+async fn a_certificate_in_a_variable_prevents_plain_text() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let variables = Variables::from_pairs(&[("OTEL_EXPORTER_OTLP_CERTIFICATE", "ca.pem")]);
+    // This dialer has no TLS, so it fails for an address that requires it.
+    let mut collector = Collector::new(Dialer::plain(), &address, &variables).unwrap();
+    let status = collector.export(&request(&[], &[]), millis(500)).await.unwrap_err();
+    assert!(status.message.contains("TLS"), "{status:?}");
 }
