@@ -262,3 +262,23 @@ fn the_connection_limit_is_at_most_a_quarter_of_the_open_file_limit() {
     let files = [0, 3, 4, 399, 400, 404, u64::MAX];
     assert_eq!(files.map(connections_max), [0, 0, 1, 99, 100, 100, 100]);
 }
+
+#[tokio::test]
+async fn a_grpc_client_is_logged() {
+    for (request, expected) in [("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 1), ("nonsense\r\n\r\n", 0)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let handler: HandlerFn = Arc::new(|_| Box::pin(async { None }));
+        let state = ConnectionState::new(&Arc::default());
+        let logs = testkit::Logs::record("quorate_peer");
+        serve_connection_boxed(transport(), handler, accepted.into(), state).await;
+        let warnings = logs.take(tracing::Level::WARN);
+        assert_eq!(
+            warnings.iter().filter(|line| line.contains("client port")).count(),
+            expected,
+            "{warnings:?}"
+        );
+    }
+}

@@ -56,7 +56,7 @@ fn an_invalid_file_changes_no_host() {
     for (line, expected) in [
         ("quota-backend-byte: 1", "did you mean quota-backend-bytes"),
         ("cert-file: x", "indented below client-transport-security"),
-        ("max-txn-ops: many", "max-txn-ops"),
+        ("max-txn-ops: many", "max-txn-ops of type uint: write a whole number"),
         ("3/backup-interval: 1h", "from 10ms to 1m"),
         ("backup-to: gs://x", "must be a folder or s3"),
         ("log-level: loud", "loud"),
@@ -83,6 +83,15 @@ fn an_invalid_file_changes_no_host() {
             .run("rm c/admin/cluster.pem; prepare")
             .unwrap_err()
             .contains("cluster.pem is missing")
+    );
+}
+
+#[test]
+fn the_cluster_file_can_have_plain_numbers_and_lists() {
+    let lines = "auto-compaction-retention: 1\nmembers:\n- a=10.0.0.1\n- B=db.test\n- \"3=fd00::\"";
+    Folder::new().prints(
+        &format!("echo '{lines}' >>c/cluster.yml; prepare; cat c/B/quorate.yml"),
+        "auto-compaction-retention: 1\n",
     );
 }
 
